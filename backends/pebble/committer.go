@@ -378,6 +378,13 @@ func (c *committer) write(b *batch, ch *change) (created int64) {
 	} else if before.size > inlineBytes {
 		b.remove(c.key)
 	}
+	if created != 0 {
+		if c.key = appendIndexKey(c.key[:0], key); created > 0 {
+			b.set(c.key, nil)
+		} else {
+			b.remove(c.key)
+		}
+	}
 	if ch.reported && after.head.Exists() {
 		n.changes.add(b, key, &after.head)
 	}

@@ -13,6 +13,8 @@
 //	'f'  floor of a range of tokens
 //	'r'  record of a key: head, and the value if it is short (record.go)
 //	'v'  longer value of a key
+//	'k'  index of the records by keyspace (index.go)
+//	'w'  keyspace that is watched, and 'c' its change log (changes.go)
 //
 // # Failures
 //

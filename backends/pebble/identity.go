@@ -15,8 +15,12 @@ type identity struct {
 	UUID   string `json:"uuid"`   // made with the directory
 }
 
-// dataFormat is the newest format that this release knows, and the one that it writes.
-const dataFormat = 1
+const (
+	// indexedFormat is the first format with the index of keyspaces.
+	indexedFormat = 2
+	// dataFormat is the newest format that this release knows, and the one that it writes.
+	dataFormat = indexedFormat
+)
 
 // identify reads the directory's identity and compares it with the node's id. A new
 // directory gets one.

@@ -226,6 +226,11 @@ func (n *Node) loadState() error {
 		return err
 	}
 	n.keys.Store(int64(keys))
+	if who.Format < indexedFormat {
+		if err := n.buildIndex(who); err != nil {
+			return fmt.Errorf("build the index of keyspaces: %w", err)
+		}
+	}
 	if err := n.epoch.load(n); err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func (n *Node) reclaim() {
 			continue
 		}
 		n.commits.deleted.Add(-deleted)
-		if err := n.db.Compact(ctx, []byte{nsRecord}, []byte{nsValue + 1}, true); err != nil && ctx.Err() == nil {
+		if err := n.db.Compact(ctx, []byte{nsIndex}, []byte{nsValue + 1}, true); err != nil && ctx.Err() == nil {
 			n.warn(fmt.Errorf("reclaim disk space: %w", explain(err)))
 		}
 	}

@@ -24,9 +24,12 @@ const (
 // checkEvery is after how many records a walk checks whether it should end.
 const checkEvery = 256
 
+// visitor receives a record, which is valid until it returns.
+type visitor func(coord.Position, *record) (more bool, err error)
+
 // walk calls each with the records of a span, in order, until it returns false or fails.
 // It starts after a position if one is given.
-func (n *Node) walk(ctx context.Context, r pebble.Reader, span ring.Span, after *coord.Position, each func(coord.Position, *record) (bool, error)) error {
+func (n *Node) walk(ctx context.Context, r pebble.Reader, span ring.Span, after *coord.Position, each visitor) error {
 	first, end := recordsOf(span, after)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
 	if err != nil {
@@ -49,7 +52,7 @@ func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
 }
 
 // visit calls each with the records from first until end, as walk does.
-func (n *Node) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each func(coord.Position, *record) (bool, error)) error {
+func (n *Node) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each visitor) error {
 	last := "" // tenant; neighbours often have the same
 	state := it.SeekGEWithLimit(first, end)
 	// The iterator may pass the limit.
@@ -116,7 +119,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	now, wall := moment{n.incarnation, n.opts.Clock()}, n.opts.Wall()
 	page.At = coord.Moment{Incarnation: n.incarnation, Clock: time.Duration(n.cache.committed.Load())}
 	visits, size := 0, 0
-	err = n.walk(ctx, n.db, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
+	err = n.walkKeyspace(ctx, req.Tenant, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
 		if len(page.Items) == req.Limit || size > maxScanBytes {
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil

@@ -1,0 +1,129 @@
+package pebble
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Records are ordered by token, so those of all keyspaces are mixed. The index orders
+// them by keyspace. It has an entry without a value for each record:
+//
+//	namespace | keyspace | NUL | token (8 bytes, big-endian) | key
+//
+// The commit that creates or removes a record does the same with its entry. A new version
+// of an existing key leaves the index alone.
+
+// appendIndexPrefix appends the bytes that all index entries of a keyspace begin with.
+func appendIndexPrefix(dst []byte, keyspace string) []byte {
+	return append(append(append(dst, nsIndex), keyspace...), 0)
+}
+
+// appendIndexKey appends the stored key of an index entry.
+func appendIndexKey(dst []byte, p *coord.Position) []byte {
+	return append(binary.BigEndian.AppendUint64(appendIndexPrefix(dst, p.Tenant), uint64(p.Token)), p.Key...)
+}
+
+// maxSequentialSkip is how many records of other keyspaces in a row a walk reads before it
+// asks the index where to continue.
+const maxSequentialSkip = 8
+
+// walkKeyspace is a walk that skips long runs of records of other keyspaces. Its work is
+// proportional to the size of the keyspace. An empty keyspace means all of them.
+func (n *Node) walkKeyspace(ctx context.Context, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
+	if keyspace == "" {
+		return n.walk(ctx, n.db, span, after, each)
+	}
+	first, end := recordsOf(span, after)
+	records, err := n.db.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
+	if err != nil {
+		return explain(err)
+	}
+	defer records.Close()
+	lower, upper := appendIndexPrefix(nil, keyspace), appendIndexPrefix(nil, keyspace)
+	upper[len(upper)-1]++
+	// A clone sees the same state of the database.
+	index, err := records.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lower, UpperBound: upper}})
+	if err != nil {
+		return explain(err)
+	}
+	defer index.Close()
+	for ctx.Err() == nil {
+		var last coord.Position
+		skipped := 0
+		err := n.visit(ctx, records, first, end, func(at coord.Position, rec *record) (bool, error) {
+			if more, err := each(at, rec); err != nil || !more {
+				return false, err
+			}
+			if last, skipped = at, skipped+1; at.Tenant == keyspace {
+				skipped = 0
+			}
+			return skipped < maxSequentialSkip, nil
+		})
+		if err != nil || skipped < maxSequentialSkip {
+			return err
+		}
+		if first, err = nextRecord(index, keyspace, last); first == nil || bytes.Compare(first, end) >= 0 {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// nextRecord returns the stored key of a keyspace's first record after a position, or nil.
+// The iterator is bounded by the index entries of the keyspace.
+func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) ([]byte, error) {
+	start := appendIndexKey(nil, &coord.Position{Token: after.Token, Tenant: keyspace})
+	for valid := index.SeekGE(start); valid; valid = index.Next() {
+		entry := index.Key()
+		if len(entry) < len(start) {
+			return nil, fmt.Errorf("decode index entry: %w: %d bytes", coord.ErrCorrupt, len(entry))
+		}
+		token, key := binary.BigEndian.Uint64(entry[len(start)-8:]), entry[len(start):]
+		if p := (coord.Position{Token: ring.Token(token), Tenant: keyspace, Key: string(key)}); p.Compare(after) > 0 {
+			return appendKey(nil, nsRecord, p.Token, p.Tenant, p.Key), nil
+		}
+	}
+	return nil, explain(index.Error())
+}
+
+// indexBatchBytes is the size of the commits that build the index.
+const indexBatchBytes = 1 << 20
+
+// buildIndex upgrades a directory that has no index. The last commit changes the format, so
+// an upgrade that is interrupted starts again.
+func (n *Node) buildIndex(who identity) error {
+	n.opts.Warn(fmt.Sprintf("upgrading the data directory from format %d to %d: indexing %d keys", who.Format, indexedFormat, n.keys.Load()))
+	records, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsRecord}, UpperBound: []byte{nsRecord + 1}})
+	if err != nil {
+		return explain(err)
+	}
+	defer records.Close()
+	b := n.newBatch()
+	defer b.Close()
+	for valid := records.First(); valid; valid = records.Next() {
+		token, keyspace, key, err := splitKey(records.Key())
+		if err != nil {
+			return err
+		}
+		b.set(appendIndexKey(nil, &coord.Position{Token: token, Tenant: string(keyspace), Key: string(key)}), nil)
+		if b.Len() >= indexBatchBytes {
+			if err := b.commit(); err != nil {
+				return err
+			}
+			b.Reset()
+		}
+	}
+	if err := records.Error(); err != nil {
+		return explain(err)
+	}
+	who.Format = indexedFormat
+	b.setIdentity(who)
+	return b.commit()
+}
