@@ -25,8 +25,8 @@ const (
 
 // ReadRedis passes the strings in database db of a running Redis server to a sink. Address is
 // HOST:PORT or a redis:// or rediss:// URL. The password applies if the URL has none. Keys that
-// change in the meantime are passed on in their old or their new state, and keys that are
-// created may be missing. The log of the Redis driver is disabled for the whole process.
+// change in the meantime have their old or their new value, and their old or their new expiry.
+// Keys that are created may be missing. The log of the Redis driver is disabled for the whole process.
 func ReadRedis(ctx context.Context, address, password string, db int, to Sink) error {
 	if !strings.Contains(address, "://") {
 		address = "redis://" + address
@@ -57,7 +57,7 @@ func ReadRedis(ctx context.Context, address, password string, db int, to Sink) e
 		// A server may return more keys than it was asked for.
 		for len(keys) > 0 {
 			n := min(len(keys), redisBatch)
-			if err := r.read(ctx, keys[:n]); err != nil {
+			if err := r.read(ctx, keys[:n], false); err != nil {
 				return err
 			}
 			keys = keys[n:]
@@ -102,42 +102,54 @@ type redisKey struct {
 	expires *driver.IntCmd // in milliseconds; the driver's own type overflows in the year 2262
 }
 
-// ask asks for a key and at most a number of bytes of its value. The expiry comes last: it
+// ask asks for a key and its whole value, or the beginning of it. The expiry comes last: it
 // shows whether the key still exists.
-func (r *redisServer) ask(ctx context.Context, p driver.Pipeliner, key string, most int64) redisKey {
+func (r *redisServer) ask(ctx context.Context, p driver.Pipeliner, key string, whole bool) redisKey {
 	expiry := "pexpiretime"
 	if r.old {
 		expiry = "pttl"
 	}
-	k := redisKey{p.Type(ctx, key), p.StrLen(ctx, key), p.GetRange(ctx, key, 0, most-1), driver.NewIntCmd(ctx, expiry, key)}
+	k := redisKey{kind: p.Type(ctx, key), size: p.StrLen(ctx, key), expires: driver.NewIntCmd(ctx, expiry, key)}
+	if whole {
+		k.value = p.Get(ctx, key)
+	} else {
+		k.value = p.GetRange(ctx, key, 0, redisInline-1)
+	}
 	_ = p.Process(ctx, k.expires) // it is only queued
 	return k
 }
 
-// read passes on the strings among keys.
-func (r *redisServer) read(ctx context.Context, keys []string) error {
-	found, now, err := r.fetch(ctx, keys, redisInline)
+// read passes on the strings among keys. Unless it asks for whole values, it reads those
+// again that may be incomplete: long ones one by one, and empty ones together.
+func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error {
+	found, now, err := r.fetch(ctx, keys, whole)
 	if err != nil {
 		return err
 	}
-	for i, key := range keys {
-		k, now := found[i], now
-		if k.kind.Val() == "string" && k.size.Val() > redisInline && k.size.Val() <= coord.MaxValueBytes {
-			again, later, err := r.fetch(ctx, keys[i:i+1], coord.MaxValueBytes)
-			if err != nil {
-				return err
-			}
-			k, now = again[0], later
+	var empty []string
+	for i, k := range found {
+		// The size does not show whether a value is complete, because other clients can
+		// change the key between two commands.
+		switch partial := !whole && k.kind.Val() == "string" && k.size.Val() <= coord.MaxValueBytes; {
+		case partial && len(k.value.Val()) == redisInline:
+			err = r.read(ctx, keys[i:i+1], true)
+		case partial && k.value.Val() == "": // GETRANGE says the same about a deleted key
+			empty = append(empty, keys[i])
+		default:
+			err = r.pass(keys[i], k, now)
 		}
-		if err := r.pass(key, k, now); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	return nil
+	if len(empty) == 0 {
+		return nil
+	}
+	return r.read(ctx, empty, true)
 }
 
 // fetch reads keys in one round trip. It returns the server's time if the server is old.
-func (r *redisServer) fetch(ctx context.Context, keys []string, most int64) ([]redisKey, time.Time, error) {
+func (r *redisServer) fetch(ctx context.Context, keys []string, whole bool) ([]redisKey, time.Time, error) {
 	found := make([]redisKey, len(keys))
 	var now *driver.TimeCmd
 	_, err := r.client.Pipelined(ctx, func(p driver.Pipeliner) error {
@@ -145,7 +157,7 @@ func (r *redisServer) fetch(ctx context.Context, keys []string, most int64) ([]r
 			now = p.Time(ctx)
 		}
 		for i, key := range keys {
-			found[i] = r.ask(ctx, p, key, most)
+			found[i] = r.ask(ctx, p, key, whole)
 		}
 		return nil
 	})
@@ -163,7 +175,7 @@ func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
 	switch kind := k.kind.Val(); {
 	case k.kind.Err() != nil:
 		return fmt.Errorf("read key %q: %w", key, k.kind.Err())
-	case kind == "none":
+	case kind == "none", errors.Is(k.value.Err(), driver.Nil):
 		return nil
 	case kind != "string":
 		r.to.Skipped(strings.Replace(kind, "zset", "sorted set", 1), key, 1)
@@ -173,7 +185,7 @@ func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
 		r.to.Damaged(fmt.Sprintf("key %q", key), err)
 		return nil
 	}
-	if size := k.size.Val(); size > coord.MaxValueBytes {
+	if size := max(k.size.Val(), int64(len(k.value.Val()))); size > coord.MaxValueBytes {
 		r.to.Damaged(fmt.Sprintf("key %q", key), fmt.Errorf("%d bytes are too long, the limit is %d", size, coord.MaxValueBytes))
 		return nil
 	}
