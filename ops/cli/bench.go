@@ -326,6 +326,9 @@ func (b *bencher) measure(ctx context.Context) *benchReport {
 				} else {
 					err = b.write(ctx, unary, key, b.value[:b.sizes.pick(random)])
 				}
+				if ctx.Err() != nil {
+					break // an interrupted request has not failed
+				}
 				took := time.Since(begin)
 				to.add(err, took)
 				series.add(w, err, took)

@@ -36,7 +36,7 @@ type importing struct {
 
 	client  *client.Client
 	ctx     context.Context // of the import
-	stop    context.CancelFunc
+	stop    context.CancelCauseFunc
 	entries chan imports.Entry
 	memory  *semaphore.Weighted // bytes of entries that were read but not yet written
 	kept    atomic.Int64
@@ -107,8 +107,8 @@ func (i *importing) run(ctx context.Context, tenants []string, read func(context
 		return err
 	}
 	defer i.client.Close()
-	i.ctx, i.stop = context.WithCancel(ctx)
-	defer i.stop()
+	i.ctx, i.stop = context.WithCancelCause(ctx)
+	defer i.stop(nil)
 	i.entries, i.memory = make(chan imports.Entry, i.concurrency*laneRecords), semaphore.NewWeighted(maxLoadBytes)
 	i.start = time.Now()
 	hide := i.in.show(i)
@@ -137,8 +137,8 @@ func (i *importing) failure(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case i.maxErrors > 0 && failed >= i.maxErrors:
-		return fmt.Errorf("stopped after %d failed writes", failed)
+	case i.ctx.Err() != nil:
+		return context.Cause(i.ctx)
 	case err != nil:
 		return err
 	case failed+i.damaged > 0:
@@ -209,13 +209,15 @@ func (i *importing) write(e *imports.Entry) {
 	case errors.Is(err, client.ErrConditionNotMet):
 		i.kept.Add(1)
 	case i.ctx.Err() != nil: // interrupted, which is reported once
+	case failsAll(err):
+		i.stop(err)
 	default:
 		n := i.failed.Add(1)
 		i.printing.Lock()
 		fmt.Fprintf(i.in.Stderr, "key %q: %s\n", e.Key, i.in.explain(err))
 		i.printing.Unlock()
 		if i.maxErrors > 0 && n >= i.maxErrors {
-			i.stop()
+			i.stop(fmt.Errorf("stopped after %d failed writes", n))
 		}
 	}
 }

@@ -121,3 +121,13 @@ func TestImportWithoutSource(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 }
+
+func TestImportStopsWhenItsTokenExpires(t *testing.T) {
+	srv := withTenants(newStore().server())
+	srv.write = func(context.Context, *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
+		return nil, failure(codes.Unauthenticated, "UNAUTHENTICATED", "not_applied", "the token has expired")
+	}
+	if o := run(t, srv.start(t), "", "import", "redis", rdbFile(t, "a", "b", "c")); o.code != 1 || strings.Count(o.stderr, "the token has expired") != 1 {
+		t.Errorf("%+v", o)
+	}
+}
