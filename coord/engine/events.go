@@ -36,6 +36,9 @@ type Events struct {
 	// Renamed is called when the coordinator has taken another node id, because another
 	// process holds the one that it had.
 	Renamed func(id string)
+	// ZoneEmpty is called when the coordinator learns that storage nodes have zones, but
+	// none has Options.Zone. Others are their zones, sorted.
+	ZoneEmpty func(others []string)
 	// Background is called when work fails that no request waits for. What
 	// describes that work.
 	Background func(what string, err error)

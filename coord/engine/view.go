@@ -73,6 +73,7 @@ func (c *Coordinator) reshape(t coord.Topology) error {
 	}
 	c.view.Store(next)
 	c.rings.look()
+	c.checkZone(&old.topology, &t)
 	for id, p := range old.peers {
 		if next.peers[id] != p {
 			c.retire(p)

@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -65,4 +67,17 @@ func zoneOfJoining(t *coord.Topology, n *coord.StorageNode) string {
 		return n.Zone
 	}
 	return ""
+}
+
+// checkZone reports a topology in which the coordinator's zone has no members, unless the
+// one before had the same zones. The name is probably misspelled.
+func (c *Coordinator) checkZone(before, after *coord.Topology) {
+	names := func(t *coord.Topology) []string { return slices.Compact(slices.Sorted(maps.Values(recordedZones(t)))) }
+	own, report := c.options.Zone, c.options.Events.ZoneEmpty
+	if own == "" || report == nil {
+		return
+	}
+	if zones := names(after); len(zones) > 0 && !slices.Contains(zones, own) && !slices.Equal(zones, names(before)) {
+		report(zones)
+	}
 }

@@ -156,3 +156,18 @@ func TestLostZoneIsRemoved(t *testing.T) {
 		}
 	}
 }
+
+func TestZoneWithoutNodesIsReported(t *testing.T) {
+	reports := make(chan []string, 10)
+	c := newCluster(t, 4).start(t, "c1", func(o *engine.Options) {
+		o.Zone, o.Events.ZoneEmpty = "b", func(others []string) { reports <- others }
+	})
+	for i, zone := range []string{"a", "a", "b", "c"} {
+		if _, err := c.AddNode(t.Context(), coord.StorageNode{ID: fmt.Sprintf("storage-%d", i+1), Host: "127.0.0.1", Port: 1, VirtualNodes: 32, Zone: zone}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := len(reports); n != 1 || fmt.Sprint(<-reports) != "[a]" {
+		t.Errorf("%d reports, want one that names zone a", n)
+	}
+}

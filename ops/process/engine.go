@@ -111,6 +111,9 @@ func (c *coordinator) engineEvents() engine.Events {
 	e.Renamed = func(id string) {
 		c.log.Warn("another process holds the node id, so this coordinator has taken another one", "node_id", id)
 	}
+	e.ZoneEmpty = func(others []string) {
+		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Zone, "zones_of_nodes", others)
+	}
 	e.Background = func(what string, err error) { c.log.Warn("background work failed", "what", what, "error", err) }
 	return e
 }

@@ -131,6 +131,9 @@ func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 // join registers the node with a coordinator in the background, if it was told to.
 func (s *storageNode) join(ctx context.Context, env cli.Env, advertise string) {
 	if s.opts.Join.Coordinator == "" {
+		if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
+			s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")
+		}
 		return
 	}
 	ctx, stop := context.WithCancel(ctx)
