@@ -72,7 +72,7 @@ func (k *collector) stretch(ctx context.Context, v *view, s *stretch) error {
 				continue
 			}
 			natural := first(s.replicas, tenant.ReplicationFactor)
-			if len(natural) < tenant.ReplicationFactor || !key.collectable(answers, natural) {
+			if len(natural) < tenant.ReplicationFactor || !key.collectable(natural) {
 				continue
 			}
 			for _, p := range natural {
@@ -99,11 +99,10 @@ func (k *collector) stretch(ctx context.Context, v *view, s *stretch) error {
 // collectable reports whether a tombstone or expired value can be dropped.
 // Every replica of the key must have returned exactly this version, as one
 // that it has held long enough.
-func (k *foundKey) collectable(answers []scanAnswer, natural []*peer) bool {
+func (k *foundKey) collectable(natural []*peer) bool {
 	holders := 0
 	for _, p := range natural {
-		i := slices.IndexFunc(answers, func(a scanAnswer) bool { return a.peer == p })
-		if i >= 0 && k.heads[i].Exists() && k.heads[i].Compare(&k.newest) == 0 {
+		if contains(k.holders, p) {
 			holders++
 		}
 	}

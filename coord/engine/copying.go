@@ -129,7 +129,7 @@ func (cp *copying) page(ctx context.Context, s *shift, after *coord.Position) (*
 		}
 		var where placement
 		cp.v.place(&where, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
-		if where.news > 0 && k.lacking(answers, where.new[:where.news]) {
+		if where.news > 0 && k.lacking(where.new[:where.news]) {
 			keys = append(keys, errandKey{tenant, k.Key})
 		}
 	}
@@ -185,7 +185,7 @@ func (cp *copying) count(ctx context.Context, shifts []shift) (keys int64) {
 		by := map[*peer][]int{}
 		for i := range group {
 			for _, p := range group[i].asked(cp.m) {
-				if p.unavailable() == nil {
+				if p.unavailable() == nil && p.node.ID != lostNode(cp.m) { // a replaced disk is empty
 					by[p] = append(by[p], i)
 					break
 				}

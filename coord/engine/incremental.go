@@ -141,10 +141,5 @@ func (x *export) list(ctx context.Context, v *view, tenant *coord.Tenant) (found
 func (k *foundKey) differs(v *view, tenant *coord.Tenant, answers []scanAnswer) bool {
 	var p placement
 	v.place(&p, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
-	for i := range answers {
-		if p.isOld(answers[i].peer) && k.heads[i].Compare(&k.newest) != 0 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(answers, func(a scanAnswer) bool { return p.isOld(a.peer) && !contains(k.holders, a.peer) })
 }

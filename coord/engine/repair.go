@@ -342,7 +342,7 @@ func (p *comparison) reconcile(ctx context.Context, s stretch, t *coord.Tenant) 
 		found, next := mergeScans(answers)
 		var keys []errandKey
 		for i := range found {
-			if k := &found[i]; slices.ContainsFunc(k.heads, func(h coord.Head) bool { return h.Compare(&k.newest) < 0 }) {
+			if k := &found[i]; len(k.holders) < len(answers) {
 				keys = append(keys, errandKey{t, k.Key})
 			}
 		}

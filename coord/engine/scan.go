@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -53,73 +52,12 @@ func scanAll(ctx context.Context, peers []*peer, req coord.ScanRequest) (answers
 	return answers, failure
 }
 
-// scanMembers asks all members for a page of a tenant's keys. If too few can be
-// reached, it waits for them as an operation does. Since contains the moments for
-// coord.ScanRequest.Since, by the UUID of the disk; it may be nil.
-func scanMembers(ctx context.Context, v *view, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]scanAnswer, error) {
-	for ends := time.Now().Add(patienceLimit); ; {
-		answers, err := askMembers(ctx, v, tenant, req, since)
-		if !errors.Is(err, coord.ErrNoQuorum) || time.Now().After(ends) {
-			return answers, err
-		}
-		select {
-		case <-time.After(lookMax):
-		case <-ctx.Done():
-			return nil, err
-		}
-	}
-}
-
-// askMembers asks all members for a page of a tenant's keys. While a topology
-// change is in progress, these are the members before the change: every
-// acknowledged write is on a quorum of them too. It fails unless every majority of any
-// key's replicas includes a node that answers.
-func askMembers(ctx context.Context, v *view, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]scanAnswer, error) {
-	members := v.members
-	if v.change != nil && lostNode(v.change) != "" {
-		members = slices.DeleteFunc(slices.Clone(members), func(p *peer) bool { return p.node.ID == lostNode(v.change) })
-	}
-	pages, errs := askEach(members, func(p *peer) (coord.ScanPage, error) {
-		req := req
-		req.Since = since[p.node.UUID]
-		return p.scan(ctx, req)
-	})
-	failed := &coord.QuorumError{Phase: "list keys", Level: coord.Quorum}
-	var answers []scanAnswer
-	for i, err := range errs {
-		if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {
-			return nil, err
-		}
-		if err != nil {
-			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: members[i].node.ID, Err: err})
-			continue
-		}
-		answers = append(answers, scanAnswer{members[i], pages[i]})
-	}
-	if ctx.Err() != nil {
-		return nil, abandonError(ctx)
-	}
-	if gap := v.gap(tenant.ReplicationFactor, answers); gap != nil {
-		failed.Need = fence(len(gap), tenant.ReplicationFactor)
-		for _, a := range answers {
-			if contains(gap, a.peer) {
-				failed.Have++
-			}
-		}
-		failed.Replicas = slices.DeleteFunc(failed.Replicas, func(r coord.ReplicaError) bool {
-			return !slices.ContainsFunc(gap, func(p *peer) bool { return p.node.ID == r.Node })
-		})
-		return nil, failed
-	}
-	return answers, nil
-}
-
 // foundKey is a key in the answers to a scan.
 type foundKey struct {
 	coord.Position
 	newest  coord.Head
-	heads   []coord.Head // by answer; the zero Head if that node lacks the key
-	changed bool         // a node has stored it since the moment that the scan named
+	holders []*peer // the nodes that answered with the newest version
+	changed bool    // a node has stored it since the moment that the scan named
 }
 
 // mergeScans merges the answers to one scan, in order, up to the least position
@@ -144,13 +82,15 @@ func mergeScans(answers []scanAnswer) (found []foundKey, next *coord.Position) {
 		if least == nil || next != nil && least.Compare(*next) > 0 {
 			return found, next
 		}
-		k := foundKey{Position: *least, heads: make([]coord.Head, len(answers))}
+		k := foundKey{Position: *least, holders: make([]*peer, 0, min(len(answers), maxTargets))}
 		for i := range answers {
 			if items := answers[i].page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
-				k.heads[i] = items[at[i]].Head
 				k.changed = k.changed || !items[at[i]].Unchanged
-				if k.heads[i].Compare(&k.newest) > 0 {
-					k.newest = k.heads[i]
+				switch order := items[at[i]].Head.Compare(&k.newest); {
+				case order > 0:
+					k.newest, k.holders = items[at[i]].Head, append(k.holders[:0], answers[i].peer)
+				case order == 0:
+					k.holders = append(k.holders, answers[i].peer)
 				}
 				at[i]++
 			}
@@ -161,12 +101,6 @@ func mergeScans(answers []scanAnswer) (found []foundKey, next *coord.Position) {
 
 // lacking reports whether any of the peers holds less than the newest version of
 // the key, or did not answer.
-func (k *foundKey) lacking(answers []scanAnswer, peers []*peer) bool {
-	for _, p := range peers {
-		i := slices.IndexFunc(answers, func(a scanAnswer) bool { return a.peer == p })
-		if i < 0 || k.heads[i].Compare(&k.newest) < 0 {
-			return true
-		}
-	}
-	return false
+func (k *foundKey) lacking(peers []*peer) bool {
+	return slices.ContainsFunc(peers, func(p *peer) bool { return !contains(k.holders, p) })
 }

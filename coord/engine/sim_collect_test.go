@@ -45,7 +45,7 @@ func (c *simCoordinator) collectKey(k *simEntry) {
 		found, _ := mergeScans(answers)
 		for i := range found {
 			f := &found[i]
-			if !f.collectable(answers, natural) {
+			if !f.collectable(natural) {
 				continue
 			}
 			c.advance(natural, func(err error) {

@@ -245,7 +245,7 @@ func (l *simLeader) page() {
 			}
 			var where placement
 			v.place(&where, t.Keyspace, k.token, t.ReplicationFactor)
-			if where.news > 0 && f.lacking(answers, where.new[:where.news]) {
+			if where.news > 0 && f.lacking(where.new[:where.news]) {
 				keys = append(keys, k)
 			}
 		}
