@@ -147,7 +147,8 @@ type Replica interface {
 	// Scan lists keys in the order of Position.
 	Scan(context.Context, ScanRequest) (ScanPage, error)
 	// Sums returns checksums of what the node holds in spans, so that nodes
-	// can be compared without listing their keys.
+	// can be compared without listing their keys. A replica limits its work: it
+	// may answer for the first spans only, but for at least one.
 	Sums(context.Context, SumRequest) ([]SpanSums, error)
 	// Changes returns which keys of a keyspace have changed after a position, in
 	// the order of their changes. The replica remembers the changes of a keyspace from
@@ -291,8 +292,8 @@ type SumRequest struct {
 // MaxSumSpans is the greatest number of spans in a SumRequest.
 const MaxSumSpans = 4096
 
-// SpanSums contains the checksum of each keyspace in a span. Keyspaces without
-// keys are omitted.
+// SpanSums contains the checksum of each keyspace in a span, sorted by keyspace.
+// Keyspaces without keys are omitted.
 type SpanSums []KeyspaceSum
 
 // KeyspaceSum is the checksum of a keyspace. Nodes with the same versions of the

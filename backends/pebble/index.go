@@ -34,18 +34,12 @@ func appendIndexKey(dst []byte, p *coord.Position) []byte {
 // asks the index where to continue.
 const maxSequentialSkip = 8
 
-// walkKeyspace is a walk that skips long runs of records of other keyspaces. Its work is
+// visitKeyspace is like visit, but skips long runs of records of other keyspaces. Its work is
 // proportional to the size of the keyspace. An empty keyspace means all of them.
-func (n *Node) walkKeyspace(ctx context.Context, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
+func (n *Node) visitKeyspace(ctx context.Context, records *pebble.Iterator, keyspace string, first, end []byte, each visitor) error {
 	if keyspace == "" {
-		return n.walk(ctx, n.db, span, after, each)
+		return n.visit(ctx, records, first, end, each)
 	}
-	first, end := recordsOf(span, after)
-	records, err := n.db.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
-	if err != nil {
-		return explain(err)
-	}
-	defer records.Close()
 	lower, upper := appendIndexPrefix(nil, keyspace), appendIndexPrefix(nil, keyspace)
 	upper[len(upper)-1]++
 	// A clone sees the same state of the database.

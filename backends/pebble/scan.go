@@ -28,15 +28,15 @@ const checkEvery = 256
 type visitor func(coord.Position, *record) (more bool, err error)
 
 // walk calls each with the records of a span, in order, until it returns false or fails.
-// It starts after a position if one is given.
-func (n *Node) walk(ctx context.Context, r pebble.Reader, span ring.Span, after *coord.Position, each visitor) error {
+// It starts after a position if one is given. With a keyspace, it skips most records of others.
+func (n *Node) walk(ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
 	first, end := recordsOf(span, after)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
 	if err != nil {
 		return explain(err)
 	}
 	defer it.Close()
-	return n.visit(ctx, it, first, end, each)
+	return n.visitKeyspace(ctx, it, keyspace, first, end, each)
 }
 
 // recordsOf returns where the records of a span begin and end in the database.
@@ -119,7 +119,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	now, wall := moment{n.incarnation, n.opts.Clock()}, n.opts.Wall()
 	page.At = coord.Moment{Incarnation: n.incarnation, Clock: time.Duration(n.cache.committed.Load())}
 	visits, size := 0, 0
-	err = n.walkKeyspace(ctx, req.Tenant, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
+	err = n.walk(ctx, n.db, req.Tenant, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
 		if len(page.Items) == req.Limit || size > maxScanBytes {
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil

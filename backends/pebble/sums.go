@@ -14,13 +14,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// maxSums limits the sums in one answer.
-const maxSums = 64 << 10
+// maxSumsWork is the number of read records and returned sums after which an answer begins no
+// further span.
+const maxSumsWork = 64 << 10
 
 // sumTable adds up the keys of a span by keyspace.
 type sumTable struct {
 	only string // keyspace; empty: all
 	sums map[string]coord.KeyspaceSum
+	read int // records, of all spans
 }
 
 func (t *sumTable) add(keyspace string, keys int64, sum uint64) {
@@ -32,6 +34,7 @@ func (t *sumTable) add(keyspace string, keys int64, sum uint64) {
 
 // addRecord adds a record, for Node.visit.
 func (t *sumTable) addRecord(at coord.Position, rec *record) (more bool, err error) {
+	t.read++
 	t.add(at.Tenant, 1, coord.VersionSum(at.Key, &rec.head))
 	return true, nil
 }
@@ -75,15 +78,16 @@ func (n *Node) Sums(ctx context.Context, req coord.SumRequest) ([]coord.SpanSums
 		for _, part := range n.tree.sums(span, &table) {
 			if err = ctx.Err(); err == nil {
 				first, end := recordsOf(part, nil)
-				err = n.visit(ctx, it, first, end, table.addRecord)
+				err = n.visitKeyspace(ctx, it, req.Keyspace, first, end, table.addRecord)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("%w: sums: %w", coord.ErrReplicaUnavailable, err)
 			}
 		}
 		all[i] = table.take()
-		if total += len(all[i]); total > maxSums {
-			return nil, fmt.Errorf("%w: more than %d sums", coord.ErrReplicaRefused, maxSums)
+		if total += len(all[i]); total+table.read >= maxSumsWork {
+			all = all[:i+1]
+			break
 		}
 	}
 	return all, n.epoch.check(req.Epoch)
@@ -102,7 +106,7 @@ func (n *Node) countTree() {
 	defer snapshot.Close()
 	errStopped := errors.New("the node was closed")
 	visits := 0
-	err := n.walk(context.Background(), snapshot, ring.Everything(), nil, func(at coord.Position, rec *record) (bool, error) {
+	err := n.walk(context.Background(), snapshot, "", ring.Everything(), nil, func(at coord.Position, rec *record) (bool, error) {
 		counted.add(at.Token, at.Tenant, 1, coord.VersionSum(at.Key, &rec.head))
 		counted.bytes += keyBytes(at.Tenant, at.Key, rec.size)
 		counted.resize(at.Tenant, liveBytes(at.Key, &rec.head, rec.size))

@@ -156,7 +156,7 @@ func TestTreeIsCompletedDuringWrites(t *testing.T) {
 		t.Fatalf("%x are left of everything", left)
 	}
 	got := table.take()
-	if err := n.walk(t.Context(), n.db, ring.Everything(), nil, table.addRecord); err != nil {
+	if err := n.walk(t.Context(), n.db, "", ring.Everything(), nil, table.addRecord); err != nil {
 		t.Fatal(err)
 	}
 	if want := table.take(); !slices.Equal(got, want) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -93,9 +95,13 @@ func scanDead(c *replicaCase) {
 // wantSums compares the checksums of spans with the result of a scan.
 func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
 	c.t.Helper()
-	got, err := c.r.Sums(context.Background(), coord.SumRequest{Spans: spans, Keyspace: keyspace})
-	if err != nil {
-		c.t.Fatal(err)
+	var got []coord.SpanSums
+	for len(got) < len(spans) {
+		some, err := c.r.Sums(context.Background(), coord.SumRequest{Spans: spans[len(got):], Keyspace: keyspace})
+		if err != nil || len(some) == 0 {
+			c.t.Fatalf("got sums of %d spans, error %v", len(some), err)
+		}
+		got = append(got, some...)
 	}
 	if len(got) != len(spans) {
 		c.t.Fatalf("got sums of %d spans, want of %d", len(got), len(spans))
@@ -117,6 +123,9 @@ func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
 				c.t.Errorf("span %x, keyspace %q: got %+v, want %+v", span, s.Keyspace, s, want[s.Keyspace])
 			}
 		}
+		if !slices.IsSortedFunc(got[i], func(a, b coord.KeyspaceSum) int { return strings.Compare(a.Keyspace, b.Keyspace) }) {
+			c.t.Errorf("span %x: the sums are not sorted by keyspace", span)
+		}
 		if len(got[i]) != len(want) {
 			c.t.Errorf("span %x: got sums of %d spaces, want of %d", span, len(got[i]), len(want))
 		}
@@ -126,6 +135,15 @@ func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
 var sumSpans = []ring.Span{
 	ring.Everything(), {First: 0, Last: 0}, {First: 0, Last: 1 << 63}, {First: 1<<63 + 1, Last: ^ring.Token(0)},
 	{First: 1<<60 + 12345, Last: 7<<60 + 98765}, {First: 1 << 61, Last: 1<<61 + 1000}, {First: 3 << 61, Last: 3<<61 + 1<<50},
+}
+
+// sumsOfManyKeyspaces asks for more sums than an answer should contain.
+func sumsOfManyKeyspaces(c *replicaCase) {
+	c.open()
+	for i := range 40 {
+		c.fill(strconv.Itoa(i), "key", 1)
+	}
+	c.wantSums(slices.Repeat([]ring.Span{ring.Everything()}, coord.MaxSumSpans/2), "")
 }
 
 func sumsOfHeld(c *replicaCase) {

@@ -37,6 +37,7 @@ var topologyCases = []struct {
 	{"a scan keeps to its span, of one keyspace or all", scanSpan},
 	{"a scan for old tombstones omits values and recent tombstones", scanDead},
 	{"sums are those of what is held", sumsOfHeld},
+	{"sums of many keyspaces", sumsOfManyKeyspaces},
 	{"equal nodes have equal sums, whatever the way there", sumsEqual},
 	{"sums after a reopening are those before", sumsReopened},
 	{"scans, sums and floors at a lower epoch are refused, at a higher one adopt it", epochOfScans},

@@ -179,34 +179,21 @@ func (cp *copying) checkpoint(ctx context.Context, last bool) error {
 // count estimates the number of keys to examine. It returns 0 if a node does
 // not answer.
 func (cp *copying) count(ctx context.Context, shifts []shift) (keys int64) {
-	for len(shifts) > 0 {
-		group := shifts[:min(len(shifts), coord.MaxSumSpans)]
-		shifts = shifts[len(group):]
-		by := map[*peer][]int{}
-		for i := range group {
-			for _, p := range group[i].asked(cp.m) {
-				if p.unavailable() == nil && p.node.ID != lostNode(cp.m) { // a replaced disk is empty
-					by[p] = append(by[p], i)
-					break
-				}
+	var stretches []stretch
+	for i := range shifts {
+		for _, p := range shifts[i].asked(cp.m) {
+			if p.unavailable() == nil && p.node.ID != lostNode(cp.m) { // a replaced disk is empty
+				stretches = append(stretches, stretch{shifts[i].Span, []*peer{p}})
+				break
 			}
 		}
-		for p, at := range by {
-			req := coord.SumRequest{Epoch: cp.v.topology.Epoch, Keyspace: cp.keyspace}
-			for _, i := range at {
-				req.Spans = append(req.Spans, group[i].Span)
-			}
-			bounded, cancel := context.WithTimeout(ctx, migrationTimeout)
-			sums, err := p.replica.Sums(bounded, req)
-			cancel()
-			if err != nil {
-				return 0
-			}
-			for _, keyspaces := range sums {
-				for _, s := range keyspaces {
-					keys += s.Keys
-				}
-			}
+	}
+	for i, answered := range newComparison(&cp.c.repairs, cp.v, new(coord.RepairProgress)).sums(ctx, stretches, cp.keyspace) {
+		if len(answered) == 0 {
+			return 0
+		}
+		for _, s := range answered[stretches[i].replicas[0]] {
+			keys += s.Keys
 		}
 	}
 	return keys

@@ -94,18 +94,13 @@ func (p *planning) run(ctx context.Context) error {
 		}
 	}
 	ranges := ring.Ranges(p.v.ring, most, p.after, most)
-	for len(ranges) > 0 {
-		batch := ranges[:min(len(ranges), repairBatch)]
-		ranges = ranges[len(batch):]
-		stretches := make([]stretch, len(batch))
-		for i := range batch {
-			stretches[i] = stretch{batch[i].Span, pick(p.v.members, batch[i].Old)}
-		}
-		all := newComparison(&p.c.repairs, p.v, new(coord.RepairProgress))
-		for i, answered := range all.sums(ctx, stretches, "") {
-			if err := p.weigh(ctx, &batch[i], stretches[i].replicas, answered); err != nil {
-				return err
-			}
+	stretches := make([]stretch, len(ranges))
+	for i := range ranges {
+		stretches[i] = stretch{ranges[i].Span, pick(p.v.members, ranges[i].Old)}
+	}
+	for i, answered := range newComparison(&p.c.repairs, p.v, new(coord.RepairProgress)).sums(ctx, stretches, "") {
+		if err := p.weigh(ctx, &ranges[i], stretches[i].replicas, answered); err != nil {
+			return err
 		}
 	}
 	return nil

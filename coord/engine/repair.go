@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -178,49 +177,6 @@ func newComparison(r *repairs, v *view, progress *coord.RepairProgress) *compari
 	return &comparison{r: r, v: v, progress: progress, silent: map[*peer]bool{}}
 }
 
-// sums fetches the checksums of each stretch from every replica that holds it.
-// The result lacks replicas that did not answer.
-func (p *comparison) sums(ctx context.Context, batch []stretch, keyspace string) []map[*peer]coord.SpanSums {
-	by := map[*peer][]int{}
-	for i := range batch {
-		for _, peer := range batch[i].replicas {
-			by[peer] = append(by[peer], i)
-		}
-	}
-	sums := make([]map[*peer]coord.SpanSums, len(batch))
-	for i := range sums {
-		sums[i] = map[*peer]coord.SpanSums{}
-	}
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	bounded, cancel := context.WithTimeout(ctx, migrationTimeout)
-	defer cancel()
-	for peer, at := range by {
-		all.Go(func() {
-			req := coord.SumRequest{Epoch: p.v.topology.Epoch, Keyspace: keyspace}
-			for _, i := range at {
-				req.Spans = append(req.Spans, batch[i].Span)
-			}
-			var answer []coord.SpanSums
-			err := peer.unavailable()
-			if err == nil {
-				answer, err = peer.replica.Sums(bounded, req)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil || len(answer) != len(at) {
-				p.silent[peer] = true
-				return
-			}
-			for n, i := range at {
-				sums[i][peer] = answer[n]
-			}
-		})
-	}
-	all.Wait()
-	return sums
-}
-
 // compare finds the stretches whose replicas differ, and repairs them.
 func (p *comparison) compare(ctx context.Context, batch []stretch) error {
 	c := p.r.c
@@ -252,46 +208,12 @@ func (p *comparison) compare(ctx context.Context, batch []stretch) error {
 	return nil
 }
 
-func keyspacesOf(answered map[*peer]coord.SpanSums) (keyspaces []string) {
-	for _, sums := range answered {
-		for _, s := range sums {
-			keyspaces = append(keyspaces, s.Keyspace)
-		}
-	}
-	slices.Sort(keyspaces)
-	return slices.Compact(keyspaces)
-}
-
-// compareSums reports whether the replicas that answered hold the same keys
-// and versions of a keyspace. Keys is the greatest number of keys that one of
-// them holds.
-func compareSums(answered map[*peer]coord.SpanSums, replicas []*peer, keyspace string) (keys int64, equal bool) {
-	equal = true
-	var seen *coord.KeyspaceSum
-	for _, p := range replicas {
-		sums, ok := answered[p]
-		if !ok {
-			continue
-		}
-		mine := coord.KeyspaceSum{Keyspace: keyspace}
-		if at := slices.IndexFunc(sums, func(s coord.KeyspaceSum) bool { return s.Keyspace == keyspace }); at >= 0 {
-			mine = sums[at]
-		}
-		keys = max(keys, mine.Keys)
-		if seen != nil && *seen != mine {
-			equal = false
-		}
-		seen = &mine
-	}
-	return keys, equal
-}
-
 // dig narrows down where replicas differ, and repairs the differences.
 func (p *comparison) dig(ctx context.Context, s stretch, t *coord.Tenant, keys int64) error {
 	if keys <= leafKeys || s.Last-s.First < splitInto {
 		// Writes that were in flight during the first comparison have arrived
 		// by now.
-		answered := p.sums(ctx, []stretch{s}, t.Keyspace)[0]
+		answered := p.firstSums(ctx, []stretch{s}, t.Keyspace, map[*peer]bool{})[0]
 		if _, equal := compareSums(answered, s.replicas, t.Keyspace); equal && len(answered) == len(s.replicas) {
 			return nil
 		}

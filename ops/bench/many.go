@@ -18,6 +18,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"google.golang.org/grpc"
+
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -157,12 +159,17 @@ func (o *manyOptions) measure(ctx context.Context, nodes int) (figures []figure,
 	add("idle: transactions in the metadata store", "/min", idle.transactions*60/seconds)
 	add("idle: topology read from and written to it", "KiB/min", idle.topology/1024*60/seconds)
 
-	repaired, err := c.spend(func() error { return c.repair(ctx) })
+	var skipped int64
+	repaired, err := c.spend(func() (err error) {
+		skipped, err = c.repair(ctx)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	add("compare all replicas: duration", "s", repaired.took.Seconds())
-	add("compare all replicas: CPU time", "s", (repaired.coordinator + repaired.storage).Seconds())
+	add("compare all replicas: duration", "ms", repaired.took.Seconds()*1000)
+	add("compare all replicas: CPU time", "ms", (repaired.coordinator+repaired.storage).Seconds()*1000)
+	add("compare all replicas: skipped ranges", "", float64(skipped))
 	var moved int64
 	joined, err := c.spend(func() (err error) { // the last address is unused until now
 		moved, err = c.join(ctx, nodes)
@@ -174,6 +181,11 @@ func (o *manyOptions) measure(ctx context.Context, nodes int) (figures []figure,
 	add("add a node: duration", "s", joined.took.Seconds())
 	add("add a node: examined keys", "", float64(moved))
 	add("add a node: CPU time per examined key", "us", (joined.coordinator+joined.storage).Seconds()*1e6/float64(max(moved, 1)))
+	scans, err := o.measureScans(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	figures = append(figures, scans...)
 	memory, err := c.coordinator.peakMemory()
 	add("peak memory of the coordinator", "MiB", float64(memory>>20))
 	return figures, err
@@ -255,20 +267,24 @@ func (o *manyOptions) createTenants(ctx context.Context, c *cluster) error {
 	return context.Cause(ctx)
 }
 
-// repair compares all replicas.
-func (c *manyCluster) repair(ctx context.Context) error {
-	stream, err := c.clients[0].RepairReplicas(ctx, &pb.RepairReplicasRequest{})
+// repair compares all replicas, and returns how many ranges it had to skip.
+func (c *manyCluster) repair(ctx context.Context) (skipped int64, err error) {
+	result, err := drain(c.clients[0].RepairReplicas(ctx, &pb.RepairReplicasRequest{}))
 	if err != nil {
-		return err
+		return 0, fmt.Errorf("compare replicas: %w", err)
 	}
-	for {
-		if _, err := stream.Recv(); err != nil {
-			if errors.Is(err, io.EOF) {
-				return nil
-			}
-			return fmt.Errorf("compare replicas: %w", err)
-		}
+	return result.GetSkipped(), nil
+}
+
+// drain returns the last message of a stream, unless opening it has failed.
+func drain[T any](stream grpc.ServerStreamingClient[T], err error) (last *T, _ error) {
+	for next := last; err == nil; next, err = stream.Recv() {
+		last = next
 	}
+	if errors.Is(err, io.EOF) {
+		return last, nil
+	}
+	return nil, err
 }
 
 // join adds a node, waits until it has its data, and returns how many keys were examined.
@@ -363,9 +379,13 @@ func printFigures(out io.Writer, nodes []int, all [][]figure) error {
 	for i, f := range all[0] {
 		fmt.Fprint(w, f.name)
 		for _, figures := range all {
-			fmt.Fprintf(w, "\t%.4g %s", figures[i].value, f.unit)
+			fmt.Fprintf(w, "\t%.1f %s", figures[i].value, f.unit)
 		}
-		fmt.Fprintf(w, "\t%.2f\n", all[len(all)-1][i].value/f.value)
+		ratio := "-"
+		if f.value != 0 {
+			ratio = fmt.Sprintf("%.2f", all[len(all)-1][i].value/f.value)
+		}
+		fmt.Fprintf(w, "\t%s\n", ratio)
 	}
 	return w.Flush()
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9/logging"
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/rpc/client"
@@ -40,6 +41,7 @@ const (
 // which determines its faults.
 func TestFaults(t *testing.T) {
 	faults := chooseFaults(t, *faultsNames)
+	logging.Disable() // the Redis driver would print every connection that fails
 	interrupted, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var total tally

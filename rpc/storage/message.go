@@ -176,16 +176,16 @@ func sumsMessage(sums []coord.SpanSums) *storagepb.SumsResponse {
 	return resp
 }
 
-// readSums decodes the sums of the given number of spans.
+// readSums decodes the answer to a request for the given number of spans.
 func readSums(resp *storagepb.SumsResponse, spans int) ([]coord.SpanSums, error) {
-	if len(resp.Sums) != spans {
-		return nil, fmt.Errorf("%w: sums of %d spans, want %d", coord.ErrCorrupt, len(resp.Sums), spans)
+	if n := len(resp.Sums); n > spans || n < min(spans, 1) {
+		return nil, fmt.Errorf("%w: sums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)
 	}
 	names := make([]string, len(resp.Keyspaces))
 	for i, name := range resp.Keyspaces {
 		names[i] = strings.Clone(name) // must not keep the message in memory
 	}
-	sums := make([]coord.SpanSums, spans)
+	sums := make([]coord.SpanSums, len(resp.Sums))
 	for i, m := range resp.Sums {
 		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Sum) {
 			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d sums", coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Sum))

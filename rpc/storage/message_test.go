@@ -31,8 +31,8 @@ func FuzzReadSums(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(got) != spans {
-			t.Fatalf("read %d spans, want %d", len(got), spans)
+		if len(got) > spans || len(got) < min(spans, 1) {
+			t.Fatalf("read %d spans, want 1 to %d", len(got), spans)
 		}
 		again, err := readSums(sumsMessage(got), spans)
 		if err != nil {

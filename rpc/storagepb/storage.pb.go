@@ -1617,7 +1617,7 @@ func (x *SumsRequest) GetKeyspace() string {
 type SumsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyspaces     []string               `protobuf:"bytes,1,rep,name=keyspaces,proto3" json:"keyspaces,omitempty"`                      // sums refer to them by index
-	Sums          []*SpanSums            `protobuf:"bytes,2,rep,name=sums,proto3" json:"sums,omitempty"`                                // one for each span, in the same order
+	Sums          []*SpanSums            `protobuf:"bytes,2,rep,name=sums,proto3" json:"sums,omitempty"`                                // of the first spans, in the same order; at least one
 	StaleEpoch    uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // as in ScanResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
