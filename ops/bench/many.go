@@ -120,6 +120,7 @@ func (o *manyOptions) measure(ctx context.Context, nodes int) (figures []figure,
 	if _, err := o.load.fill(ctx, c.cluster, o.count); err != nil {
 		return nil, err
 	}
+	fmt.Fprintln(os.Stderr, "bench: measuring")
 	for _, perNode := range []bool{false, true} {
 		l, name := o.load, "equal load"
 		if perNode {

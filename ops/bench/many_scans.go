@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -35,6 +36,7 @@ func (o *manyOptions) measureScans(ctx context.Context, c *manyCluster) (figures
 			return err
 		}},
 	} {
+		fmt.Fprintln(os.Stderr, "bench:", scan.name)
 		s, err := c.spend(scan.do)
 		if err != nil {
 			return nil, err

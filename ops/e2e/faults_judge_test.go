@@ -402,7 +402,7 @@ func (t *tally) add(r *round) {
 		if r.excused(f) {
 			continue
 		}
-		if _, outcome := infoOf(f.err); f.conditional && outcome == string(client.InDoubt) {
+		if _, outcome := infoOf(f.err); f.conditional && outcome == string(client.InDoubt) && strings.Contains(f.err.Error(), "other clients have changed the key") {
 			// It met other writes of the key, which leave no trace of it.
 			t.undecided++
 			continue
