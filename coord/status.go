@@ -26,6 +26,7 @@ type ChoreStats struct {
 type RepairStats struct {
 	Compared int64 // spans
 	Differed int64 // spans that differed
+	Skipped  int64 // spans for which a replica did not answer
 	Repaired int64 // keys
 	Bytes    int64 // of their values
 	Rounds   int64 // comparisons of all data

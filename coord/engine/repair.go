@@ -23,6 +23,7 @@ type repairs struct {
 
 	compared atomic.Int64
 	differed atomic.Int64
+	skipped  atomic.Int64
 	repaired atomic.Int64
 	bytes    atomic.Int64
 	rounds   atomic.Int64
@@ -186,6 +187,7 @@ func (p *comparison) compare(ctx context.Context, batch []stretch) error {
 		p.r.compared.Add(1)
 		if len(answered) < len(s.replicas) {
 			p.progress.Skipped++
+			p.r.skipped.Add(1)
 		}
 		for _, keyspace := range keyspacesOf(answered) {
 			tenant, err := c.tenantOf(ctx, p.v, keyspace)
@@ -255,6 +257,7 @@ func (p *comparison) reconcile(ctx context.Context, s stretch, t *coord.Tenant) 
 		}
 		if len(answers) < 2 {
 			p.progress.Skipped++
+			p.r.skipped.Add(1)
 			return ctx.Err()
 		}
 		stale := (*coord.StaleRingError)(nil)

@@ -26,7 +26,8 @@ func (c *Coordinator) chored() coord.ChoreStats {
 		KeysCopied:  c.migrations.keys.Load(),
 		BytesCopied: c.migrations.bytes.Load(),
 		Repairs: coord.RepairStats{
-			Compared: r.compared.Load(), Differed: r.differed.Load(), Repaired: r.repaired.Load(), Bytes: r.bytes.Load(), Rounds: r.rounds.Load(),
+			Compared: r.compared.Load(), Differed: r.differed.Load(), Skipped: r.skipped.Load(),
+			Repaired: r.repaired.Load(), Bytes: r.bytes.Load(), Rounds: r.rounds.Load(),
 		},
 		Forgotten: c.collector.collected.Load(),
 	}

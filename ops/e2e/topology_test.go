@@ -145,6 +145,9 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 		}
 		return nil
 	})
+	if out, _, code := c.command("repair"); code != 1 || metric(t, c.process, "coordinator_repair_spans_skipped_total") == 0 {
+		t.Errorf("a repair without storage-3 ended with %d, %q; want 1, and skipped ranges in the metrics", code, out)
+	}
 	c.restart(2)
 	began := time.Now()
 	eventually(t, 2*time.Minute, func() error {

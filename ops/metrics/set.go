@@ -209,6 +209,8 @@ func (s *Set) addChores() {
 		func(c coord.ChoreStats) int64 { return c.Repairs.Compared })
 	counter("coordinator_repair_spans_differed_total", "Ranges in which replicas differed.",
 		func(c coord.ChoreStats) int64 { return c.Repairs.Differed })
+	counter("coordinator_repair_spans_skipped_total", "Ranges that were not compared completely, because a replica did not answer.",
+		func(c coord.ChoreStats) int64 { return c.Repairs.Skipped })
 	counter("coordinator_repair_keys_total", "Keys repaired by comparing replicas.",
 		func(c coord.ChoreStats) int64 { return c.Repairs.Repaired })
 	counter("coordinator_tombstones_forgotten_total", "Tombstones and expired values removed from all replicas.",
