@@ -74,6 +74,15 @@ type failure struct {
 	err          error
 }
 
+// undecided reports whether a conditional write is in doubt because the key has changed since
+// its first attempt. The coordinator finds that out, or the client when it tries again. No
+// waiting would help: a plain write leaves no trace of the changes before it.
+func (f *failure) undecided() bool {
+	_, outcome := infoOf(f.err)
+	return f.conditional && outcome == string(client.InDoubt) &&
+		(errors.Is(f.err, client.ErrConditionNotMet) || strings.Contains(f.err.Error(), "other clients have changed the key"))
+}
+
 func newRound(b *testbed, faults []fault, seed uint64) *round {
 	return &round{testbed: b, seed: seed, faults: faults, once: map[string]string{},
 		seen: &history{operations: map[string][]porcupine.Operation{}, observed: map[string]bool{}, began: time.Now()}}
@@ -402,8 +411,7 @@ func (t *tally) add(r *round) {
 		if r.excused(f) {
 			continue
 		}
-		if _, outcome := infoOf(f.err); f.conditional && outcome == string(client.InDoubt) && strings.Contains(f.err.Error(), "other clients have changed the key") {
-			// It met other writes of the key, which leave no trace of it.
+		if f.undecided() {
 			t.undecided++
 			continue
 		}
