@@ -76,13 +76,14 @@ func (s *session) acquire(ctx context.Context, nodeID string) (*holding, string,
 	// These belong to the session's goroutine until do has returned nil.
 	var h *holding
 	var holder string
+	abandoned := ctx.Err
 	err := s.do(ctx, &request{
 		run: func(ctx context.Context, conn *pgx.Conn) (err error) {
 			if nodeID == coord.AutoNodeID {
-				h, err = s.takeFree(ctx, conn)
+				h, err = s.takeFree(ctx, conn, abandoned)
 				return err
 			}
-			if h, err = s.take(ctx, conn, nodeID); h == nil && err == nil {
+			if h, err = s.take(ctx, conn, nodeID, abandoned); h == nil && err == nil {
 				holder, err = describeHolder(ctx, conn, nodeID)
 			}
 			return err
@@ -101,9 +102,9 @@ func (s *session) acquire(ctx context.Context, nodeID string) (*holding, string,
 
 // takeFree takes the lowest free id. Processes that look at the same time get
 // different ids.
-func (s *session) takeFree(ctx context.Context, conn *pgx.Conn) (*holding, error) {
+func (s *session) takeFree(ctx context.Context, conn *pgx.Conn, abandoned func() error) (*holding, error) {
 	for n := 1; ; n++ {
-		h, err := s.take(ctx, conn, fmt.Sprintf("coordinator-%d", n))
+		h, err := s.take(ctx, conn, fmt.Sprintf("coordinator-%d", n), abandoned)
 		if h != nil || err != nil {
 			return h, err
 		}
@@ -111,12 +112,18 @@ func (s *session) takeFree(ctx context.Context, conn *pgx.Conn) (*holding, error
 }
 
 // take locks an id and counts its incarnation up. It returns nil if the id is held.
-func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string) (*holding, error) {
+// Abandoned returns an error once the caller has given up.
+func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string, abandoned func() error) (*holding, error) {
 	if s.held[nodeID] != nil {
 		return nil, nil // the same connection could lock it twice
 	}
 	h := &holding{nodeID: nodeID, key: lockKey("node id", s.store, nodeID), lost: make(chan struct{})}
 	if err := s.lock(ctx, conn, h); err != nil || !h.locked {
+		return nil, err
+	}
+	if err := abandoned(); err != nil {
+		// A new incarnation would take the id from a holder that is only reconnecting.
+		s.giveBack(ctx, conn, h)
 		return nil, err
 	}
 	host, err := os.Hostname()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/conformance"
 )
 
 // listen watches until the test ends and returns the changes after the initial Lost.
@@ -122,11 +123,7 @@ func TestServerRestarts(t *testing.T) {
 		wantChange(t, changes, coord.Change{Topology: true})
 		// The id is still the first one's, with its incarnation; the other, that
 		// was released meanwhile, is free.
-		short, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
-		if _, err := other.AcquireIdentity(short, "c1"); !errors.Is(err, coord.ErrNodeIDTaken) {
-			t.Errorf("after the server was %s another acquires the id that is held: %v", what, err)
-		}
-		cancel()
+		conformance.WantTaken(t, other, "c1")
 		free := must(other.AcquireIdentity(ctx, "c2"))(t)
 		if err := free.Release(); err != nil {
 			t.Error(err)
@@ -199,11 +196,7 @@ func TestIdentityTakenMeanwhile(t *testing.T) {
 				t.Errorf("release of a lost id: %v", err)
 			}
 			if keeps {
-				short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-				defer cancel()
-				if _, err := former.AcquireIdentity(short, "c1"); !errors.Is(err, coord.ErrNodeIDTaken) {
-					t.Errorf("after the release of a lost id: got %v, want ErrNodeIDTaken", err)
-				}
+				conformance.WantTaken(t, former, "c1")
 			}
 		})
 	}
@@ -230,6 +223,7 @@ type wire struct {
 	mu       sync.Mutex
 	near     []net.Conn
 	refuse   atomic.Int64 // how many more connections are closed at once
+	before   chan func()  // runs before the next bytes reach the far side
 	group    sync.WaitGroup
 	ended    chan struct{}
 }
@@ -240,7 +234,7 @@ func newWire(t *testing.T, to string) *wire {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &wire{listener: listener, to: to, ended: make(chan struct{})}
+	w := &wire{listener: listener, to: to, before: make(chan func(), 1), ended: make(chan struct{})}
 	w.group.Go(w.accept)
 	t.Cleanup(func() {
 		close(w.ended)
@@ -275,11 +269,21 @@ func (w *wire) accept() {
 		})
 		w.group.Go(func() {
 			// The far side does not notice that the near side has closed.
-			_, _ = io.Copy(far, near)
+			_, _ = io.Copy(io.MultiWriter(w, far), near)
 			<-w.ended
 			_ = far.Close()
 		})
 	}
+}
+
+// Write sees the bytes for the far side before they are sent.
+func (w *wire) Write(p []byte) (int, error) {
+	select {
+	case run := <-w.before:
+		run()
+	default:
+	}
+	return len(p), nil
 }
 
 // cut closes all connections. New ones are forwarded.
@@ -310,13 +314,32 @@ func TestConnectionCut(t *testing.T) {
 		t.Error("the id is lost, though only its former holder's connection was in the way")
 	}
 	other := opened(t, Options{URL: address})
-	short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	if _, err := other.AcquireIdentity(short, "c1"); !errors.Is(err, coord.ErrNodeIDTaken) {
-		t.Errorf("another acquires the id: %v", err)
-	}
+	conformance.WantTaken(t, other, "c1")
 	must(s.CreateTenant(t.Context(), "again", 3, 0))(t)
 	wantChange(t, changes, coord.Change{Tenant: "again"})
+}
+
+// The caller gives up while its attempt is on the way, and then the id becomes free.
+func TestAbandonedAttemptLeavesTheIdentity(t *testing.T) {
+	server := postgrestest.Shared(t)
+	address := server.Database(t)
+	held := must(opened(t, Options{URL: address}).AcquireIdentity(t.Context(), "c1"))(t)
+	w := newWire(t, server.Address())
+	s := opened(t, Options{URL: changed(t, address, func(u *url.URL) { u.Host = w.listener.Addr().String() })})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	w.before <- func() {
+		cancel()
+		if err := held.Release(); err != nil {
+			t.Error(err)
+		}
+	}
+	if got, err := s.AcquireIdentity(ctx, "c1"); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the abandoned attempt: %+v, %v", got.Writer, err)
+	}
+	if next := must(s.AcquireIdentity(t.Context(), "c1"))(t); next.Writer.Incarnation != 2 {
+		t.Errorf("the second holder has incarnation %d", next.Writer.Incarnation)
+	}
 }
 
 // Calls wait for a server that cannot be reached for a moment.

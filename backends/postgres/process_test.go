@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/conformance"
 )
 
 // childURL is the environment variable that makes the test binary act as a coordinator:
@@ -92,14 +93,9 @@ func TestKilledHolderFreesItsID(t *testing.T) {
 	if _, id = startChild(t, address, coord.AutoNodeID); id != "coordinator-2" {
 		t.Fatalf("the second process has %s", id)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	_, err := s.AcquireIdentity(ctx, "coordinator-1")
-	if !errors.Is(err, coord.ErrNodeIDTaken) {
-		t.Fatalf("while another process holds the id: got %v, want ErrNodeIDTaken", err)
-	}
-	if name := "process " + strconv.Itoa(first.Process.Pid); !strings.Contains(err.Error(), name) {
-		t.Errorf("%q does not name %s", err, name)
+	refusal := conformance.WantTaken(t, s, "coordinator-1")
+	if name := "process " + strconv.Itoa(first.Process.Pid); !strings.Contains(refusal, name) {
+		t.Errorf("%q does not name %s", refusal, name)
 	}
 	if err := first.Process.Kill(); err != nil {
 		t.Fatal(err)

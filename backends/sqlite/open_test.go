@@ -16,6 +16,7 @@ import (
 
 	"github.com/gofrs/flock"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/conformance"
 )
 
 func TestOpenSettings(t *testing.T) {
@@ -78,11 +79,7 @@ func TestOpenBySymbolicLink(t *testing.T) {
 		}
 	}
 	for _, path := range []string{filepath.Join(links, "file.db"), filepath.Join(links, "dir", "m.db")} {
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		if _, err := opened(t, Options{Path: path}).AcquireIdentity(ctx, "c1"); !errors.Is(err, coord.ErrNodeIDTaken) {
-			t.Errorf("acquire through %s: got %v, want ErrNodeIDTaken", path, err)
-		}
-		cancel()
+		conformance.WantTaken(t, opened(t, Options{Path: path}), "c1")
 	}
 	if err := identity.Release(); err != nil {
 		t.Error(err)

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/conformance"
 )
 
 // childPath is the environment variable that makes the test binary act as a coordinator:
@@ -105,14 +105,9 @@ func TestKilledHolderFreesItsID(t *testing.T) {
 		t.Fatalf("the holder's incarnation is %d, %v; want 1", incarnation, err)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	_, err := s.AcquireIdentity(ctx, "c1")
-	if !errors.Is(err, coord.ErrNodeIDTaken) {
-		t.Fatalf("while another process holds the id: got %v, want ErrNodeIDTaken", err)
-	}
-	if name := "process " + strconv.Itoa(holder.Process.Pid); !strings.Contains(err.Error(), name) {
-		t.Errorf("%q does not name %s", err, name)
+	refusal := conformance.WantTaken(t, s, "c1")
+	if name := "process " + strconv.Itoa(holder.Process.Pid); !strings.Contains(refusal, name) {
+		t.Errorf("%q does not name %s", refusal, name)
 	}
 	var group sync.WaitGroup
 	group.Go(func() {

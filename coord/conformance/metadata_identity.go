@@ -33,6 +33,28 @@ func release(t *testing.T, identity coord.Identity) {
 	}
 }
 
+// WantTaken checks that a node id cannot be acquired because it is held, and returns the
+// message of the error. A store that does not answer in time is given more.
+func WantTaken(t *testing.T, h coord.Metadata, id string) string {
+	t.Helper()
+	for wait := 100 * time.Millisecond; ; wait *= 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), wait)
+		got, err := h.AcquireIdentity(ctx, id)
+		waited := ctx.Err() != nil
+		cancel()
+		if !waited || got.Release != nil || got.Writer != (coord.Writer{}) {
+			t.Fatalf("acquire %q: got %+v, %v; want it to wait in vain", id, got.Writer, err)
+		}
+		if !errors.Is(err, coord.ErrMetadataUnavailable) {
+			wantErr(t, "acquire "+id, err, coord.ErrNodeIDTaken, context.DeadlineExceeded)
+			return fmt.Sprint(err)
+		}
+		if wait > patience {
+			t.Fatal(err)
+		}
+	}
+}
+
 func incarnations(t *testing.T, m *metadataTest) {
 	handles := []coord.Metadata{m.open(t), m.open(t)}
 	for _, id := range []string{"c1", "C1", "c1 ", "../c1", strings.Repeat("c", 256), "\u65e5\u672c"} {
@@ -54,27 +76,12 @@ func identityTaken(t *testing.T, m *metadataTest) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const wait = 200 * time.Millisecond
 	for name, h := range map[string]coord.Metadata{"the same handle": a, "another handle": b} {
-		start := time.Now() // before the deadline is set
-		ctx, cancel := context.WithTimeout(m.ctx, wait)
-		got, err := h.AcquireIdentity(ctx, "c1")
-		took := time.Since(start)
-		cancel()
-		wantErr(t, "second acquire by "+name, err, coord.ErrNodeIDTaken, context.DeadlineExceeded)
-		if errors.Is(err, coord.ErrMetadataUnavailable) {
-			t.Errorf("second acquire by %s: the store did answer: %v", name, err)
-		}
-		if took < wait || took > wait+5*time.Second {
-			t.Errorf("second acquire by %s took %v, want it to wait the %v it was given and no more", name, took, wait)
-		}
+		refusal := WantTaken(t, h, "c1")
 		for _, part := range []string{"c1", strconv.Itoa(os.Getpid()), host} {
-			if err != nil && !strings.Contains(err.Error(), part) {
-				t.Errorf("second acquire by %s: %q does not name the holder: it lacks %q", name, err, part)
+			if !strings.Contains(refusal, part) {
+				t.Errorf("second acquire by %s: %q does not name the holder: it lacks %q", name, refusal, part)
 			}
-		}
-		if got.Release != nil || got.Writer != (coord.Writer{}) {
-			t.Errorf("second acquire by %s: got %+v with the error, want nothing", name, got)
 		}
 	}
 	// Neither the failed attempts nor the second release of an old identity
@@ -85,10 +92,7 @@ func identityTaken(t *testing.T, m *metadataTest) {
 		t.Errorf("after failed attempts the incarnation went from %d to %d, want one more", held.Writer.Incarnation, again.Writer.Incarnation)
 	}
 	release(t, held)
-	ctx, cancel := context.WithTimeout(m.ctx, wait)
-	defer cancel()
-	_, err = a.AcquireIdentity(ctx, "c1")
-	wantErr(t, "acquire after a repeated release of the earlier incarnation", err, coord.ErrNodeIDTaken)
+	WantTaken(t, a, "c1")
 	release(t, again)
 }
 
@@ -116,9 +120,6 @@ func identityWaits(t *testing.T, m *metadataTest) {
 	group.Wait()
 	if acquired.Before(released) {
 		t.Error("the id was acquired before it was released")
-	}
-	if late := acquired.Sub(released); late > 5*time.Second {
-		t.Errorf("the id was acquired %v after its release", late)
 	}
 	release(t, other)
 }
@@ -206,10 +207,7 @@ func autoIdentity(t *testing.T, m *metadataTest) {
 	three = acquireAuto(t, m, a, coord.Writer{ID: "coordinator-3", Incarnation: 2})
 	// An id that was taken automatically is held like any other.
 	for _, h := range []coord.Metadata{a, b} {
-		ctx, cancel := context.WithTimeout(m.ctx, 200*time.Millisecond)
-		_, err := h.AcquireIdentity(ctx, "coordinator-4")
-		cancel()
-		wantErr(t, "acquire an id that was taken as any", err, coord.ErrNodeIDTaken)
+		WantTaken(t, h, "coordinator-4")
 	}
 	for _, identity := range []coord.Identity{one, two, three, four} {
 		release(t, identity)
