@@ -65,7 +65,7 @@ func TestServerRestarts(t *testing.T) {
 	must(t, server.Restart())
 	group.Wait()
 
-	opts.Timeout = 300 * time.Millisecond
+	opts.Timeout = 2 * time.Second
 	hasty := open(t, opts)
 	must(t, server.Kill())
 	refused(t, func() error {
@@ -82,6 +82,26 @@ func TestServerRestarts(t *testing.T) {
 	if must(t, err); record.State != coord.RecordMinted {
 		t.Errorf("the record of before the crash is in state %d, want minted", record.State)
 	}
+}
+
+func TestCallThatEndsWhileItWaitsHasTheReason(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Options{})
+	must(t, server.Stop())
+	opts := on(server)
+	opts.Timeout = recoveryTimeout
+	s := open(t, opts)
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		defer cancel()
+		for s.count.roundTrips.Load() < 2 && ctx.Err() == nil {
+			time.Sleep(time.Millisecond)
+		}
+	}()
+	if err := s.mint(ctx, 1); !errors.Is(err, context.Canceled) || !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("got %v, want the context's error and the reason", err)
+	}
+	must(t, server.Restart())
 }
 
 func TestOpenNeedsNoServer(t *testing.T) {

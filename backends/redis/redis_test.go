@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	driver "github.com/redis/go-redis/v9"
 	"go.uber.org/goleak"
 
 	"github.com/pairdb/coordinator/backends/redistest"
@@ -72,12 +73,35 @@ func (s *Store) mint(ctx context.Context, n int) error {
 	return err
 }
 
+// advance lets time pass for the records of a store. The clock is the server's; moving every
+// end is the same.
+func advance(t *testing.T, opts Options, d time.Duration) {
+	shorten := func(ctx context.Context, server *driver.Client) error {
+		keys, err := server.Keys(ctx, opts.KeyPrefix+"*").Result()
+		for _, key := range keys {
+			left, failure := server.PTTL(ctx, key).Result()
+			if left > 0 { // a record without an end must stay
+				failure = server.PExpire(ctx, key, left-d).Err()
+			}
+			err = errors.Join(err, failure)
+		}
+		return err
+	}
+	client := open(t, opts).client
+	if cluster, ok := client.(*driver.ClusterClient); ok {
+		must(t, cluster.ForEachMaster(t.Context(), shorten))
+	} else {
+		must(t, shorten(t.Context(), client.(*driver.Client)))
+	}
+}
+
 func suite(opts Options) conformance.IdempotencySuite {
 	return conformance.IdempotencySuite{
 		Open: func(t *testing.T, ttl time.Duration) (coord.Idempotency, func(time.Duration)) {
 			opts := opts
 			opts.TTL = ttl
-			return open(t, opts), time.Sleep
+			s := open(t, opts)
+			return s, func(d time.Duration) { advance(t, s.opts, d) }
 		},
 		Peer: func(t *testing.T, store coord.Idempotency) coord.Idempotency {
 			return open(t, store.(*Store).opts)
@@ -86,9 +110,6 @@ func suite(opts Options) conformance.IdempotencySuite {
 			must(t, store.Close())
 			return open(t, store.(*Store).opts)
 		},
-		// Real time passes: long enough for a few steps on a busy machine.
-		Lease: 200 * time.Millisecond,
-		TTL:   time.Second,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"sync/atomic"
 	"time"
 
 	driver "github.com/redis/go-redis/v9"
@@ -46,6 +47,7 @@ type step struct {
 	done   chan struct{}
 	reply  any
 	err    error
+	absent atomic.Pointer[error] // why an earlier attempt has not reached the server
 
 	tries int
 	whole bool // send the script instead of its digest
@@ -77,6 +79,9 @@ func (s *Store) do(ctx context.Context, script *script, key *coord.KeyedRequest,
 		}
 	}
 	if err != nil {
+		if absent := st.absent.Load(); absent != nil && ctx.Err() != nil {
+			err = fmt.Errorf("%w; before: %w", err, *absent)
+		}
 		return nil, s.unavailable(script.name+" idempotency record", err)
 	}
 	return st.reply, nil
@@ -162,6 +167,7 @@ func (s *Store) settle(steps []*step) (again []*step, pause bool) {
 			continue
 		case isAbsent(st.err):
 			if st.timeLeft() > answerMargin {
+				st.absent.Store(new(st.err))
 				again = append(again, st)
 				pause = true
 				continue

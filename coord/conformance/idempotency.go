@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -17,7 +16,7 @@ import (
 type IdempotencySuite struct {
 	// Open returns an empty store that keeps records for ttl, and closes it at
 	// the end of the test. Advance lets time pass for the store: it moves the
-	// store's clock, or waits.
+	// store's clock, or the ends of its records.
 	Open func(t *testing.T, ttl time.Duration) (store coord.Idempotency, advance func(time.Duration))
 	// Peer opens the same store as another coordinator does, and closes it at
 	// the end of the test. It is nil if only one process can use the store.
@@ -25,21 +24,15 @@ type IdempotencySuite struct {
 	// Reopen closes a store of Open and returns one with the same data and
 	// clock. It is nil if the data does not survive.
 	Reopen func(t *testing.T, store coord.Idempotency) coord.Idempotency
-	// Lease and TTL are the durations that the suite uses. Their defaults are
-	// 1 minute and 1 hour. If Advance waits, they can be shorter. Lease must
-	// still be long enough for a few operations, and TTL at least 5 times
-	// Lease.
-	Lease, TTL time.Duration
 }
+
+const (
+	recordLease = time.Minute
+	recordTTL   = time.Hour
+)
 
 // Idempotency checks everything that coord.Idempotency promises.
 func Idempotency(t *testing.T, suite IdempotencySuite) {
-	if suite.Lease == 0 {
-		suite.Lease = time.Minute
-	}
-	if suite.TTL == 0 {
-		suite.TTL = time.Hour
-	}
 	for _, c := range []struct {
 		name string
 		run  func(*recordCase)
@@ -78,7 +71,7 @@ func Idempotency(t *testing.T, suite IdempotencySuite) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cc := &recordCase{t: t, suite: suite, ctx: t.Context()}
-			cc.store, cc.advance = suite.Open(t, suite.TTL)
+			cc.store, cc.advance = suite.Open(t, recordTTL)
 			c.run(cc)
 		})
 	}
@@ -106,7 +99,7 @@ func minted(n int) coord.Head {
 
 func (c *recordCase) reserveKey(key coord.KeyedRequest, attempt int) coord.IdempotencyRecord {
 	c.t.Helper()
-	record, err := c.store.Reserve(c.ctx, key, fingerprint(attempt), attemptID(attempt), c.suite.Lease)
+	record, err := c.store.Reserve(c.ctx, key, fingerprint(attempt), attemptID(attempt), recordLease)
 	if err != nil {
 		c.t.Fatalf("reserve: %v", err)
 	}
@@ -213,29 +206,18 @@ func reserveAgain(c *recordCase) {
 
 func leaseEnds(c *recordCase) {
 	c.reserve(1)
-	c.advance(c.suite.Lease + c.suite.Lease/10)
+	c.advance(recordLease + recordLease/10)
 	c.standsNot(2)
 	c.stands(reserved(2))
 }
 
 func leaseNotProlonged(c *recordCase) {
-	for n := range 10 {
-		key := recorded
-		key.IdempotencyKey = strconv.Itoa(n)
-		began := time.Now()
-		c.reserveKey(key, 1)
-		c.advance(c.suite.Lease * 6 / 10)
-		c.reserveKey(key, 1)
-		c.reserveKey(key, 2)
-		// If Advance waits, it may have waited too long. An attempt after the
-		// end of the lease would create a new reservation.
-		if time.Since(began) < c.suite.Lease {
-			c.advance(c.suite.Lease * 6 / 10)
-			c.want(c.reserveKey(key, 3), reserved(3))
-			return
-		}
-	}
-	c.t.Error("part of a lease took longer than all of it, each time")
+	c.reserve(1)
+	c.advance(recordLease * 6 / 10)
+	c.reserve(1)
+	c.reserve(2)
+	c.advance(recordLease * 6 / 10)
+	c.want(c.reserve(3), reserved(3))
 }
 
 func mintDecides(c *recordCase) {
@@ -273,14 +255,14 @@ func mintOtherVersion(c *recordCase) {
 
 func mintAfterLease(c *recordCase) {
 	c.reserve(1)
-	c.advance(c.suite.Lease + c.suite.Lease/10)
+	c.advance(recordLease + recordLease/10)
 	c.want(c.mint(1, minted(1)), coord.IdempotencyRecord{})
 	c.standsNot(2)
 }
 
 func mintAfterTakeover(c *recordCase) {
 	c.reserve(1)
-	c.advance(c.suite.Lease + c.suite.Lease/10)
+	c.advance(recordLease + recordLease/10)
 	c.standsNot(2)
 	c.want(c.mint(1, minted(1)), reserved(2))
 	c.want(c.mint(2, minted(2)), mintedRecord(2, minted(2)))
@@ -290,7 +272,7 @@ func mintAfterTakeover(c *recordCase) {
 func mintedOutlivesLease(c *recordCase) {
 	c.reserve(1)
 	c.mint(1, minted(1))
-	c.advance(c.suite.Lease * 2)
+	c.advance(recordLease * 2)
 	c.stands(mintedRecord(1, minted(1)))
 	c.want(c.mint(1, minted(1)), mintedRecord(1, minted(1)))
 }
@@ -298,7 +280,7 @@ func mintedOutlivesLease(c *recordCase) {
 func mintedEnds(c *recordCase) {
 	c.reserve(1)
 	c.mint(1, minted(1))
-	c.advance(c.suite.TTL + c.suite.TTL/10)
+	c.advance(recordTTL + recordTTL/10)
 	c.want(c.mint(1, minted(1)), coord.IdempotencyRecord{})
 	c.standsNot(2)
 }
@@ -342,10 +324,10 @@ func completeWithoutMint(c *recordCase) {
 func completeKeepsTTL(c *recordCase) {
 	c.reserve(1)
 	c.mint(1, minted(1))
-	c.advance(c.suite.TTL * 6 / 10)
+	c.advance(recordTTL * 6 / 10)
 	c.complete(minted(1), coord.One)
 	c.stands(doneRecord(1, minted(1), coord.One))
-	c.advance(c.suite.TTL * 6 / 10)
+	c.advance(recordTTL * 6 / 10)
 	c.complete(minted(1), coord.All)
 	c.standsNot(2)
 }
@@ -448,7 +430,7 @@ func (c *recordCase) concurrently(n int, call func(attempt int) (coord.Idempoten
 
 func concurrentReserves(c *recordCase) {
 	records := c.concurrently(64, func(attempt int) (coord.IdempotencyRecord, error) {
-		return c.store.Reserve(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), c.suite.Lease)
+		return c.store.Reserve(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), recordLease)
 	})
 	owners := 0
 	for i, record := range records {
@@ -488,7 +470,7 @@ func concurrentMints(c *recordCase) {
 func contextEnded(c *recordCase) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	cancel()
-	_, err := c.store.Reserve(ctx, recorded, fingerprint(1), attemptID(1), c.suite.Lease)
+	_, err := c.store.Reserve(ctx, recorded, fingerprint(1), attemptID(1), recordLease)
 	if !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		c.t.Errorf("reserve: got error %v, want ErrIdempotencyUnavailable", err)
 	}
@@ -531,6 +513,6 @@ func reopenKeepsRecords(c *recordCase) {
 	c.complete(minted(1), coord.Quorum)
 	c.store = c.suite.Reopen(c.t, c.store)
 	c.stands(doneRecord(1, minted(1), coord.Quorum))
-	c.advance(c.suite.TTL + c.suite.TTL/10)
+	c.advance(recordTTL + recordTTL/10)
 	c.standsNot(2)
 }
