@@ -3,6 +3,7 @@ package e2e
 import (
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/net/http2"
@@ -54,5 +55,23 @@ func TestClientsCannotTakeAllDescriptors(t *testing.T) {
 	}
 	if _, errs, code := dev.command("put", "k", "v"); code != 0 {
 		t.Errorf("after the clients have left: %s", errs)
+	}
+}
+
+// Connections that arrive all at once do not take the descriptors even for a moment. A storage
+// node would end if it could not create a file just then.
+func TestBurstOfConnectionsLeavesDescriptors(t *testing.T) {
+	node := startProgram(t, "/bin/sh", servingLine, "-c", `ulimit -n 64 && GOMAXPROCS=1 exec "$0" "$@"`,
+		binary, "storage", "-id", "n1", "-data", t.TempDir(), "-listen", "127.0.0.1:0")
+	must(t, node.cmd.Process.Signal(syscall.SIGSTOP))
+	defer connect(t, node.grpc, 100)()
+	last, err := net.Dial("tcp", node.grpc)
+	must(t, err)
+	defer last.Close()
+	must(t, node.cmd.Process.Signal(syscall.SIGCONT))
+	_, _ = last.Read(make([]byte, 1)) // returns when the node has reached the last connection
+	node.kill()
+	if strings.Contains(node.output(), "too many open files") {
+		t.Error("the node ran out of descriptors")
 	}
 }

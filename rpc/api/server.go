@@ -211,7 +211,7 @@ func (s *Server) register(desc grpc.ServiceDesc) error {
 
 // Serve accepts connections until Stop is called, and then returns nil.
 func (s *Server) Serve(lis net.Listener) error {
-	if err := s.grpc.Serve(lis); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+	if err := s.grpc.Serve(s.connections.Limit(lis)); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return fmt.Errorf("serve gRPC on %s: %w", lis.Addr(), err)
 	}
 	return nil

@@ -125,7 +125,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 
 // Serve accepts connections until Stop, and then returns nil.
 func (s *Server) Serve(lis net.Listener) error {
-	if err := s.grpc.Serve(lis); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+	if err := s.grpc.Serve(s.connections.Limit(lis)); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return fmt.Errorf("serve storage gRPC on %s: %w", lis.Addr(), err)
 	}
 	return nil

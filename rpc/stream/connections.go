@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -27,11 +26,33 @@ func (c *Connections) Open() int { return int(c.open.Load()) }
 // Refused returns the number of connections that were closed because of the limit.
 func (c *Connections) Refused() int64 { return c.refused.Load() }
 
-// Secure returns server credentials that apply the limit before each handshake
-// of tls. Without tls, connections are plaintext.
+// Limit returns a listener that closes a connection beyond the limit before it accepts
+// the next one, so that a burst cannot take all file descriptors. Its server must use
+// the credentials of Secure.
+func (c *Connections) Limit(l net.Listener) net.Listener { return &limitedListener{l, c} }
+
+type limitedListener struct {
+	net.Listener
+	connections *Connections
+}
+
+func (l *limitedListener) Accept() (net.Conn, error) {
+	for c := l.connections; ; {
+		conn, err := l.Listener.Accept()
+		if err != nil || c.open.Add(1) <= c.max {
+			return conn, err
+		}
+		c.open.Add(-1)
+		c.refused.Add(1)
+		_ = conn.Close() // nothing was written
+	}
+}
+
+// Secure returns server credentials that notice when a connection from Limit ends.
+// Without tls, connections are plaintext.
 //
-// Credentials count connections, and not a listener: gRPC sets TCP_USER_TIMEOUT
-// only if the listener returns a *net.TCPConn.
+// The listener cannot notice it: gRPC sets TCP_USER_TIMEOUT only if the listener
+// returns a *net.TCPConn.
 func (c *Connections) Secure(tls credentials.TransportCredentials) credentials.TransportCredentials {
 	if tls == nil {
 		tls = insecure.NewCredentials()
@@ -44,13 +65,8 @@ type countingCredentials struct {
 	connections *Connections
 }
 
-// ServerHandshake returns an error for a connection beyond the limit; gRPC then closes it.
+// ServerHandshake stops counting a connection whose handshake fails; gRPC then closes it.
 func (c *countingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	if n := c.connections.open.Add(1); n > c.connections.max {
-		c.connections.open.Add(-1)
-		c.connections.refused.Add(1)
-		return nil, nil, fmt.Errorf("%d connections are open, which is the limit", n-1)
-	}
 	conn, info, err := c.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
 		c.connections.open.Add(-1)

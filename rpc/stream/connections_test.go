@@ -27,7 +27,7 @@ func startHealth(t *testing.T, lis net.Listener, connections *Connections, more 
 	server := grpc.NewServer(append(ServerOptions(connections.Secure(nil)), more...)...)
 	grpc_health_v1.RegisterHealthServer(server, health.NewServer())
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(lis) }()
+	go func() { served <- server.Serve(connections.Limit(lis)) }()
 	t.Cleanup(func() {
 		server.Stop()
 		if err := <-served; err != nil {
