@@ -303,10 +303,7 @@ func TestDeadlineOfTheCoordinator(t *testing.T) {
 }
 
 func TestDeadlinesAndCancellation(t *testing.T) {
-	e := newEngine()
-	e.hold = make(chan struct{})
-	address, _ := serve(t, e, "", nil)
-	defer close(e.hold)
+	_, address := serveHeld(t)
 	for name, opts := range map[string]client.Options{
 		"of the context": {}, "of the options": {Timeout: 50 * time.Millisecond},
 	} {
@@ -330,10 +327,14 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 		})
 	}
 	t.Run("canceled", func(t *testing.T) {
+		e, address := serveHeld(t)
 		c := dial(t, address, client.Options{})
 		ctx, cancel := context.WithCancel(context.Background())
-		time.AfterFunc(30*time.Millisecond, cancel)
-		err := c.Put(ctx, "k", []byte("v"))
+		put := make(chan error, 1)
+		go func() { put <- c.Put(ctx, "k", []byte("v")) }()
+		awaitCount(t, &e.waits, 1)
+		cancel()
+		err := <-put
 		var failed *client.Error
 		if !errors.Is(err, context.Canceled) || !errors.As(err, &failed) || failed.Outcome != client.InDoubt || failed.Code != codes.Canceled {
 			t.Errorf("put that was sent: %+v", err)
@@ -343,17 +344,15 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 		}
 	})
 	t.Run("room", func(t *testing.T) {
+		e, address := serveHeld(t)
 		c := dial(t, address, client.Options{Connections: 1, MaxBytes: 4 << 10})
 		first := make(chan struct{})
-		waited := e.waits.Load()
 		ctx, cancel := context.WithCancel(context.Background())
 		go func() {
 			defer close(first)
 			c.Put(ctx, "first", nil)
 		}()
-		for e.waits.Load() == waited {
-			time.Sleep(time.Millisecond)
-		}
+		awaitCount(t, &e.waits, 1)
 		limited, stop := context.WithTimeout(ctx, 50*time.Millisecond)
 		defer stop()
 		err := c.Put(limited, "second", nil)
@@ -367,16 +366,13 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 }
 
 func TestClose(t *testing.T) {
-	e := newEngine()
-	e.hold = make(chan struct{})
-	defer close(e.hold)
-	address, _ := serve(t, e, "", nil)
+	e, address := serveHeld(t)
 	c := dial(t, address, client.Options{})
 	failed := make(chan error, 2)
 	for _, size := range []int{1, 1 << 20} {
 		go func() { failed <- c.Put(context.Background(), "k", make([]byte, size)) }()
 	}
-	time.Sleep(50 * time.Millisecond)
+	awaitCount(t, &e.waits, 2)
 	if err := c.Close(); err != nil {
 		t.Error(err)
 	}
@@ -470,24 +466,21 @@ func TestRestartsAndAgeing(t *testing.T) {
 		})
 	}
 	for range 3 {
-		time.Sleep(150 * time.Millisecond)
+		awaitCount(t, &writes, writes.Load()+1000)
 		stop()
 		_, stop = serve(t, e, address, age)
 	}
-	time.Sleep(50 * time.Millisecond)
+	awaitCount(t, &writes, writes.Load()+1000)
 	close(done)
 	all.Wait()
-	if e.counter != writes.Load() || writes.Load() < 100 {
+	if e.counter != writes.Load() {
 		t.Errorf("%d effects of %d writes", e.counter, writes.Load())
 	}
 }
 
 // If a coordinator dies, the outcome of its writes is unknown, and they are not retried.
 func TestAConnectionThatBreaks(t *testing.T) {
-	e := newEngine()
-	e.hold = make(chan struct{})
-	defer close(e.hold)
-	address, _ := serve(t, e, "", nil)
+	e, address := serveHeld(t)
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -518,7 +511,7 @@ func TestAConnectionThatBreaks(t *testing.T) {
 	put := make(chan error, 1)
 	go func() { put <- c.Put(context.Background(), "k", []byte("v")) }()
 	conn := <-conns
-	time.Sleep(100 * time.Millisecond)
+	awaitCount(t, &e.waits, 1)
 	conn.Close()
 	var failed *client.Error
 	if err := <-put; !errors.As(err, &failed) || failed.Outcome != client.InDoubt || !errors.Is(err, client.ErrUnavailable) || failed.Attempts != 1 {

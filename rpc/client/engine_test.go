@@ -274,6 +274,26 @@ func (e *engine) Read(_ context.Context, r coord.ReadRequest) (coord.ReadResult,
 	return coord.ReadResult{Value: found.Value, Change: found.Change, Expires: found.Expires, Clock: coord.Clock{{ID: "c1", Counter: e.counter}}, UpdatedAt: time.UnixMilli(1_700_000_000_000)}, nil
 }
 
+// serveHeld serves an engine whose operations wait until their deadline or the end of the test.
+func serveHeld(t *testing.T) (e *engine, address string) {
+	e = newEngine()
+	e.hold = make(chan struct{})
+	address, _ = serve(t, e, "", nil)
+	t.Cleanup(func() { close(e.hold) })
+	return e, address
+}
+
+// awaitCount waits until a counter has reached a number.
+func awaitCount(t *testing.T, counter *atomic.Int64, want int64) {
+	t.Helper()
+	for ctx := testContext(t); counter.Load() < want; time.Sleep(time.Millisecond) {
+		if ctx.Err() != nil {
+			t.Errorf("counted %d, want %d", counter.Load(), want)
+			return
+		}
+	}
+}
+
 func (e *engine) wait(due time.Time) error {
 	if e.hold == nil {
 		return nil
