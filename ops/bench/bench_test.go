@@ -75,7 +75,7 @@ func TestReport(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range [][]string{
-		{"write", "old", "100.0 us", "50.0 us", "0.60", "0.60"},
+		{"write", "old", "100.0 us", "50.0 us", "0.60 (0.50-0.90)", "0.60 (0.50-0.90)"},
 		{"read", "gRPC echo", "10.0 us", "6.00"},
 		{"old", "200 MiB", "7"},
 	} {

@@ -86,7 +86,7 @@ func measure(ctx context.Context, o *options, keys int) (*results, error) {
 // within each round.
 func (r *results) print(out io.Writer) error {
 	tested := r.systems[0]
-	fmt.Fprintf(out, "\n%d keys, accessed uniformly\n\n", r.keys)
+	fmt.Fprintf(out, "\n%d keys, accessed uniformly; at least half of the rounds are in the range behind a ratio\n\n", r.keys)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "OPERATION\tSYSTEM\tALL CPU/OP\tSTORAGE CPU/OP\tOPS/S\tP50\tP99\tFAILED\tTHIS BUILD/SYSTEM: ALL\tSTORAGE")
 	for _, op := range operations {
@@ -117,7 +117,7 @@ func (r *results) print(out io.Writer) error {
 func micros(nanoseconds float64) string { return fmt.Sprintf("%.1f us", nanoseconds/1000) }
 
 // ratio returns the median over all rounds of a figure of the first system
-// divided by that of the second one.
+// divided by that of the second one, and the quartiles, which show the noise.
 func ratio(first, second []sample, figure func(sample) time.Duration) string {
 	var ratios []float64
 	for i := range second {
@@ -126,7 +126,9 @@ func ratio(first, second []sample, figure func(sample) time.Duration) string {
 		}
 		ratios = append(ratios, float64(figure(first[i]))/float64(figure(second[i])))
 	}
-	return fmt.Sprintf("%.2f", median(ratios, func(r float64) float64 { return r }))
+	slices.Sort(ratios)
+	quarter := (len(ratios) - 1) / 4
+	return fmt.Sprintf("%.2f (%.2f-%.2f)", median(ratios, func(r float64) float64 { return r }), ratios[quarter], ratios[len(ratios)-1-quarter])
 }
 
 // median returns the median of a figure; of two in the middle it is the mean.
