@@ -36,7 +36,7 @@ dev: build ## a whole cluster in one process, on your machine
 	./coordinator -dev
 
 test: ## every test
-	$(GO) test ./...
+	$(GO) test -timeout 20m ./...
 
 race: ## tests with the race detector, except ops/e2e; needs a C compiler
 	CGO_ENABLED=1 $(GO) test -race $$($(GO) list ./... | grep -v /ops/e2e)

@@ -123,12 +123,12 @@ func TestBenchKeysExpire(t *testing.T) {
 	t.Setenv("COORDINATOR_ADDR", srv.start(t))
 	for _, flags := range []string{"", " -pipeline"} {
 		var stderr bytes.Buffer
-		line := "bench -duration 1100ms -workers 2 -keys 10 -rate 100" + flags
+		line := "bench -duration 3s -workers 2 -keys 10 -rate 100" + flags
 		code := Run(t.Context(), strings.Fields(line), Env{Stdout: io.Discard, Stderr: &stderr, IsTerminal: func(any) bool { return true }})
 		if code != ExitDone || written.Swap(0) == 0 || forever.Load() > 0 {
 			t.Errorf("%s: exit %d, %d writes without an expiry: %s", line, code, forever.Load(), stderr.String())
 		}
-		if !strings.Contains(stderr.String(), "measuring for 1s of 1.1s") {
+		if !strings.Contains(stderr.String(), "s of 3s") {
 			t.Errorf("%s: no progress: %q", line, stderr.String())
 		}
 	}

@@ -90,10 +90,14 @@ func exportOf(t *testing.T, client pb.CoordinatorServiceClient) map[string]*pb.S
 	}
 }
 
-// cutOff runs a command and kills it with SIGKILL when enough returns true.
-func cutOff(t *testing.T, enough func() bool, args ...string) {
+// cutOff runs a command and kills it with SIGKILL when enough returns true. The command
+// reaches the coordinator through a slow link, so that it does not end early on a fast machine.
+func cutOff(t *testing.T, coordinator *process, enough func() bool, args ...string) {
 	t.Helper()
-	cmd := exec.Command(binary, args...)
+	link := startLink(t)
+	link.leadTo(coordinator.grpc)
+	link.slow(20 * time.Millisecond)
+	cmd := exec.Command(binary, append(args, "-addr", link.address)...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
@@ -133,10 +137,9 @@ func restoreFile(t *testing.T, p *process, file string) (r restored) {
 // A cluster is backed up under load. After a restore, a new cluster with other
 // nodes has the same versions, although both commands were killed in between.
 func TestBackupAndRestore(t *testing.T) {
-	const slow = "maintenance {\n bytes_per_second = 1048576\n}"
 	file := filepath.Join(t.TempDir(), "all.backup")
 	want := func() map[string]*pb.StoredVersion {
-		a := startCluster(t, slow)
+		a := startCluster(t, "")
 		client := a.dial()
 		for _, id := range []string{"brief", "zeta"} {
 			if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: 2}); err != nil {
@@ -147,10 +150,10 @@ func TestBackupAndRestore(t *testing.T) {
 		a.command("put", "-tenant", "brief", "k", "v")
 		fillForBackup(t, client)
 		l := startLoad(t, []*process{a.process})
-		cutOff(t, func() bool {
+		cutOff(t, a.process, func() bool {
 			info, err := os.Stat(file + ".partial")
 			return err == nil && info.Size() > 600_000
-		}, "backup", "-out", file, "-addr", a.grpc)
+		}, "backup", "-out", file)
 		if _, _, code := a.command("restore", "-check", file+".partial"); code != 1 {
 			t.Errorf("check of a backup that is not whole: exit %d", code)
 		}
@@ -225,7 +228,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("%d keys of a damaged file were restored", n)
 	}
 
-	cutOff(t, func() bool { return storedKeys(t, nodes[0]) > 1500 }, "restore", file, "-addr", b.grpc)
+	cutOff(t, b, func() bool { return storedKeys(t, nodes[0]) > 1500 }, "restore", file)
 	r := restoreFile(t, b, file)
 	if r.Tenants != 2 || r.Kept < 1000 || r.Written < 1000 || r.Kept+r.Written != r.Versions {
 		t.Errorf("the second restore: %+v, want some versions found and the others written", r)
@@ -317,10 +320,10 @@ func (c *cluster) backUpADeletedTenant() {
 	t := c.t
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "one.backup")
-	cutOff(t, func() bool {
+	cutOff(t, c.process, func() bool {
 		info, err := os.Stat(file + ".partial")
 		return err == nil && info.Size() > 100_000
-	}, "backup", "-tenant", "default", "-out", file, "-addr", c.grpc)
+	}, "backup", "-tenant", "default", "-out", file)
 	if _, stderr, code := c.command("backup", "-out", file); code != 1 || !strings.Contains(stderr, `is a backup of tenant "default", not of all tenants`) {
 		t.Errorf("another backup in the same file: %d, %s", code, stderr)
 	}

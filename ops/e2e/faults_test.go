@@ -49,8 +49,14 @@ func TestFaults(t *testing.T) {
 	for seed := *faultsSeed; time.Now().Before(end) && interrupted.Err() == nil; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			r := newRound(startTestbed(t, faults), faults, seed)
-			ctx, cancel := context.WithTimeout(interrupted, min(roundTime, *faultsFor))
+			ctx, cancel := context.WithTimeout(interrupted, roundTime)
 			defer cancel()
+			go func() { // on a slow machine, a short round lasts until it is evidence
+				defer cancel()
+				for pause(ctx, *faultsFor); ctx.Err() == nil && r.seen.short(); {
+					pause(ctx, time.Second)
+				}
+			}()
 			defer r.watch()()
 			r.run(ctx)
 			if interrupted.Err() == nil {

@@ -197,8 +197,13 @@ func (f *foreground) kill(i int) {
 	f.coordinators[i].kill()
 }
 
-// back records that a coordinator is running again.
+// back records that a coordinator is running again, once the load can reach it.
 func (f *foreground) back(i int, p *process) {
+	f.t.Helper()
+	eventually(f.t, startTimeout, func() error {
+		_, err := read(f.t, f.clients[i], bulkKey(0), "quorum")
+		return err
+	})
 	f.coordinators[i] = p
 	f.killed[i].Store(false)
 }
@@ -293,26 +298,6 @@ func (f *foreground) percentile(during string, p int) (took time.Duration, of in
 		return 0, 0
 	}
 	return all[len(all)*p/100], len(all)
-}
-
-var errNoLeader = errors.New("no coordinator leads")
-
-// leader returns the coordinator that does the background work.
-func (f *foreground) leader() (at int) {
-	f.t.Helper()
-	eventually(f.t, 20*time.Second, func() error {
-		for i, c := range f.coordinators {
-			if f.killed[i].Load() {
-				continue
-			}
-			if metric(f.t, c, "coordinator_housekeeping_leader") == 1 {
-				at = i
-				return nil
-			}
-		}
-		return errNoLeader
-	})
-	return at
 }
 
 // metric returns the value of a metric without labels.

@@ -73,6 +73,20 @@ func (h *history) add(client int, key string, in register, call time.Time, retur
 	}
 }
 
+// minOperations is the size of the shortest history that is evidence.
+const minOperations = 1000
+
+// short reports whether too few operations have ended for a check.
+func (h *history) short() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	ended := -h.inDoubt
+	for _, operations := range h.operations {
+		ended += len(operations)
+	}
+	return ended < minOperations
+}
+
 // check verifies each key with porcupine. Writes in doubt that were never read
 // are omitted. They may have taken effect after all other operations, so they
 // cannot change the result, but only the effort.
@@ -96,7 +110,7 @@ func (h *history) check(t *testing.T) {
 		}
 	}
 	t.Logf("%d operations on %d keys, %d writes in doubt", total, len(h.operations), h.inDoubt)
-	if total < 1000 {
+	if total < minOperations {
 		t.Errorf("only %d operations: the run says nothing", total)
 	}
 }

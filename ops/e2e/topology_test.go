@@ -40,48 +40,70 @@ maintenance {
 }
 `
 
+// startWithSlowLeader starts a pair whose first coordinator leads. Until it is restarted, it
+// needs about a minute to copy as many keys as a foreground writes, so that a test can
+// interrupt it on a machine of any speed.
+func startWithSlowLeader(t *testing.T, keys int, start func(id, listen, extra string) *process) *pair {
+	t.Helper()
+	slow := strings.Replace(quick, "}", fmt.Sprintf("  bytes_per_second = %d\n}", max(keys*valueBytes/100, 1024)), 1)
+	var leader *process
+	return startPair(t, func(i int, listen string) *process {
+		id := fmt.Sprint("coordinator-", i+1)
+		if leader != nil {
+			return start(id, listen, quick)
+		}
+		leader = start(id, listen, slow)
+		awaitLead(t, leader)
+		return leader
+	})
+}
+
+// awaitLead waits until a coordinator does the background work.
+func awaitLead(t *testing.T, coordinator *process) {
+	t.Helper()
+	eventually(t, 20*time.Second, func() error {
+		if metric(t, coordinator, "coordinator_housekeeping_leader") != 1 {
+			return errors.New("the coordinator does not lead")
+		}
+		return nil
+	})
+}
+
+// awaitCopying waits until a migration has saved some progress, and has not ended.
+func awaitCopying(t *testing.T, client pb.CoordinatorServiceClient, id string) {
+	t.Helper()
+	eventually(t, time.Minute, func() error {
+		if m := awaitMigration(t, client, id, "in_progress"); m.GetProgress().GetPercentage() < 2 {
+			return fmt.Errorf("the copy has not begun: %v", m)
+		}
+		return nil
+	})
+}
+
 // The coordinator that leads a migration is killed during it. Another one
 // continues.
 func TestLeaderDiesInMidMigration(t *testing.T) {
 	stores := startProduction(t)
-	slow := quick[:strings.LastIndex(quick, "}")] + "  bytes_per_second = 2000000\n}\n"
-	p := startPair(t, func(i int, listen string) *process {
-		return startFromText(t, stores.config(fmt.Sprintf("coordinator-%d", i+1), listen, stores.redisBlock(), slow))
+	p := startWithSlowLeader(t, *topologyKeys, func(id, listen, extra string) *process {
+		return startFromText(t, stores.config(id, listen, stores.redisBlock(), extra))
 	})
-	client := p.coordinators[0].dial()
-	value := strings.Repeat("v", 40000) // more in total than is copied at once
-	for i := range 800 {
-		if err := write(t, client, fmt.Sprint("key-", i), value, "quorum"); err != nil {
-			t.Fatal(err)
-		}
-	}
+	f := startForeground(t, p.coordinators, *topologyKeys)
+	f.fill()
+	survivor := p.coordinators[1].dial()
 	joining := startStorage(t, "storage-4", t.TempDir(), "-sync=false")
 	host, port := splitAddress(t, joining.grpc)
-	a, err := client.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{NodeId: "storage-4", Host: host, Port: port})
+	a, err := survivor.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{NodeId: "storage-4", Host: host, Port: port})
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 30*time.Second, func() error {
-		m, err := client.GetMigrationStatus(t.Context(), &pb.GetMigrationStatusRequest{MigrationId: a.GetMigrationId()})
-		if err == nil && (m.GetStatus() != "in_progress" || m.GetProgress().GetPercentage() < 5) {
-			err = fmt.Errorf("the copy has not begun: %v", m)
-		}
-		return err
-	})
-	leader, other := p.coordinators[0], p.coordinators[1]
-	if metric(t, other, "coordinator_housekeeping_leader") == 1 {
-		leader, other = other, leader
-	}
-	leader.kill()
+	awaitCopying(t, survivor, a.GetMigrationId())
+	f.kill(0)
 	killed := time.Now()
-	m := awaitMigration(t, other.dial(), a.GetMigrationId(), "completed")
+	m := awaitMigration(t, survivor, a.GetMigrationId(), "completed")
 	t.Logf("completed %v after the leader was killed: %v", time.Since(killed).Round(time.Millisecond), m.GetProgress())
-	survivor := other.dial()
-	for i := range 800 {
-		if v, err := read(t, survivor, fmt.Sprint("key-", i), "all"); err != nil || v != value {
-			t.Fatalf("key-%d: %d bytes, %v", i, len(v), err)
-		}
-	}
+	// Reads would repair what the copy has missed, so the keys are counted first.
+	checkShares(t, survivor, []string{"storage-1", "storage-2", "storage-3", "storage-4"}, *topologyKeys, 3)
+	f.readAll(1)
 }
 
 // A node that comes back with an empty disk does not vote until its data is
@@ -189,7 +211,7 @@ consistency {
   write_timeout = "1s"
   read_timeout  = "1s"
 }
-`+strings.Replace(quick, "repair_interval", "hint_lifetime = \"2s\"\n  tombstone_grace = \"65s\"\n  repair_interval", 1))
+`+strings.Replace(quick, "repair_interval", "hint_lifetime = \"2s\"\n  repair_interval", 1))
 	api := c.dial()
 	keys := *topologyKeys
 	f := startForeground(t, []*process{c.process}, keys)

@@ -58,7 +58,7 @@ func moving(before *ring.Ring, rf int, after *ring.Ring, nextRF int, keys int) (
 }
 
 // checkShares waits until the number of keys on each node matches its ranges within a
-// tenth, and their sum matches the total. Others is the number of additional keys.
+// tenth, and their sum matches the total.
 func checkShares(t *testing.T, client pb.CoordinatorServiceClient, ids []string, keys, rf int) {
 	t.Helper()
 	want := shares(members(t, ids), rf)
@@ -96,13 +96,9 @@ func checkShares(t *testing.T, client pb.CoordinatorServiceClient, ids []string,
 // is lost. With -topology.keys=100000, the logged figures are meaningful.
 func TestTopologyUnderLoad(t *testing.T) {
 	keys := *topologyKeys
-	extra := quick
-	if keys < whole { // so that the copy lasts long enough
-		extra = quick[:strings.LastIndex(quick, "}")] + fmt.Sprintf("  bytes_per_second = %d\n}\n", 20*keys)
-	}
 	dir := t.TempDir()
-	p := startPair(t, func(i int, listen string) *process {
-		return startConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, extra)
+	p := startWithSlowLeader(t, keys, func(id, listen, extra string) *process {
+		return startConfiguredAt(t, id, dir, listen, extra)
 	})
 	f := startForeground(t, slices.Clone(p.coordinators), keys)
 	began := time.Now()
@@ -136,7 +132,7 @@ func TestTopologyUnderLoad(t *testing.T) {
 		m := awaitMigration(t, client(), migration, "completed")
 		took := time.Since(began)
 		f.now("between")
-		moved := sent() - counts // replicas; Inf if the count was lost with a coordinator
+		moved := sent() - counts // replicas, without those of a killed coordinator
 		theory := moving(members(t, ids), rf, members(t, nextIDs), nextRF, keys)
 		before, _ := f.percentile("before", 99)
 		during, n := f.percentile(what, 99)
@@ -169,35 +165,21 @@ func TestTopologyUnderLoad(t *testing.T) {
 		return s, a.GetMigrationId()
 	}
 
-	counts := sent()
-	_, migration := add("storage-4")
-	change("add storage-4", migration, append(slices.Clone(ids), "storage-4"), 3, counts)
-
 	// The leading coordinator is killed during the copy.
-	fifth, migration := add("storage-5")
-	eventually(t, 60*time.Second, func() error {
-		m, err := client().GetMigrationStatus(t.Context(), &pb.GetMigrationStatusRequest{MigrationId: migration})
-		if err == nil && m.GetProgress().GetPercentage() < 10 {
-			err = fmt.Errorf("the copy has not begun: %v", m)
-		}
-		return err
-	})
-	leader := f.leader()
-	f.kill(leader)
-	killed := time.Now()
-	if m, err := client().GetMigrationStatus(t.Context(), &pb.GetMigrationStatusRequest{MigrationId: migration}); err != nil || m.GetStatus() != "in_progress" {
-		t.Errorf("the leader was killed too late: %v, %v", m, err)
-	}
-	eventually(t, 20*time.Second, func() error {
-		if f.leader() == leader {
-			return errNoLeader
-		}
-		return nil
-	})
+	_, migration := add("storage-4")
+	awaitCopying(t, client(), migration)
+	f.kill(0)
+	killed, sentBySurvivor := time.Now(), sent()
+	awaitMigration(t, client(), migration, "in_progress")
+	awaitLead(t, p.coordinators[1])
 	t.Logf("another coordinator leads %v after the leader was killed", time.Since(killed).Round(time.Millisecond))
-	change("add storage-5", migration, append(slices.Clone(ids), "storage-5"), 3, math.Inf(1))
-	p.restart[leader]()
-	f.back(leader, p.coordinators[leader])
+	change("add storage-4", migration, append(slices.Clone(ids), "storage-4"), 3, sentBySurvivor)
+	p.restart[0]()
+	f.back(0, p.coordinators[0])
+
+	counts := sent()
+	fifth, migration := add("storage-5")
+	change("add storage-5", migration, append(slices.Clone(ids), "storage-5"), 3, counts)
 
 	remove := func(what, id string, force bool) {
 		t.Helper()
@@ -230,6 +212,12 @@ func TestTopologyUnderLoad(t *testing.T) {
 			t.Errorf("tenant: %v, %v", g, err)
 		}
 	}
+	eventually(t, time.Minute, func() error {
+		if f.sampled.short() {
+			return fmt.Errorf("fewer than %d operations on sampled keys", minOperations)
+		}
+		return nil
+	})
 	f.end()
 	f.readAll(1)
 	total := 0

@@ -126,7 +126,7 @@ maintenance { bytes_per_second = 4000 }
 	}
 	allIsWell(t, ctx)
 
-	// More data than the coordinator copies at once before it keeps to bytes_per_second.
+	// So much data that bytes_per_second keeps the migration from ending.
 	client(t, "bench", "-addr", grpc, "-tenant", "bank", "-mix", "write", "-workers", "2", "-count", "40", "-keys", "40", "-value-size", "1000000")
 	storage(4)
 	verdict(t, ctx, "warn", "Data is moving: storage-4 joins.")
