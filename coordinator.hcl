@@ -228,7 +228,7 @@ maintenance {
   # How long tombstones are kept after all replicas have them. An incremental backup
   # must end within this time after the previous backup began. Minimum: the longer of
   # hint_lifetime and the idempotency ttl, plus consistency.write_timeout and a minute.
-  # Default: an hour more than that.
+  # Default: the minimum plus 1/24 of it, but at most an hour more.
   # tombstone_grace = "25h"
 }
 

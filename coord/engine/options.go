@@ -62,8 +62,8 @@ type Options struct {
 	IdempotencyTTL time.Duration
 	// TombstoneGrace is how long all replicas must have held a tombstone
 	// before it is collected. The minimum is the greater of HintLifetime and
-	// IdempotencyTTL, plus WriteTimeout and MessageLifetime. The default is an
-	// hour more, so that daily backups can be incremental.
+	// IdempotencyTTL, plus WriteTimeout and MessageLifetime. The default adds
+	// 1/24 of that, at most an hour, so that daily backups can be incremental.
 	TombstoneGrace time.Duration
 
 	HintLifetime     time.Duration // default DefaultHintLifetime
@@ -101,7 +101,7 @@ func (o *Options) complete() error {
 	o.RepairInterval = cmp.Or(o.RepairInterval, time.Minute)
 	o.IdempotencyTTL = cmp.Or(o.IdempotencyTTL, coord.DefaultIdempotencyTTL)
 	least := max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime
-	o.TombstoneGrace = cmp.Or(o.TombstoneGrace, least+time.Hour)
+	o.TombstoneGrace = cmp.Or(o.TombstoneGrace, least+min(least/24, time.Hour))
 	if o.TombstoneGrace < least {
 		missing = append(missing, fmt.Errorf("TombstoneGrace is %v, want at least %v", o.TombstoneGrace, least))
 	}

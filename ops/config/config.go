@@ -148,7 +148,7 @@ type Maintenance struct {
 	CleanupDelay   time.Duration // how long nodes keep ranges that they no longer own
 	RepairInterval time.Duration // time in which all replicas are compared once
 	HintLifetime   time.Duration
-	TombstoneGrace time.Duration // 0: LeastTombstoneGrace and an hour
+	TombstoneGrace time.Duration // 0: a little more than LeastTombstoneGrace
 }
 
 // LeastTombstoneGrace is how long tombstones must be kept: as long as delayed
