@@ -24,11 +24,13 @@ const justAbove = time.Second
 // Only a version greater than held is stored. Unless the version is known to be
 // committed (IntentRepair), the replica refuses it with an *OutbidError if its ballot is
 // below promised (see Promises) or below that of a conditional version which it holds.
+// The floor counts as a promise, because it contains those of the range's former replicas.
+// Far ahead of the clock it also covers the replica's own, so there the promised ballot passes.
 //
 // A new write (IntentWrite) whose timestamp is more than maxOffset ahead of wall, the
 // replica's own time, fails with ErrReplicaRefused, unless it is just above held or floor
-// (see Call.Floor). Other versions were already accepted elsewhere, or a replica has
-// promised their ballot.
+// (see Call.Floor). The timestamps of other versions have passed this check before, or
+// follow one that has.
 func Admit(held *Head, floor int64, promised Ballot, incoming *Head, intent Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
 	if mutant.Planted == mutant.BlindApply || mutant.Planted == mutant.TombstoneAbsent && held.Tombstone {
 		return true, nil
@@ -38,8 +40,12 @@ func Admit(held *Head, floor int64, promised Ballot, incoming *Head, intent Inte
 		return false, nil
 	}
 	if intent != IntentRepair && !(intent == IntentWrite && mutant.Planted == mutant.PlainPasses) {
-		if held.History != nil && held.Ballot().Compare(promised) > 0 {
+		if held.conditional() && held.Ballot().Compare(promised) > 0 {
 			promised = held.Ballot()
+		}
+		own := incoming.Ballot() == promised && floor > wall.Add(maxOffset).UnixNano()
+		if floor >= promised.Timestamp && !own && mutant.Planted != mutant.BallotBelowFloor {
+			promised = Ballot{floor, lastWriter}
 		}
 		if incoming.Ballot().Compare(promised) < 0 {
 			return false, &OutbidError{Above: promised.Timestamp}
@@ -49,7 +55,7 @@ func Admit(held *Head, floor int64, promised Ballot, incoming *Head, intent Inte
 		return false, nil
 	}
 	if intent == IntentWrite {
-		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, floor), wall, maxOffset); err != nil {
+		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, floor, promised.Timestamp), wall, maxOffset); err != nil {
 			return false, err
 		}
 	}

@@ -18,7 +18,7 @@ type ClockEntry struct {
 	ID      string // the coordinator's node id
 	Counter int64  // from 1
 	// Updated is the timestamp of the version that last incremented Counter.
-	// It only decides which entries are the oldest when a clock is pruned.
+	// The oldest entries are pruned first, and the newest shows Head.Origin.
 	Updated int64
 }
 

@@ -27,7 +27,7 @@ func (h *Head) Ballot() Ballot { return Ballot{h.Timestamp, h.Writer} }
 const MaxEdits = 8
 
 // History is what a conditional version records about the changes before it. It
-// shows whether an earlier attempt took effect. Plain versions have none: each is
+// shows whether an earlier attempt took effect. Plain versions need none: each is
 // its own newest plain write. A History is immutable.
 type History struct {
 	// Plain is the newest plain write. It is zero if there was none.
@@ -70,6 +70,10 @@ func (h *Head) plain() (Ballot, []Edit) {
 	return h.History.Plain, h.History.Edits
 }
 
+// conditional reports whether a version comes from a conditional operation. A plain write
+// may have a history only to expire before its timestamp.
+func (h *Head) conditional() bool { return h.History != nil && h.History.Plain != h.Ballot() }
+
 // Changed returns the history of a version that replaces h by a conditional change
 // under a ballot. Part is the number of the change among those proposed together.
 func (h *Head) Changed(b Ballot, part uint32) *History {
@@ -85,6 +89,19 @@ func (h *Head) Repeated() *History {
 		return h.History
 	}
 	return &History{Plain: h.Ballot()}
+}
+
+// Origin returns the timestamp of the ballot under which the content of h took effect, or 0
+// if the key was never written. It orders the changes of a key, which Timestamp and Change do
+// not: the first rises whenever the same content is proposed again, and the second stays
+// when an outbid plain write takes effect later.
+func (h *Head) Origin() int64 {
+	plain, _ := h.plain()
+	origin := max(plain.Timestamp, h.Change().Timestamp)
+	for _, e := range h.Clock {
+		origin = max(origin, e.Updated)
+	}
+	return min(origin, h.Timestamp)
 }
 
 // Fate is what a later version of a key shows about an earlier attempt.

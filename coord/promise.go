@@ -16,7 +16,7 @@ import (
 type OutbidError struct {
 	// Above is the timestamp that the next ballot must exceed.
 	Above int64
-	// Busy means that another coordinator is about to propose a version. The
+	// Busy means that another operation is about to propose a version. The
 	// refusal then says nothing about the ballot.
 	Busy bool
 }
@@ -43,8 +43,12 @@ const (
 
 // Promises are the ballots that a replica has promised: it refuses lower ones for the
 // same key. They are kept in memory. The replica stores one number that is above all
-// of them, and after a restart all keys count as promised up to it. The
-// methods are safe for concurrent use.
+// of them, and after a restart all keys count as promised up to it.
+//
+// A ballot far ahead of the clock must not move all keys into the future. The replica
+// stores it as the floor of the key's range instead.
+//
+// The methods are safe for concurrent use.
 type Promises struct {
 	wall      func() time.Time
 	maxOffset time.Duration
@@ -63,11 +67,18 @@ type Promises struct {
 type promise struct {
 	ballot    Ballot
 	busyUntil time.Duration
+	floored   bool // the floor of its range covers it
+}
+
+// Cover is what a replica must store before it answers, so that a promise survives a restart.
+type Cover struct {
+	Stored int64 // the new number for NewPromises, or 0
+	Floor  int64 // what the floor of the key's range must be at least, or 0
 }
 
 // NewPromises returns the promises of a replica that starts. Stored is the number that
 // it has stored, or 0. Wall is its wall clock. A ballot that is more than maxOffset ahead of
-// it is refused, because it would count for all keys after a restart.
+// it is far ahead.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
 	p := &Promises{wall: wall, maxOffset: maxOffset, stored: stored, recent: map[Position]promise{}}
 	if mutant.Planted != mutant.PromiseInMemory {
@@ -84,80 +95,92 @@ func (p *Promises) Of(key *Position) Ballot {
 	if p.size.Load() > 0 {
 		p.mu.RLock()
 		defer p.mu.RUnlock()
-		if known, ok := p.find(key); ok {
-			return known.ballot
-		}
+		return p.find(key).ballot
 	}
+	return p.general()
+}
+
+// general returns the ballot that is promised for keys without a promise of their own.
+func (p *Promises) general() Ballot {
 	if rest := p.rest.Load(); rest != 0 {
 		return Ballot{rest, lastWriter}
 	}
 	return Ballot{}
 }
 
-// Floor returns the timestamp that a new version of a key must exceed because of a promise.
-// It is 0 if the promise is far ahead of the clock, which was wrong then. Other replicas
-// accept a lower version.
-func (p *Promises) Floor(key *Position) int64 { return p.Usable(p.Of(key).Timestamp) }
-
-// Usable returns a promised timestamp, or 0 if it is far ahead of the clock.
-func (p *Promises) Usable(promised int64) int64 {
-	if promised > p.wall().Add(p.maxOffset).UnixNano() {
-		return 0
+// Floor returns Call.Floor for a key whose range has a floor. A promise far ahead of the clock
+// is left out unless the range is, too: the other replicas may be a quorum without it.
+func (p *Promises) Floor(key *Position, floor int64) int64 {
+	if promised := p.Of(key).Timestamp; promised > floor && (!p.farAhead(promised) || p.farAhead(floor)) {
+		return promised
 	}
-	return promised
+	return floor
+}
+
+func (p *Promises) farAhead(timestamp int64) bool {
+	return timestamp > p.wall().Add(p.maxOffset).UnixNano()
 }
 
 // find returns the promise for a key. mu is held.
-func (p *Promises) find(key *Position) (promise, bool) {
-	known, ok := p.recent[*key]
-	if !ok {
-		known, ok = p.older[*key]
+func (p *Promises) find(key *Position) promise {
+	if known, ok := p.recent[*key]; ok {
+		return known
 	}
-	return known, ok
+	if known, ok := p.older[*key]; ok {
+		return known
+	}
+	return promise{ballot: p.general()}
 }
 
 // Prepare promises to refuse every lower ballot for a key, or returns an error that
 // wraps ErrReplicaRefused. Held is the version that the replica holds, and floor its
-// floor for the key. Other ballots are refused as busy for the time of hold. Now is the
-// replica's own clock.
-func (p *Promises) Prepare(key *Position, b Ballot, held *Head, floor int64, now, hold time.Duration) error {
+// floor for the key. A ballot far ahead of the clock needs IntentPropose, unless it is just
+// above these. Other ballots, even of the same writer, are refused as busy for the
+// time of hold: a proposal that is outbid may end in doubt. Now is the replica's own clock.
+func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, floor int64, now, hold time.Duration) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known, ok := p.find(key)
-	if !ok {
-		known.ballot = Ballot{p.rest.Load(), lastWriter}
-	}
+	known := p.find(key)
 	above := max(known.ballot.Timestamp, floor, held.Timestamp)
 	if mutant.Planted == mutant.BallotBelowFloor {
 		above = max(known.ballot.Timestamp, held.Timestamp)
 	}
 	order := b.Compare(known.ballot)
 	switch {
-	case known.busyUntil > now && b.Writer != known.ballot.Writer:
-		return &OutbidError{Above: above, Busy: true}
+	case known.busyUntil > now && order != 0:
+		return Cover{}, &OutbidError{Above: above, Busy: true}
 	case order < 0 && mutant.Planted != mutant.AnyBallot,
 		b.Timestamp <= floor && mutant.Planted != mutant.BallotBelowFloor,
 		b.Compare(held.Ballot()) <= 0 && mutant.Planted != mutant.BallotBelowHeld:
-		return &OutbidError{Above: above}
+		return Cover{}, &OutbidError{Above: above}
 	}
-	if err := checkAhead(b.Timestamp, 0, p.wall(), p.maxOffset); err != nil {
-		return err
+	if intent != IntentPropose {
+		if err := checkAhead(b.Timestamp, above, p.wall(), p.maxOffset); err != nil {
+			return Cover{}, err
+		}
 	}
-	p.keep(key, promise{ballot: b, busyUntil: now + hold}, now)
-	return nil
+	return p.keep(key, promise{ballot: b, busyUntil: now + hold}, now), nil
 }
 
-// Accept records that the replica has accepted a conditional version, which promises
-// its ballot.
-func (p *Promises) Accept(key *Position, b Ballot, now time.Duration) {
+// Accept records that Admit has let a version pass. A conditional version promises its ballot
+// if it is stored. If not, a plain write has overtaken it, and others need not wait any more.
+func (p *Promises) Accept(key *Position, h *Head, stored bool, now time.Duration) Cover {
+	if !h.conditional() {
+		return Cover{}
+	}
+	if !stored {
+		p.Release(key, h.Ballot())
+		return Cover{}
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if known, ok := p.find(key); !ok || b.Compare(known.ballot) >= 0 {
-		p.keep(key, promise{ballot: b}, now)
+	if h.Ballot().Compare(p.find(key).ballot) < 0 { // a repair
+		return Cover{}
 	}
+	return p.keep(key, promise{ballot: h.Ballot()}, now)
 }
 
-// Release lets others prepare a key, because nothing will be proposed under a ballot.
+// Release lets others prepare a key, because nothing will be stored under a ballot.
 func (p *Promises) Release(key *Position, b Ballot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -170,10 +193,19 @@ func (p *Promises) Release(key *Position, b Ballot) {
 }
 
 // keep records a promise. mu is held.
-func (p *Promises) keep(key *Position, made promise, now time.Duration) {
+func (p *Promises) keep(key *Position, made promise, now time.Duration) (cover Cover) {
+	switch timestamp := made.ballot.Timestamp; {
+	case p.farAhead(timestamp):
+		made.floored, cover.Floor = true, timestamp
+	case timestamp > p.stored:
+		p.stored = timestamp + int64(promiseLead)
+		cover.Stored = p.stored
+	}
 	if now-p.turned > promiseMemory || len(p.recent) >= maxPromises {
 		for _, old := range p.older {
-			p.rest.Store(max(p.rest.Load(), old.ballot.Timestamp))
+			if !old.floored {
+				p.rest.Store(max(p.rest.Load(), old.ballot.Timestamp))
+			}
 		}
 		p.older, p.recent, p.turned = p.recent, map[Position]promise{}, now
 	}
@@ -184,18 +216,7 @@ func (p *Promises) keep(key *Position, made promise, now time.Duration) {
 	}
 	p.recent[*key] = made
 	p.size.Store(int64(len(p.recent) + len(p.older)))
-}
-
-// Cover returns the number that the replica must store before it answers to a promise of a
-// timestamp, or 0 if it has stored a greater one.
-func (p *Promises) Cover(timestamp int64) int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if timestamp <= p.stored {
-		return 0
-	}
-	p.stored = timestamp + int64(promiseLead)
-	return p.stored
+	return cover
 }
 
 // Stored returns the number that the replica has stored.

@@ -13,7 +13,7 @@ func TestPromises(t *testing.T) {
 	key, other := &Position{1, "t", "k"}, &Position{2, "t", "other"}
 	prepare := func(p *Promises, k *Position, b Ballot, held *Head, floor int64, now time.Duration) *OutbidError {
 		t.Helper()
-		err := p.Prepare(k, b, held, floor, now, 10*time.Millisecond)
+		_, err := p.Prepare(k, b, IntentWrite, held, floor, now, 10*time.Millisecond)
 		outbid := (*OutbidError)(nil)
 		if err != nil && !errors.As(err, &outbid) {
 			t.Fatal(err)
@@ -39,20 +39,21 @@ func TestPromises(t *testing.T) {
 	if err := prepare(p, key, at(8, "b"), held, at(8, "").Timestamp, 5*time.Millisecond); err == nil {
 		t.Error("a ballot at the floor is accepted")
 	}
-	if err := p.Prepare(key, at(3600*second, "b"), held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRefused) || errors.As(err, new(*OutbidError)) {
+	if _, err := p.Prepare(key, at(3600*second, "b"), IntentWrite, held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRefused) || errors.As(err, new(*OutbidError)) {
 		t.Errorf("a ballot an hour ahead: %v", err)
 	}
 
-	stored := p.Cover(at(5, "").Timestamp)
-	if again := p.Cover(at(6, "").Timestamp); stored <= at(5, "").Timestamp || again != 0 {
-		t.Errorf("the stored number is %d, then %d", stored, again)
+	stored := p.Stored()
+	if cover, err := p.Prepare(key, at(6, "a"), IntentWrite, new(Head), 0, 0, 0); stored <= at(6, "").Timestamp || cover != (Cover{}) || err != nil {
+		t.Errorf("the stored number is %d, then %+v, %v", stored, cover, err)
 	}
-	wall = wall.Add(-time.Hour)
-	if floor := p.Floor(key); floor != 0 {
-		t.Errorf("after the clock was corrected the floor is %d", floor)
+	promised := p.Of(key).Timestamp
+	wall = wall.Add(-10 * time.Minute)
+	if alone, behind := p.Floor(key, 0), p.Floor(key, promised-1); alone != 0 || behind != promised {
+		t.Errorf("after the clock was corrected the floor is %d, and %d in a range that is ahead", alone, behind)
 	}
-	wall = wall.Add(time.Hour)
-	if floor := p.Floor(key); floor != p.Of(key).Timestamp {
+	wall = wall.Add(10 * time.Minute)
+	if floor := p.Floor(key, 0); floor != promised {
 		t.Errorf("the floor is %d", floor)
 	}
 	restarted := NewPromises(stored, clock, time.Minute)
@@ -68,5 +69,30 @@ func TestPromises(t *testing.T) {
 	}
 	if got := p.Of(key); got.Timestamp < at(5, "").Timestamp {
 		t.Errorf("the promise for a forgotten key is %v", got)
+	}
+}
+
+func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
+	wall := time.Unix(1000, 0)
+	p := NewPromises(0, func() time.Time { return wall }, time.Minute)
+	far := Ballot{wall.Add(time.Hour).UnixNano(), Writer{"c1", 1}}
+	for i, key := range []string{"a", "b", "c", "d"} {
+		cover, err := p.Prepare(&Position{Key: key}, far, IntentPropose, new(Head), 0, time.Duration(i)*time.Minute, 0)
+		if err != nil || cover != (Cover{Floor: far.Timestamp}) {
+			t.Fatalf("%s: %+v, %v", key, cover, err)
+		}
+	}
+	if got := p.Of(&Position{Key: "other"}); got != (Ballot{}) {
+		t.Errorf("another key is promised to %v", got)
+	}
+}
+
+func TestFloorRefusesProposals(t *testing.T) {
+	wall := time.Unix(1000, 0)
+	proposal := Head{Timestamp: wall.UnixNano(), Writer: Writer{ID: "c1", Incarnation: 1}}
+	for ahead, want := range map[time.Duration]bool{-1: true, 0: false, time.Minute: false, time.Hour: false} {
+		if store, err := Admit(new(Head), wall.Add(ahead).UnixNano(), Ballot{}, &proposal, IntentPropose, wall, time.Minute); store != want {
+			t.Errorf("a floor %v ahead: stored %t, %v", ahead, store, err)
+		}
 	}
 }

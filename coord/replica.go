@@ -50,7 +50,8 @@ const (
 	IntentRepair
 	// IntentPropose marks every other version: a conditional change, or a version
 	// that exists somewhere but may not be committed. A replica refuses it if it
-	// has promised a greater ballot.
+	// has promised a greater ballot. It also marks a new version or ballot that is
+	// far ahead only because it must exceed what a replica has reported.
 	IntentPropose
 )
 
@@ -59,7 +60,7 @@ const (
 // Replica.Do, and must not touch it again until Done is called.
 type Call struct {
 	Kind     CallKind
-	Intent   Intent // for CallApply
+	Intent   Intent // for CallApply and CallPrepare
 	Tenant   string // the tenant's keyspace
 	Key      string
 	Token    ring.Token    // of the tenant's id and Key
@@ -157,7 +158,8 @@ type Replica interface {
 	Changes(context.Context, ChangesRequest) (ChangesPage, error)
 	// Floors raises the floors (see Call.Floor) of ranges to at least the
 	// given timestamps, durably before it returns. It returns the floors of
-	// all ranges that have one, in order. Epoch is the same as in ScanRequest.
+	// all ranges that have one, in order. Each is reported as at least the greatest
+	// ballot that was promised for any key before the epoch. Epoch is the same as in ScanRequest.
 	// Generation is the same as in Call. The replica does not keep raise, and
 	// the caller owns the result.
 	Floors(ctx context.Context, epoch, generation uint64, raise []RangeFloor) ([]RangeFloor, error)

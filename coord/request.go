@@ -10,8 +10,8 @@ type WriteRequest struct {
 	Key    string
 	Value  []byte // must not be changed, because replicas may still receive it after the answer
 	Delete bool
-	// TTL is how long the value lives, starting at its timestamp. 0 means
-	// forever.
+	// TTL is how long the value lives, starting at its timestamp, or now if
+	// that is far ahead. 0 means forever.
 	TTL   time.Duration
 	Level Level
 	// IdempotencyKey makes the request take effect at most once, whichever

@@ -38,7 +38,8 @@ type Head struct {
 	// Expires is when the value ends, in nanoseconds since 1970, or 0 if it
 	// never does. It is part of the version, so that replicas agree on it.
 	Expires int64
-	// History is set for versions that were written by conditional operations.
+	// History is set for versions that were written by conditional operations, and
+	// for plain ones that expire before their timestamp.
 	History *History
 }
 

@@ -26,6 +26,7 @@ type committer struct {
 	waiting []*coord.Call          // for the commit
 	answers []answer               // for each waiting call
 	promise int64                  // the number to store for promises; 0: as it is
+	floors  []coord.RangeFloor     // to raise for promises
 	now     moment                 // of the batch
 
 	key, record []byte // buffers
@@ -176,10 +177,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		if store, err = coord.Admit(&current.head, floor, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset); err != nil {
 			return err
 		}
-		if store && call.Version.History != nil {
-			n.promises.Accept(&key, call.Version.Ballot(), c.now.clock)
-			c.promise = max(c.promise, n.promises.Cover(call.Version.Timestamp))
-		}
+		c.cover(&key, n.promises.Accept(&key, &call.Version.Head, store, c.now.clock))
 	}
 	if !store && !staged {
 		call.Held = coord.Version{Head: current.head}
@@ -202,10 +200,12 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 // prepare promises the ballot of a call. The answer waits for the batch, because it may
 // contain what the batch writes, and the number that covers the promise.
 func (c *committer) prepare(call *coord.Call, key *coord.Position, found answer, floor int64) error {
-	n, ballot := c.node, call.Version.Ballot()
-	if err := n.promises.Prepare(key, ballot, &found.found.head, floor, c.now.clock, call.Hold); err != nil {
+	n := c.node
+	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, &found.found.head, floor, c.now.clock, call.Hold)
+	if err != nil {
 		return err
 	}
+	c.cover(key, cover)
 	if !found.valued && found.found.size <= preparedValueBytes {
 		_, value, err := n.load(key, &c.key, true)
 		if err != nil {
@@ -214,10 +214,17 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found answer,
 		found.value, found.valued = value, true
 	}
 	found.valued = found.valued && found.found.size <= preparedValueBytes
-	c.promise = max(c.promise, n.promises.Cover(ballot.Timestamp))
 	c.waiting = append(c.waiting, call)
 	c.answers = append(c.answers, found)
 	return nil
+}
+
+// cover makes a promise durable with the next commit.
+func (c *committer) cover(key *coord.Position, cover coord.Cover) {
+	c.promise = max(c.promise, cover.Stored)
+	if cover.Floor != 0 {
+		c.floors = append(c.floors, coord.RangeFloor{Range: coord.OwedRange(key.Token), Timestamp: cover.Floor})
+	}
 }
 
 // checkMutation returns an error if an apply or drop is malformed.
@@ -298,9 +305,12 @@ func (c *committer) commit() {
 	if c.promise != 0 {
 		b.setNumber(promiseKey, uint64(c.promise))
 	}
+	for _, f := range c.floors {
+		n.floors.raise(f.Range, f.Timestamp, b)
+	}
 	c.inFlight.set(c.waiting)
 	var err error
-	if len(c.changes) > 0 || c.promise != 0 {
+	if len(c.changes) > 0 || c.promise != 0 || len(c.floors) > 0 {
 		err = c.makeDurable(b)
 	}
 	if err == nil {
@@ -334,7 +344,7 @@ func (c *committer) commit() {
 	clear(c.waiting)
 	clear(c.answers)
 	clear(c.byKey)
-	c.changes, c.waiting, c.answers, c.promise = c.changes[:0], c.waiting[:0], c.answers[:0], 0
+	c.changes, c.waiting, c.answers, c.floors, c.promise = c.changes[:0], c.waiting[:0], c.answers[:0], c.floors[:0], 0
 }
 
 // makeDurable commits the batch. Its changes become visible if that succeeds.

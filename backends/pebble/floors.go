@@ -13,15 +13,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// floors are the greatest timestamps of dropped deletions, by range. They only rise. A
-// drop raises its floor before it becomes visible itself.
+// floors are the greatest timestamps of dropped deletions and of promises far ahead, by range.
+// They only rise. A drop raises its floor before it becomes visible itself.
 type floors [1 << coord.OwedRangeBits]atomic.Int64
 
 func (f *floors) of(t ring.Token) int64 { return f[coord.OwedRange(t)].Load() }
 
 // floorOf returns coord.Call.Floor for a key.
 func (n *Node) floorOf(key *coord.Position) int64 {
-	return max(n.floors.of(key.Token), n.promises.Floor(key))
+	return n.promises.Floor(key, n.floors.of(key.Token))
 }
 
 // raise makes a floor at least timestamp, in memory and in a batch. Only the committer
@@ -72,7 +72,7 @@ func (n *Node) Floors(ctx context.Context, epoch, generation uint64, raise []coo
 		}
 	}
 	var all []coord.RangeFloor
-	promised := n.promises.Usable(n.promised.Load())
+	promised := n.promised.Load()
 	for at := range n.floors {
 		// The nodes that get the range must not accept less than this one has promised.
 		if timestamp := max(n.floors[at].Load(), promised); timestamp != 0 {

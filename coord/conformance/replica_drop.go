@@ -83,7 +83,9 @@ func dropFloor(c *replicaCase) {
 	c.drop("t", "k", first.Head)
 	c.floorOf("t", "k", at)
 	c.holds("t", "k", coord.Version{})
-	c.apply("t", "k", second)
+	c.outbid(c.send(coord.IntentWrite, "k", second))
+	c.send(coord.IntentRepair, "k", second)
+	c.holds("t", "k", second)
 	c.drop("t", "k", second.Head)
 	c.floorOf("t", "k", at) // the greatest one is kept
 	again := version(at+1, "c1", "again")

@@ -22,7 +22,11 @@ var promiseCases = []struct {
 	{"a replica with a conditional version refuses what is below it", belowConditional},
 	{"a new version of a key must be above its promise", floorIncludesPromise},
 	{"other ballots wait until the holder releases its own", busyUntilReleased},
+	{"a proposal that a plain write has overtaken ends the wait, too", overtakenProposal},
 	{"promises survive reopening", promisesSurvive},
+	{"a repair does not lower a promise from before a reopening", repairKeepsPromise},
+	{"a promise far ahead survives reopening, and leaves other ranges alone", promiseFarAhead},
+	{"a plain write that expires before its timestamp promises nothing", expiresBeforeTimestamp},
 	{"promises move with the data, as floors", promisesMove},
 	{"a conditional version comes back with its history", historyKept},
 }
@@ -181,8 +185,10 @@ func busyUntilReleased(c *replicaCase) {
 	if call := c.prepare("k", at, "c1", time.Hour); call.Err != nil {
 		c.t.Fatal(call.Err)
 	}
-	if refusal := c.outbid(c.prepare("k", at+1, "c2", 0)); !refusal.Busy {
-		c.t.Errorf("%+v, want busy", refusal)
+	for _, writer := range []string{"c2", "c1"} { // a coordinator has several operations on a key
+		if refusal := c.outbid(c.prepare("k", at+1, writer, 0)); !refusal.Busy {
+			c.t.Errorf("%s: %+v, want busy", writer, refusal)
+		}
 	}
 	c.apply("t", "k", version(at+1, "c2", "plain")) // plain writes are not held up
 	c.do(&coord.Call{Kind: coord.CallRelease, Tenant: "t", Key: "k", Version: version(at, "c1", "")})
@@ -195,6 +201,19 @@ func busyUntilReleased(c *replicaCase) {
 		c.t.Fatal(call.Err)
 	}
 	c.promised("k", at+4, "c2") // the proposal has arrived
+}
+
+func overtakenProposal(c *replicaCase) {
+	c.open()
+	at := now()
+	if call := c.prepare("k", at, "c1", time.Hour); call.Err != nil {
+		c.t.Fatal(call.Err)
+	}
+	c.apply("t", "k", version(at+1, "c2", "plain"))
+	if call := c.send(coord.IntentPropose, "k", changed(coord.Version{}, at, "c1", "late")); call.Err != nil {
+		c.t.Fatal(call.Err)
+	}
+	c.promised("k", at+2, "c2")
 }
 
 func promisesSurvive(c *replicaCase) {
@@ -212,6 +231,49 @@ func promisesSurvive(c *replicaCase) {
 	c.outbid(c.prepare("promised", at-1, "c3", 0))
 	c.outbid(c.send(coord.IntentWrite, "promised", version(at-1, "c3", "")))
 	c.outbid(c.send(coord.IntentPropose, "changed", changed(first, at+5, "c1", "other")))
+}
+
+func repairKeepsPromise(c *replicaCase) {
+	c.open()
+	at := now()
+	c.promised("k", at, "c2")
+	c.r = c.suite.Reopen(c.t, c.r)
+	old := changed(coord.Version{}, at-2, "c1", "committed")
+	if call := c.send(coord.IntentRepair, "k", old); call.Err != nil {
+		c.t.Fatal(call.Err)
+	}
+	c.outbid(c.send(coord.IntentPropose, "k", changed(old, at-1, "c3", "late")))
+}
+
+func promiseFarAhead(c *replicaCase) {
+	c.open()
+	far := now() + int64(c.suite.MaxClockOffset+time.Hour)
+	if call := c.prepare("k", far, "c2", 0); !errors.Is(call.Err, coord.ErrReplicaRefused) {
+		c.t.Fatalf("a ballot from a broken clock: %v", call.Err)
+	}
+	for _, key := range []string{"k", "changed"} {
+		if call := c.do(&coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Tenant: "t", Key: key, Version: version(far, "c2", "")}); call.Err != nil {
+			c.t.Fatal(call.Err)
+		}
+	}
+	if call := c.send(coord.IntentPropose, "changed", changed(coord.Version{}, far, "c2", "promised")); call.Err != nil {
+		c.t.Fatal(call.Err)
+	}
+	c.r = c.suite.Reopen(c.t, c.r)
+	c.outbid(c.send(coord.IntentPropose, "k", changed(coord.Version{}, far, "c1", "lower")))
+	c.promised("other", now(), "c1")
+}
+
+func expiresBeforeTimestamp(c *replicaCase) {
+	c.open()
+	v := version(now()+int64(time.Hour), "c1", "value")
+	v.Expires, v.History = now(), v.Repeated()
+	for _, v := range []coord.Version{v, version(v.Timestamp-1, "c2", "overtaken")} {
+		if call := c.send(coord.IntentPropose, "k", v); call.Err != nil {
+			c.t.Fatal(call.Err)
+		}
+	}
+	c.floorOf("t", "k", 0)
 }
 
 func promisesMove(c *replicaCase) {
@@ -235,6 +297,8 @@ func promisesMove(c *replicaCase) {
 		c.t.Fatal(err)
 	}
 	c.outbid(c.prepare("k", at-1, "c1", 0))
+	c.outbid(c.send(coord.IntentWrite, "k", version(at-1, "c1", "plain")))
+	c.outbid(c.send(coord.IntentPropose, "k", version(at-1, "c1", "plain")))
 }
 
 func historyKept(c *replicaCase) {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,21 @@ func (t *transfer) done(best *coord.Version, sent, complete bool) {
 
 // restores reports whether the read restores a version.
 func (r *read) restores() bool { return r.transfer != nil && r.transfer.restored != nil }
+
+// supersedes reports whether the read restores a later change than that of a version.
+func (r *read) supersedes(h *coord.Head) bool {
+	return r.restores() && h.Origin() < r.transfer.restored.Origin()
+}
+
+// backdated returns a version with the timestamp at which it took effect. A later ballot
+// means nothing in another cluster, where it could replace a newer change.
+func backdated(v coord.Version) *coord.Version {
+	v.Timestamp = cmp.Or(v.Origin(), v.Timestamp)
+	if v.History != nil && v.Timestamp == v.History.Plain.Timestamp {
+		v.Writer = v.History.Plain.Writer
+	}
+	return &v
+}
 
 // Export passes everything that is held for a tenant to send, page by page.
 // Each version is the one that a quorum read found at some time during the
@@ -195,7 +211,7 @@ func (x *export) versions(v *view, tenant *coord.Tenant, window []foundKey) ([]c
 // Import writes versions from a backup to all replicas of their keys. It
 // returns once a quorum holds each version or a greater one. Newer versions
 // are never replaced, so an import can be repeated. Versions keep their
-// timestamps, writers and clocks. Nobody may change their slices. If it fails,
+// clocks and change ids. Nobody may change their slices. If it fails,
 // some versions may have been imported.
 //
 // If a key was deleted after the backup and its tombstone was collected since,
@@ -215,7 +231,7 @@ func (c *Coordinator) Import(ctx context.Context, tenantID string, versions []co
 		transfers := make([]*transfer, n)
 		for i := range n {
 			keys[i] = errandKey{tenant, versions[i].Key}
-			transfers[i] = &transfer{restored: &versions[i].Version}
+			transfers[i] = &transfer{restored: backdated(versions[i].Version)}
 		}
 		if _, err := c.runTransfers(errandRestore, v, keys, transfers); err != nil {
 			return result, err

@@ -31,12 +31,14 @@ type conditional struct {
 	silence  time.Duration // how long the next round waits for answers
 	hedged   bool
 
-	ballot coord.Head // of the round, with the next counter of its writer
-	above  int64      // the greatest timestamp that the next ballot must exceed
+	ballot coord.Head   // of the round, with the next counter of its writer
+	intent coord.Intent // of its prepares
+	above  int64        // the greatest timestamp that the next ballot must exceed
 	lead   time.Duration
 	lost   int // rounds that others have won
 
 	prepares  inquiry
+	waiting   set                    // replicas that have promised, and wait for the proposal
 	heads     [maxTargets]coord.Head // what replicas have returned in this round
 	found     coord.Version          // the greatest of these
 	valued    bool                   // the value of found is known
@@ -48,9 +50,12 @@ type conditional struct {
 	refused   set           // replicas that refused it then
 	hinted    set           // targets that a hint was created for
 
-	// loser is a version that a replica was seen to hold. If a majority knows nothing of it,
-	// the operation replaces it. Otherwise the replicas would differ for good.
-	loser coord.Head
+	// seen is a version that a replica was seen to hold. It counts as one more answer to each
+	// prepare, which Paxos allows. It may be the only copy of a write at level one.
+	seen coord.Version
+	// restores is set if the chosen version comes from a backup. It keeps its clock, and
+	// with it its place among the changes of the key (see coord.Head.Origin).
+	restores bool
 
 	// attempts are the changes that were sent and whose effect is unknown.
 	attempts []coord.Head
@@ -127,13 +132,13 @@ func (c *conditional) round(now instant, fx *effects) {
 		c.doubt(fmt.Errorf("%w: %d attempts got no answer", coord.ErrNoQuorum, len(c.attempts)))
 		return
 	}
-	c.ballot = c.issuer.issue(c.token, c.tenant, c.key, c.above+int64(c.lead), nil, false)
+	c.ballot, c.intent = c.issuer.issue(c.token, c.tenant, c.key, c.above+int64(c.lead), nil, false)
 	if c.version.Exists() {
 		c.earlier, c.refused = c.version, c.proposals.tally.no
 	}
 	c.stage, c.hedged = conditionalPreparing, false
 	c.heads, c.found, c.valued, c.age, c.version = [maxTargets]coord.Head{}, coord.Version{}, true, 0, coord.Version{}
-	c.proposals, c.stale = inquiry{}, false
+	c.proposals, c.waiting, c.stale = inquiry{}, 0, false
 	c.prepares.open(c.targets, c.at(coord.Quorum))
 	c.fetches.open(c.targets, groups{{voters: firstN(len(c.targets)), need: 1}})
 	c.resumeAt = now.add(c.trip)
@@ -155,23 +160,33 @@ func (c *conditional) prepare(now instant, fx *effects) {
 }
 
 func (c *conditional) ask(i int, fx *effects) {
-	fx.call(coord.CallPrepare, 0, phasePrepare, i)
+	fx.call(coord.CallPrepare, c.intent, phasePrepare, i)
 	fx.hold = holdTrips * c.trip
 }
 
 // lose ends a round in which too few replicas agree.
 func (c *conditional) lose(q *inquiry, what string, now instant, fx *effects) {
 	outbid, busy, above := q.outbid()
-	switch {
-	case outbid:
+	if outbid {
 		c.above = max(c.above, above)
 		if !busy {
 			c.lead = min(max(2*c.lead, firstLead), maxLead)
 		}
 		c.pause(now, fx)
-	case !c.awaits(q, now): // otherwise patience wakes it
+		return
+	}
+	c.release(fx)
+	if !c.awaits(q, now) { // otherwise patience wakes it
 		c.fail(q.shortfall(what, c.subject))
 	}
+}
+
+// exceed ends a round whose ballot is not above a timestamp. The next one follows without a
+// pause, but as an event of its own, because all calls of one event carry the same ballot.
+func (c *conditional) exceed(timestamp int64, now instant, fx *effects) {
+	c.release(fx)
+	c.above = max(c.above, timestamp)
+	c.stage, c.resumeAt = conditionalPaused, now
 }
 
 // pause leaves the key to others for a while. The length of the pause grows, and differs
@@ -197,6 +212,7 @@ func (c *conditional) reply(p phase, i int, a answer, now instant, fx *effects) 
 		}
 		c.meet(i, held, a.valued, a.age)
 		c.prepares.tally.ack(i)
+		c.waiting = c.waiting.with(i)
 		if c.prepares.tally.verdict() == won {
 			c.decide(now, fx)
 		}
@@ -206,8 +222,7 @@ func (c *conditional) reply(p phase, i int, a answer, now instant, fx *effects) 
 			c.found.Value, c.valued = held.Value, true
 			c.decide(now, fx)
 		case err == nil: // it has a newer one by now
-			c.above = max(c.above, held.Timestamp)
-			c.round(now, fx)
+			c.exceed(held.Timestamp, now, fx)
 		default:
 			c.fetches.refuse(i, err)
 			c.fetch(now, fx)
@@ -259,13 +274,15 @@ func (c *conditional) committed() bool {
 
 // decide acts on what a majority has returned.
 func (c *conditional) decide(now instant, fx *effects) {
+	if c.found.Compare(&c.seen.Head) < 0 && mutant.Planted != mutant.LoserStays {
+		c.found, c.valued = c.seen, true
+	}
 	if !c.valued && c.found.Compare(&c.earlier.Head) == 0 {
 		c.found.Value, c.valued = c.earlier.Value, true
 	}
 	if c.found.Timestamp >= c.ballot.Timestamp && mutant.Planted != mutant.SameToken && mutant.Planted != mutant.BallotBelowHeld {
 		// Only the writers differ. The fencing token of a lease is a timestamp.
-		c.above = max(c.above, c.found.Timestamp)
-		c.round(now, fx)
+		c.exceed(c.found.Timestamp, now, fx)
 		return
 	}
 	c.applied = -1
@@ -291,7 +308,9 @@ func (c *conditional) decide(now instant, fx *effects) {
 		next, changed := c.chooser.choose(&c.found, c.ballot.Ballot())
 		if changed {
 			c.changes = true
-			next.Clock = c.count(next.Clock)
+			if !c.restores {
+				next.Clock = c.count(next.Clock)
+			}
 			if c.hold {
 				next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
 				c.next, c.stage = next, conditionalDecided
@@ -303,7 +322,6 @@ func (c *conditional) decide(now instant, fx *effects) {
 	}
 	// A lost attempt could still take effect, until a greater ballot is committed.
 	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RefusesBare
-	settled = settled && (c.found.Compare(&c.loser) >= 0 || mutant.Planted == mutant.LoserStays)
 	if settled && c.committed() {
 		c.finish()
 		c.release(fx)
@@ -333,8 +351,8 @@ func (c *conditional) count(own coord.Clock) coord.Clock {
 
 // release lets others prepare the key at once.
 func (c *conditional) release(fx *effects) {
-	for left := c.prepares.tally.yes & c.prepares.asked; left != 0; left = left.without(left.first()) {
-		fx.call(coord.CallRelease, 0, phaseRelease, left.first())
+	for ; c.waiting != 0; c.waiting = c.waiting.without(c.waiting.first()) {
+		fx.call(coord.CallRelease, 0, phaseRelease, c.waiting.first())
 	}
 }
 
@@ -373,7 +391,7 @@ func (c *conditional) propose(next coord.Version, now instant, fx *effects) {
 		c.lose(&c.proposals, "change", now, fx)
 		return
 	}
-	c.version = next
+	c.version, c.waiting = next, 0
 	if c.changes && len(next.History.Edits) > 0 {
 		c.attempts = append(c.attempts, next.Head)
 	}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -109,5 +110,45 @@ func TestPausesGrowWithTheRoundTrip(t *testing.T) {
 	}
 	if short, long := longest(time.Millisecond), longest(50*time.Millisecond); long < 25*short {
 		t.Errorf("pauses of up to %v for 1 ms, and %v for 50 ms", time.Duration(short), time.Duration(long))
+	}
+}
+
+// Replicas that have promised a ballot refuse all others for a while, even the next one of the
+// same operation. A round that ends without a proposal must therefore release them.
+func TestRoundWithoutProposalReleasesReplicas(t *testing.T) {
+	older := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "a", Incarnation: 1}}}
+	for name, end := range map[string]func(c *conditional, sent coord.Ballot, fx *effects){
+		"too few promises": func(c *conditional, sent coord.Ballot, fx *effects) {
+			c.reply(phasePrepare, 1, answer{err: coord.ErrDiskFull, sent: sent}, 0, fx)
+			c.reply(phasePrepare, 2, answer{err: coord.ErrDiskFull, sent: sent}, 0, fx)
+		},
+		"same timestamp": func(c *conditional, sent coord.Ballot, fx *effects) {
+			same := older
+			same.Timestamp = sent.Timestamp
+			c.reply(phasePrepare, 1, answer{held: &same, sent: sent}, 0, fx)
+		},
+		"value replaced meanwhile": func(c *conditional, sent coord.Ballot, fx *effects) {
+			newer := older
+			newer.Timestamp = sent.Timestamp + 1
+			c.reply(phasePrepare, 1, answer{held: &older, sent: sent}, 0, fx)
+			c.reply(phaseFound, 1, answer{held: &newer}, 0, fx)
+		},
+	} {
+		wall := func() time.Time { return time.Unix(1000, 0) }
+		key := replicasOf(1, "n1", "n2", "n3")
+		c := conditional{subject: &key, issuer: newTestIssuer(wall), chooser: keepIt{}, deadline: instant(time.Minute), trip: time.Millisecond}
+		var fx effects
+		c.begin(0, &fx)
+		sent := c.ballot.Ballot()
+		c.reply(phasePrepare, 0, answer{held: &coord.Version{}, sent: sent}, 0, &fx)
+		end(&c, sent, &fx)
+		released := slices.Contains(fx.sends[:fx.n], send{kind: coord.CallRelease, phase: phaseRelease, target: 0})
+		if !released || c.outgoing(phaseRelease).Ballot() != sent {
+			t.Errorf("%s: the ballot is not released", name)
+		}
+		fx.reset()
+		if c.release(&fx); fx.n != 0 {
+			t.Errorf("%s: the ballot is released twice", name)
+		}
 	}
 }

@@ -825,7 +825,7 @@ func (m *memory) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPa
 }
 
 func (m *memory) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{ID: m.id, UUID: m.id}, nil
+	return coord.NodeDescription{ID: m.id, UUID: m.id, Generation: 1}, nil
 }
 func (*memory) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
 	return coord.ScanPage{}, nil
@@ -884,10 +884,14 @@ func TestAllocationBudget(t *testing.T) {
 	value := []byte("value")
 	put(t, c, "k", "v", coord.Quorum)
 	writes := testing.AllocsPerRun(2000, func() {
-		c.Write(ctx, coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Level: coord.Quorum})
+		if _, err := c.Write(ctx, coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Level: coord.Quorum}); err != nil {
+			t.Fatal(err)
+		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		c.Read(ctx, coord.ReadRequest{Tenant: "shop", Key: "k", Level: coord.Quorum})
+		if _, err := c.Read(ctx, coord.ReadRequest{Tenant: "shop", Key: "k", Level: coord.Quorum}); err != nil {
+			t.Fatal(err)
+		}
 	})
 	t.Logf("%.1f allocations per write, %.1f per read", writes, reads)
 	if writes > writeAllocations || reads > readAllocations {

@@ -34,8 +34,9 @@ type floorRaise struct {
 	floors []coord.RangeFloor // sorted by range
 }
 
-// movedFloors returns the floors that the new replicas of spans still have to
-// adopt, computed from the answers of all nodes.
+// movedFloors returns the floors that the new replicas of spans must adopt,
+// computed from the answers of all nodes. Even a node that has answered with a
+// greater floor must adopt it, because that may have been a promise for another key.
 func movedFloors(shifts []shift, m *coord.Migration, answers []floorAnswer) (raises []floorRaise) {
 	held := make(map[*peer]*floorTable, len(answers))
 	for _, a := range answers {
@@ -54,7 +55,7 @@ func movedFloors(shifts []shift, m *coord.Migration, answers []floorAnswer) (rai
 				}
 			}
 			for _, p := range s.new {
-				if t := held[p]; highest == 0 || t != nil && t[r] >= highest {
+				if highest == 0 {
 					continue
 				}
 				if wanted[p] == nil {

@@ -26,12 +26,13 @@ type finishedCall chan *coord.Call
 
 func (f finishedCall) Done(c *coord.Call) { f <- c }
 
-// forget deletes keys and drops their tombstones on every node, as if they had
+// forget deletes a number of keys and drops their tombstones on every node, as if they had
 // been collected. It returns the timestamps of the deletions.
-func (c *cluster) forget(t testing.TB, coordinator *engine.Coordinator, keys []string) map[string]int64 {
+func (c *cluster) forget(t testing.TB, coordinator *engine.Coordinator, keys int) map[string]int64 {
 	t.Helper()
 	collected := map[string]int64{}
-	for _, key := range keys {
+	for i := range keys {
+		key := fmt.Sprint("k", i)
 		put(t, coordinator, key, "value", coord.All)
 		remove(t, coordinator, key, coord.All)
 		for _, g := range c.nodes {
@@ -42,6 +43,9 @@ func (c *cluster) forget(t testing.TB, coordinator *engine.Coordinator, keys []s
 				collected[key] = h.Timestamp
 			}
 		}
+	}
+	if len(collected) != keys {
+		t.Fatalf("%d keys of %d were forgotten", len(collected), keys)
 	}
 	return collected
 }
@@ -68,11 +72,7 @@ func (c *cluster) wantFloors(t *testing.T, what string, collected map[string]int
 func TestFloorsMoveWithTheirRanges(t *testing.T) {
 	cluster := newCluster(t, 5)
 	c := cluster.start(t, "c1", nil)
-	var keys []string
-	for i := range 40 {
-		keys = append(keys, fmt.Sprint("k", i))
-	}
-	collected := cluster.forget(t, c, keys)
+	collected := cluster.forget(t, c, 40)
 	begun, err := c.RemoveNode(t.Context(), "storage-1", coord.Removal{})
 	if err != nil {
 		t.Fatal(err)
@@ -113,14 +113,7 @@ func TestFloorsAreGivenToMoreReplicas(t *testing.T) {
 		completed(t, c, begun)
 	}
 	resize(1)
-	var keys []string
-	for i := range 40 {
-		keys = append(keys, fmt.Sprint("k", i))
-	}
-	collected := cluster.forget(t, c, keys)
-	if len(collected) != len(keys) {
-		t.Fatalf("%d keys of %d were forgotten", len(collected), len(keys))
-	}
+	collected := cluster.forget(t, c, 40)
 	resize(3)
 	cluster.wantFloors(t, "with three replicas", collected, "storage-1", "storage-2", "storage-3")
 }
@@ -162,6 +155,8 @@ func TestNodesThatComeAfterALossAreGivenWhatIsLeft(t *testing.T) {
 	for i := range 20 {
 		put(t, c, fmt.Sprint("k", i), "value", coord.All)
 	}
+	// All versions are below this promise, and there will be no quorum for a greater ballot.
+	mustAsk(t, cluster.nodes["storage-1"], coord.Call{Kind: coord.CallPrepare, Key: "another", Version: versionAt(time.Now().UnixNano(), "")})
 	gone := errors.New("its disk is lost")
 	for _, id := range []string{"storage-2", "storage-3"} {
 		cluster.nodes[id].down.Store(&gone)

@@ -63,7 +63,7 @@ func (q *inquiry) welcome(targets []target) set {
 }
 
 // outbid reports whether a replica has refused a ballot, and whether one only waits for the
-// proposal of another coordinator. Enough replicas accept the next ballot if it is above a
+// proposal of another operation. Enough replicas accept the next ballot if it is above a
 // timestamp. A single replica may want more, because its clock was wrong.
 func (q *inquiry) outbid() (outbid, busy bool, above int64) {
 	var wanted [maxTargets]int64

@@ -67,14 +67,16 @@ type issued struct {
 
 // issue returns the head of a new version of a key. Seen is the greatest
 // timestamp of the versions that it replaces, and clock is the join of their
-// clocks.
-func (s *issuer) issue(token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool) coord.Head {
+// clocks. The intent is IntentWrite, so that replicas check this process's clock,
+// or IntentPropose if the timestamp is far ahead only because a replica's was.
+func (s *issuer) issue(token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool) (coord.Head, coord.Intent) {
 	shard := &s.shards[token%issuerShards]
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
 	mine := shard.find(token, s.name(tenant, key))
 
 	var timestamp int64
+	intent := coord.IntentWrite
 	wall := s.wall().UnixNano()
 	floor := max(seen, mine.last)
 	switch mutant.Planted {
@@ -84,11 +86,13 @@ func (s *issuer) issue(token ring.Token, tenant, key string, seen int64, clock c
 		floor = seen
 	}
 	if floor-wall > int64(s.maxOffset) && mutant.Planted != mutant.ProcessClock {
-		if mine.last == 0 { // nothing is known about the key
+		if mine.last-wall <= int64(s.maxOffset) { // the key may have been forgotten
 			floor = max(floor, shard.forgotten)
 		}
 		timestamp = floor + 1
-		if timestamp-seen > int64(time.Second) {
+		if s.last.Load()-wall <= int64(s.maxOffset) {
+			intent = coord.IntentPropose
+		} else if timestamp-seen > int64(time.Second) {
 			// Replicas accept only a version just above theirs. What this
 			// process has issued beyond that was refused.
 			s.signal()
@@ -104,7 +108,7 @@ func (s *issuer) issue(token ring.Token, tenant, key string, seen int64, clock c
 		Writer:    s.writer,
 		Clock:     clock.With(s.writer.ID, mine.counter, timestamp),
 		Tombstone: tombstone,
-	}
+	}, intent
 }
 
 // tick advances the process clock to the wall clock, or just above floor and

@@ -22,7 +22,7 @@ func TestIssuerConcurrentWritesDiffer(t *testing.T) {
 	heads := make([]coord.Head, 100)
 	var all sync.WaitGroup
 	for i := range heads {
-		all.Go(func() { heads[i] = s.issue(7, "t", "k", 0, nil, false) })
+		all.Go(func() { heads[i], _ = s.issue(7, "t", "k", 0, nil, false) })
 	}
 	all.Wait()
 	byCounter := map[int64]coord.Head{}
@@ -44,17 +44,17 @@ func TestIssuerExceedsWhatItSaw(t *testing.T) {
 	wall := time.Unix(1_700_000_000, 0)
 	s := newTestIssuer(func() time.Time { return wall })
 	seen := wall.Add(30 * time.Second).UnixNano()
-	first := s.issue(1, "t", "a", seen, coord.Clock{{ID: "c2", Counter: 5}}, false)
+	first, _ := s.issue(1, "t", "a", seen, coord.Clock{{ID: "c2", Counter: 5}}, false)
 	if first.Timestamp <= seen || first.Clock.String() != "{c1:1 c2:5}" {
 		t.Errorf("issued %v over %d", &first, seen)
 	}
 	// The process clock has moved too, so another key's version is later.
-	if second := s.issue(2, "t", "b", 0, nil, false); second.Timestamp <= first.Timestamp {
+	if second, _ := s.issue(2, "t", "b", 0, nil, false); second.Timestamp <= first.Timestamp {
 		t.Errorf("%v was issued after %v", &second, &first)
 	}
 	// A wall clock that jumps back changes nothing.
 	wall = wall.Add(-time.Hour)
-	if third := s.issue(1, "t", "a", 0, nil, false); third.Timestamp <= first.Timestamp || third.Clock.Counter("c1") != 2 {
+	if third, _ := s.issue(1, "t", "a", 0, nil, false); third.Timestamp <= first.Timestamp || third.Clock.Counter("c1") != 2 {
 		t.Errorf("%v was issued after %v", &third, &first)
 	}
 }
@@ -76,14 +76,14 @@ func TestIssuerFarAhead(t *testing.T) {
 			for range 3 {
 				for i := range 4 * issuerShardKeys { // more than a shard remembers
 					key := fmt.Sprint(i)
-					h := s.issue(token(i), "t", key, far, nil, false)
+					h, _ := s.issue(token(i), "t", key, far, nil, false)
 					if h.Timestamp <= issued[key] || h.Timestamp > far+int64(time.Second) {
 						t.Fatalf("key %s got %d after %d, far ahead is %d", key, h.Timestamp, issued[key], far)
 					}
 					issued[key] = h.Timestamp
 				}
 			}
-			if h := s.issue(0, "t", "other", 0, nil, false); h.Timestamp != wall.UnixNano() {
+			if h, _ := s.issue(0, "t", "other", 0, nil, false); h.Timestamp != wall.UnixNano() {
 				t.Errorf("another key's timestamp is %v off the wall clock", h.UpdatedAt().Sub(wall))
 			}
 		})
@@ -96,7 +96,7 @@ func TestIssuerRemembers(t *testing.T) {
 	wall := time.Unix(1_700_000_000, 0)
 	s := newTestIssuer(func() time.Time { return wall })
 	counter := func(token ring.Token, tenant, key string) int64 {
-		h := s.issue(token, tenant, key, 0, nil, false)
+		h, _ := s.issue(token, tenant, key, 0, nil, false)
 		return h.Clock.Counter("c1")
 	}
 	for i := range int64(3) {

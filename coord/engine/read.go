@@ -11,6 +11,7 @@ import (
 // read is the state machine of a read. Like write, it does no I/O.
 //
 //	asking -> [fetching ->] [writing back ->] [contending ->] answered [-> repairing]
+//	   ^------------ outbid ------'
 //
 // It asks the preferred replica for the whole version, and as many others as
 // the level needs for its head. If they agree, that is the answer. If they do
@@ -22,6 +23,7 @@ type read struct {
 	errand   errand
 	wall     time.Time // when it began, by the wall clock; values that have expired by then are absent
 	stage    readStage
+	began    instant // the latest attempt
 	deadline instant
 	hedgeAt  instant
 	hedges   *hedgeBudget
@@ -42,7 +44,10 @@ type read struct {
 	fetches inquiry // who was asked for the value of best
 	repairs inquiry // who was sent best
 	clash   conflict
-	contest *conditional // after an edit has outbid the write-back
+	pending int          // calls in flight, except those of contest
+	rereads int          // how often it began again because an edit had outbid the write-back
+	outbid  coord.Ballot // of the version that it had found before that
+	contest *conditional // if beginning again did not help
 
 	result coord.ReadResult
 	err    error
@@ -78,9 +83,10 @@ func (r *read) start(now instant, fx *effects) {
 		if mutant.Planted == mutant.CopyFromOne {
 			r.asks.open(r.targets, groups{{old.members, 1}})
 		}
-		r.repairs.open(r.targets, groups{{next.members, next.quorum}})
+		// The old replicas have a vote, because they may have promised a greater ballot.
+		r.repairs.open(r.targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 	}
-	r.hedgeAt = now.add(r.hedge)
+	r.began, r.hedgeAt = now, now.add(r.hedge)
 	r.value = true // the absent version has no value
 	if r.restores() {
 		// The restored version is treated like one that a replica returned.
@@ -89,8 +95,8 @@ func (r *read) start(now instant, fx *effects) {
 	r.ask(now, fx)
 }
 
-// restart starts again with the replicas of a newer ring, which are already in
-// the subject. A phase counts answers of one ring only.
+// restart starts again with the replicas in the subject, which may be those of a
+// newer ring. No answer to an earlier call may follow.
 func (r *read) restart(now instant, fx *effects) {
 	switch r.stage {
 	case readAnswered:
@@ -101,8 +107,13 @@ func (r *read) restart(now instant, fx *effects) {
 		return
 	}
 	*r = read{subject: r.subject, issuer: r.issuer, errand: r.errand, wall: r.wall, deadline: r.deadline, hedges: r.hedges,
-		awaitRepair: r.awaitRepair, transfer: r.transfer}
+		awaitRepair: r.awaitRepair, transfer: r.transfer, rereads: r.rereads, outbid: r.outbid}
 	r.start(now, fx)
+}
+
+func (r *read) call(kind coord.CallKind, intent coord.Intent, p phase, target int, fx *effects) {
+	r.pending++
+	fx.call(kind, intent, p, target)
 }
 
 // look continues after a wait for replicas, which may be back.
@@ -138,9 +149,9 @@ func (r *read) ask(now instant, fx *effects) {
 		}
 		if r.valued == 0 && !r.restores() {
 			r.valued = r.valued.with(i)
-			fx.call(coord.CallRead, 0, phaseRead, i)
+			r.call(coord.CallRead, 0, phaseRead, i, fx)
 		} else {
-			fx.call(coord.CallHead, 0, phaseRead, i)
+			r.call(coord.CallHead, 0, phaseRead, i, fx)
 		}
 	}
 }
@@ -154,6 +165,7 @@ func (r *read) reply(p phase, i int, a answer, now instant, fx *effects) {
 		}
 		return
 	}
+	r.pending--
 	held, err := a.held, a.err
 	if err == nil && held.Compare(&r.heads[i]) > 0 {
 		r.heads[i] = held.Head
@@ -251,6 +263,11 @@ func (r *read) settle(now instant, fx *effects) {
 		}
 		return
 	}
+	if r.supersedes(&r.best.Head) {
+		// Only its ballot is greater, for example because it was restored, too.
+		r.compete(0, now, fx)
+		return
+	}
 	if r.restores() && r.stale() == 0 {
 		// Enough replicas hold it or a greater version, whatever its value is.
 		r.answer(fx)
@@ -296,7 +313,7 @@ func (r *read) fetch(now instant, fx *effects) {
 	i := candidates.first()
 	r.fetches.asked = r.fetches.asked.with(i)
 	r.valued = r.valued.with(i)
-	fx.call(coord.CallRead, 0, phaseFetch, i)
+	r.call(coord.CallRead, 0, phaseFetch, i, fx)
 }
 
 func (r *read) fetchReply(i int, held *coord.Version, err error, now instant, fx *effects) {
@@ -338,7 +355,7 @@ func (r *read) cancel(err error, fx *effects) { r.fail(err, fx) }
 
 func (r *read) answer(fx *effects) {
 	if r.transfer != nil {
-		r.transfer.done(&r.best, r.repairs.asked != 0, r.asks.tally.yes == firstN(len(r.targets)))
+		r.transfer.done(&r.best, r.repairs.asked != 0 || r.contest != nil, r.asks.tally.yes == firstN(len(r.targets)))
 	}
 	if r.best.Live(r.wall) {
 		r.result = coord.ReadResult{Value: r.best.Value, Clock: r.best.Clock, Change: r.best.Change(), Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall}
@@ -363,7 +380,7 @@ func (r *read) askRest(fx *effects) {
 		if !ok {
 			return
 		}
-		fx.call(coord.CallHead, 0, phaseRead, i)
+		r.call(coord.CallHead, 0, phaseRead, i, fx)
 	}
 }
 
@@ -419,7 +436,7 @@ func (r *read) hedgeRead(now instant, fx *effects) {
 	case asking:
 		i, _ := r.asks.spare()
 		r.valued = r.valued.with(i)
-		fx.call(coord.CallRead, 0, phaseRead, i)
+		r.call(coord.CallRead, 0, phaseRead, i, fx)
 		fx.hedged()
 	default:
 		r.fetch(now, fx)

@@ -40,7 +40,7 @@ func (r *read) repair(i int, fx *effects) {
 		intent = coord.IntentWrite
 	}
 	r.repairs.asked = r.repairs.asked.with(i)
-	fx.call(coord.CallApply, intent, phaseRepair, i)
+	r.call(coord.CallApply, intent, phaseRepair, i, fx)
 }
 
 func (r *read) repairReply(i int, err error, now instant, fx *effects) {
@@ -70,9 +70,13 @@ func (r *read) decideWriteBack(now instant, fx *effects) {
 	}
 }
 
-// committed reports whether a quorum is known to hold exactly best.
+// committed reports whether so many replicas hold exactly best that it cannot disappear.
 func (r *read) committed() bool {
 	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked}
+	if r.errand == errandCopy {
+		// Until the change ends, every prepare asks a quorum of the old replicas, and finds it.
+		t.groups = groups{{r.sides[0].members, r.sides[0].fence}}
+	}
 	for i := range r.targets {
 		if r.heads[i].Compare(&r.best.Head) == 0 {
 			t.ack(i)
@@ -92,19 +96,50 @@ func (r *read) insist(fx *effects) {
 	}
 }
 
+const (
+	// maxRereads is how often a read begins again before it competes with edits for a ballot.
+	maxRereads = 3
+	// rereadReserve is how many attempts like the last one must fit into the remaining
+	// time, so that enough is left to compete.
+	rereadReserve = 16
+)
+
+// mayReread reports whether an outbid read may begin again. An errand may not, because
+// it must settle the version that it has found. If a read finds the same version
+// twice, nobody else is about to settle it.
+func (r *read) mayReread(now instant) bool {
+	return r.errand == noErrand && r.pending == 0 && r.best.Ballot() != r.outbid &&
+		r.rereads < maxRereads && rereadReserve*(now-r.began) < r.deadline-now
+}
+
 // contend continues a read whose write-back was refused because of a conditional change.
-// It reports false if that is not so. The read becomes a conditional operation that
-// changes nothing.
+// It reports false if that is not so. Usually the change is committed a moment later, so
+// the read begins again, which holds nobody up. As a last resort it becomes a conditional
+// operation that changes nothing.
 func (r *read) contend(now instant, fx *effects) bool {
 	outbid, _, above := r.repairs.outbid()
 	if !outbid {
 		return false
 	}
+	if r.mayReread(now) {
+		r.rereads, r.outbid = r.rereads+1, r.best.Ballot()
+		r.restart(now, fx)
+	} else {
+		r.compete(above, now, fx)
+	}
+	return true
+}
+
+// compete continues as a conditional operation whose ballots are above a timestamp.
+func (r *read) compete(above int64, now instant, fx *effects) {
 	r.stage = readContending
-	r.contest = &conditional{subject: &r.subject, issuer: r.issuer, chooser: r, deadline: r.deadline, trip: r.hedge, above: max(above, r.best.Timestamp), loser: r.best.Head}
+	r.contest = &conditional{subject: &r.subject, issuer: r.issuer, chooser: r, deadline: r.deadline, trip: r.hedge,
+		above: max(above, r.best.Timestamp), restores: r.restores()}
+	if r.value {
+		r.contest.seen = r.best
+	}
 	r.contest.begin(now, fx)
 	r.conclude(fx)
-	return true
 }
 
 // needsValue implements chooser.
@@ -113,7 +148,7 @@ func (r *read) needsValue() bool { return true }
 // choose implements chooser. Only a version from a backup replaces what was found, if it is
 // newer.
 func (r *read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, bool) {
-	if !r.restores() || !found.UpdatedAt().Before(r.transfer.restored.UpdatedAt()) {
+	if !r.supersedes(&found.Head) {
 		return coord.Version{}, false
 	}
 	restored := *r.transfer.restored
@@ -150,6 +185,6 @@ func (r *read) checkBackground(fx *effects) {
 	if i := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no; i != 0 {
 		r.fetches.asked = r.fetches.asked.with(i.first())
 		r.valued = r.valued.with(i.first())
-		fx.call(coord.CallRead, 0, phaseFetch, i.first())
+		r.call(coord.CallRead, 0, phaseFetch, i.first(), fx)
 	}
 }

@@ -227,11 +227,15 @@ func TestAllocationBudgetOfStartedOperations(t *testing.T) {
 	value, due := []byte("value"), time.Now().Add(time.Hour)
 	writes := testing.AllocsPerRun(2000, func() {
 		c.StartWrite(coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Deadline: due}, w)
-		<-w.told
+		if <-w.told; w.err != nil {
+			t.Fatal(w.err)
+		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
 		c.StartRead(coord.ReadRequest{Tenant: "shop", Key: "k", Deadline: due}, w)
-		<-w.told
+		if <-w.told; w.err != nil {
+			t.Fatal(w.err)
+		}
 	})
 	t.Logf("%.1f allocations per write, %.1f per read", writes, reads)
 	if writes > writeAllocations || reads > readAllocations {

@@ -28,14 +28,7 @@ func (s *sim) converge() {
 			c.renew()
 		}
 	}
-	for round := 0; len(s.hints) > 0 && s.violation == nil; round++ {
-		if round == 3 {
-			h := s.hints[0]
-			s.violate(h.key, "P11", "a hint of %s for %s is pending after %d replays without faults", s.name(&h.version.Head), h.node, round)
-		}
-		s.coordinators[round%len(s.coordinators)].replay()
-		s.settleAll()
-	}
+	s.deliverHints()
 	if s.figures.faults[faultCoordinatorCrash] == 0 && s.figures.expiredHints == 0 && s.figures.unfinished == 0 && s.swarm.churn == 0 && !s.swarm.on[faultOlderDisk] {
 		// No coordinator has died with hints in memory, so hints must be
 		// enough.
@@ -45,9 +38,27 @@ func (s *sim) converge() {
 	s.sweep()
 	s.checkConverged("after healing and a read of every key")
 	s.checkWatches()
+	setBack, expired := slices.ContainsFunc(s.nodes, (*simReplica).promisedAhead), s.figures.expiredHints
 	s.checkLive()
+	if setBack { // a node outside the quorum may have promised more than the new versions exceed
+		s.deliverHints()
+		if s.figures.expiredHints > expired {
+			s.sweep()
+		}
+	}
 	s.checkConverged("after a write to every key without faults")
 	s.checkWatches()
+}
+
+func (s *sim) deliverHints() {
+	for round := 0; len(s.hints) > 0 && s.violation == nil; round++ {
+		if round == 3 {
+			h := s.hints[0]
+			s.violate(h.key, "P11", "a hint of %s for %s is pending after %d replays without faults", s.name(&h.version.Head), h.node, round)
+		}
+		s.coordinators[round%len(s.coordinators)].replay()
+		s.settleAll()
+	}
 }
 
 func (s *sim) settleAll() {
@@ -85,6 +96,12 @@ func (s *sim) checkLive() {
 				r.kind, r.level = requestPut, coord.Quorum
 				r.value = []byte("healed by " + c.id)
 			})
+			if s.swarm.edits > 0 && !k.leased {
+				s.mustSucceed(k, c, "a conditional write after healing", func(r *simRequest) {
+					r.kind, r.level = requestUpdate, coord.Quorum
+					r.value = []byte("changed by " + c.id)
+				})
+			}
 		}
 	}
 }

@@ -47,13 +47,15 @@ func (s *sim) inject(k faultKind) bool {
 	case faultNodeClock:
 		n := s.nodes[s.IntN(len(s.nodes))]
 		n.clock.skew = s.jump()
-		if s.swarm.edits > 0 {
-			// After it has promised ballots of the far future, a node takes no part in
-			// conditional operations until then. Liveness needs clocks that agree by
-			// less than what replicas accept.
-			n.clock.skew = n.clock.skew % (coord.DefaultMaxClockOffset / 4)
-		}
 		s.noteNode(n, "the clock of %s jumps to %v", n.id, n.clock.skew)
+		if s.chance(0.2) { // most nodes have the same time server
+			for _, other := range s.nodes {
+				if other != n && s.chance(0.8) {
+					other.clock.skew = n.clock.skew + s.around(s.swarm.skew)
+					s.noteNode(other, "the clock of %s follows to %v", other.id, other.clock.skew)
+				}
+			}
+		}
 	case faultCoordinatorCrash, faultCoordinatorPause, faultCoordinatorClock:
 		c := s.coordinators[s.IntN(len(s.coordinators))]
 		return c.up && s.injectCoordinator(k, c)

@@ -3,6 +3,7 @@
 package engine
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -104,6 +105,7 @@ var directions = map[string]func(*swarm, dice){
 	"laggards":          laggards,
 	"lateMints":         lateMints,
 	"edits":             edits,
+	"editedChanges":     editedChanges,
 	"editedCollections": editedCollections,
 	"editedExpiry":      editedExpiry,
 	"editedLosers":      editedLosers,
@@ -136,6 +138,13 @@ func edits(w *swarm, d dice) {
 func leases(w *swarm, d dice) {
 	edits(w, d)
 	w.leases, w.keys, w.skew = true, 1, 2*time.Second
+}
+
+// editedChanges changes the ring while conditional and plain writes compete.
+func editedChanges(w *swarm, d dice) {
+	changes(w, d)
+	w.edits, w.keys = 0.5, 4
+	w.on[faultDelay], w.chance[faultDelay] = true, 0.1
 }
 
 // editedCollections collects deletions while conditional operations create the keys again.
@@ -383,7 +392,7 @@ func TestPlantedBugs(t *testing.T) {
 		}
 		mutant.Planted = mutant.None
 		if c := runChunk(seed, seed, direct); len(c.failures) > 0 {
-			t.Errorf("direction %q, without a bug: %s", p.direct, c.failures[0].report())
+			t.Errorf("direction %q, without a bug: %s", p.direct, c.failures[0].report(p.direct))
 			continue
 		}
 		fmt.Fprintf(&seeds, "%d\t%s\n", seed, p.what)
@@ -415,11 +424,14 @@ func readSeeds(t *testing.T) map[string]uint64 {
 }
 
 // TestDirections shows that a direction alone, without a planted bug, violates nothing.
+// The flags -sim.seed and -sim.runs choose other seeds.
 func TestDirections(t *testing.T) {
 	for name, direct := range directions {
-		if failure := firstFailure(direct, 100); failure != nil {
-			t.Errorf("direction %q: %s", name, failure.report())
-		}
+		t.Run(name, func(t *testing.T) {
+			for _, failure := range runChunk(cmp.Or(*simSeed, 1), cmp.Or(*simSeed, *simRuns, 100), direct).failures {
+				t.Error(failure.report(name))
+			}
+		})
 	}
 }
 

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -132,7 +133,7 @@ func (n *simReplica) arrive(call *simCall) {
 	switch {
 	case call.kind == coord.CallRead || call.kind == coord.CallHead:
 		if call.err = n.knows(call.epoch); call.err == nil {
-			call.held, call.floor = *held, max(n.floor(call.key), n.promises.Floor(call.key.place()))
+			call.held, call.floor = *held, n.promises.Floor(call.key.place(), n.floor(call.key))
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}
@@ -194,8 +195,9 @@ func (n *simReplica) prepare(call *simCall) {
 		call.err = n.fresh(call)
 	}
 	held := &n.data[k.index].version
+	var cover coord.Cover
 	if call.err == nil {
-		call.err = n.promises.Prepare(k.place(), call.version.Ballot(), &held.Head, n.floor(k), n.elapsed(), call.hold)
+		cover, call.err = n.promises.Prepare(k.place(), call.version.Ballot(), call.intent, &held.Head, n.floor(k), n.elapsed(), call.hold)
 	}
 	if s.traced(k) {
 		s.note(k, "%s is asked to promise %s: holds %s, %v", n.id, s.when(call.version.Timestamp), s.name(&held.Head), call.err)
@@ -203,7 +205,7 @@ func (n *simReplica) prepare(call *simCall) {
 	if call.err != nil {
 		return
 	}
-	n.cover(call)
+	n.cover(k, cover)
 	call.age = n.elapsed() - n.data[k.index].changed
 	call.held, call.floor, call.valued = *held, n.floor(k), !s.chance(0.1)
 	if !call.valued {
@@ -212,8 +214,16 @@ func (n *simReplica) prepare(call *simCall) {
 }
 
 // cover makes a promise durable.
-func (n *simReplica) cover(call *simCall) {
-	n.s.agreed = max(n.s.agreed, n.promises.Cover(call.version.Timestamp))
+func (n *simReplica) cover(k *simEntry, cover coord.Cover) {
+	n.s.agreed = max(n.s.agreed, cover.Stored)
+	if cover.Floor != 0 {
+		n.raise(coord.OwedRange(k.token), cover.Floor)
+	}
+}
+
+// promisedAhead reports whether the node has promises that its clock has not reached.
+func (n *simReplica) promisedAhead() bool {
+	return max(n.promises.Stored(), slices.Max(n.floors[:])) > n.clock.read(n.s.now)
 }
 
 // place returns the position of a key in replicas.
@@ -263,10 +273,7 @@ func (n *simReplica) keep(call *simCall) {
 		}
 		return
 	}
-	if store && call.version.History != nil {
-		n.promises.Accept(call.key.place(), call.version.Ballot(), n.elapsed())
-		n.cover(call)
-	}
+	n.cover(call.key, n.promises.Accept(call.key.place(), &call.version.Head, store, n.elapsed()))
 	if store {
 		if s.traced(call.key) {
 			s.note(call.key, "%s stored %s, had %s", n.id, s.name(&call.version.Head), s.name(&held.version.Head))

@@ -56,7 +56,7 @@ func TestSimulation(t *testing.T) {
 		results.append(t, chunk)
 		total.add(chunk)
 		for _, f := range chunk.failures[:min(len(chunk.failures), 3)] {
-			t.Errorf("%s", f.report())
+			t.Errorf("%s", f.report(""))
 		}
 	}
 	t.Logf("%s", total.String())
@@ -91,7 +91,7 @@ func runOne(t *testing.T, seed uint64) {
 	s := newSim(seed, *simOperations, nil)
 	s.run()
 	if s.violation != nil {
-		t.Fatal(simFailure{seed, *simOperations, s.violation, nil}.report())
+		t.Fatal(simFailure{seed, *simOperations, s.violation, nil}.report(""))
 	}
 	chunk := simChunk{seeds: 1, figures: s.figures}
 	t.Logf("%s\n%s%s", &s.swarm, chunk.String(), s.invalid())
@@ -105,14 +105,18 @@ type simFailure struct {
 	direct     func(*swarm, dice)
 }
 
-// report runs the seed again with a trace.
-func (f simFailure) report() string {
+// report runs the seed again with a trace. Direction is the name of f.direct, if any.
+func (f simFailure) report(direction string) string {
 	s := newSim(f.seed, f.operations, f.direct)
 	s.trace = new(simTrace)
 	s.run()
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: %v\n", f.seed, f.violation)
-	fmt.Fprintf(&b, "replay: make sim SEED=%d\n%s\n", f.seed, &s.swarm)
+	replay := "make sim SEED"
+	if direction != "" {
+		replay = fmt.Sprintf("go test -tags mutant ./coord/engine -run 'TestDirections/^%s$' -sim.seed", direction)
+	}
+	fmt.Fprintf(&b, "replay: %s=%d\n%s\n", replay, f.seed, &s.swarm)
 	if s.violation == nil || s.violation.Error() != f.violation.Error() {
 		fmt.Fprintf(&b, "and a second run differs: %v\n", s.violation)
 	} else {

@@ -152,9 +152,8 @@ func (n *simReplica) tellFloors(epoch, generation uint64, raise []coord.RangeFlo
 	for _, f := range raise {
 		n.raise(f.Range, f.Timestamp)
 	}
-	promised := n.promises.Usable(n.promised)
 	for at, timestamp := range n.floors {
-		timestamp = max(timestamp, promised)
+		timestamp = max(timestamp, n.promised)
 		if timestamp != 0 {
 			floors = append(floors, coord.RangeFloor{Range: uint16(at), Timestamp: timestamp})
 		}

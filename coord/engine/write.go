@@ -257,9 +257,7 @@ func (w *write) proceed(now instant, fx *effects) {
 	if w.stage != writeGathering || !w.clocksOK || !w.owns || !w.reachable(now, fx) {
 		return
 	}
-	w.version.Head = w.issue(max(w.seen.Timestamp, w.floor))
-	w.version.Value = w.value
-	w.intent = coord.IntentWrite
+	w.issue(max(w.seen.Timestamp, w.floor))
 	if w.keyed && mutant.Planted != mutant.MintAfterSend && mutant.Planted != mutant.NoMint {
 		w.stage = writeMinting
 		w.mintSent = true
@@ -269,14 +267,19 @@ func (w *write) proceed(now instant, fx *effects) {
 	w.send(now, fx)
 }
 
-// issue returns the head of the write's version, above everything that was
-// seen.
-func (w *write) issue(seen int64) coord.Head {
-	h := w.issuer.issue(w.token, w.tenant, w.key, seen, w.joined, w.delete)
-	if w.ttl != 0 {
+// issue creates the write's version, above everything that was seen.
+func (w *write) issue(seen int64) {
+	h, intent := w.issuer.issue(w.token, w.tenant, w.key, seen, w.joined, w.delete)
+	switch {
+	case w.ttl == 0:
+	case intent == coord.IntentWrite:
 		h.Expires = h.Timestamp + int64(w.ttl)
+	default: // the timestamp is far ahead
+		if h.Expires = w.issuer.wall().Add(w.ttl).UnixNano(); h.Expires <= h.Timestamp {
+			h.History = h.Repeated()
+		}
 	}
-	return h
+	w.version, w.intent = coord.Version{Head: h, Value: w.value}, intent
 }
 
 func (w *write) send(now instant, fx *effects) {
@@ -353,8 +356,8 @@ func (w *write) decide(now instant, fx *effects) {
 		w.succeed(fx)
 	case lost:
 		if mutant.Planted == mutant.NewIdentity && w.intent == coord.IntentWrite {
+			w.issue(w.version.Timestamp)
 			w.intent = coord.IntentRepair
-			w.version.Head = w.issue(w.version.Timestamp)
 			w.openSends()
 			w.send(now, fx)
 			return

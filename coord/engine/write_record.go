@@ -80,8 +80,7 @@ func (w *write) follow(record coord.IdempotencyRecord, now instant, fx *effects)
 		w.backoff = min(2*w.backoff, recordPollMax)
 	default:
 		if mutant.Planted == mutant.RetryMintsAgain {
-			w.version.Head = w.issue(max(w.seen.Timestamp, record.Minted.Timestamp))
-			w.version.Value = w.value
+			w.issue(max(w.seen.Timestamp, record.Minted.Timestamp))
 			w.send(now, fx)
 			return
 		}

@@ -104,6 +104,8 @@ func start(t *testing.T, up func(p *process, line string) bool, args ...string) 
 func startProgram(t *testing.T, program string, up func(p *process, line string) bool, args ...string) *process {
 	t.Helper()
 	p := &process{t: t, cmd: exec.Command(program, args...), done: make(chan struct{})}
+	// A process that is killed leaves its temporary files behind. TestMain removes them.
+	p.cmd.Env = append(os.Environ(), "TMPDIR="+filepath.Dir(binary))
 	lines, w := io.Pipe()
 	p.cmd.Stdout = io.MultiWriter(w, p)
 	p.cmd.Stderr = io.MultiWriter(w, p)
@@ -146,7 +148,12 @@ func startProgram(t *testing.T, program string, up func(p *process, line string)
 // startDev starts dev mode on free ports.
 func startDev(t *testing.T, args ...string) *process {
 	t.Helper()
-	return start(t, func(p *process, line string) bool {
+	return startDevProgram(t, binary, args...)
+}
+
+func startDevProgram(t *testing.T, program string, args ...string) *process {
+	t.Helper()
+	return startProgram(t, program, func(p *process, line string) bool {
 		switch word, rest, _ := strings.Cut(line, " "); word {
 		case "grpc":
 			p.grpc = rest

@@ -285,7 +285,7 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	}
 	c.Incarnation, c.Heard = op.NodeIncarnation, time.Duration(op.NodeClock)
 	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
-	if c.Kind == coord.CallApply {
+	if c.Kind == coord.CallApply || op.Intent != storagepb.Intent_INTENT_UNSPECIFIED {
 		if op.Intent < storagepb.Intent_INTENT_WRITE || op.Intent > storagepb.Intent_INTENT_PROPOSE {
 			return false, fmt.Errorf("%w: intent %d is unknown", coord.ErrReplicaRefused, op.Intent)
 		}

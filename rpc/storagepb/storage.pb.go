@@ -473,7 +473,7 @@ type Operation struct {
 	Key         string                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
 	Token       uint64                 `protobuf:"fixed64,5,opt,name=token,proto3" json:"token,omitempty"`                                // position of the key on the ring
 	Epoch       uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`                                 // of the ring that chose the node; 0: not checked
-	Intent      Intent                 `protobuf:"varint,7,opt,name=intent,proto3,enum=pairdb.storage.v1.Intent" json:"intent,omitempty"` // of an apply
+	Intent      Intent                 `protobuf:"varint,7,opt,name=intent,proto3,enum=pairdb.storage.v1.Intent" json:"intent,omitempty"` // of an apply; INTENT_PROPOSE also lets a prepare be far ahead of the node's clock
 	TimeoutMs   uint32                 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`        // from its arrival, at least 1; after that the node may drop the operation
 	Version     *Version               `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`                              // of an apply; of a drop, without its value
 	AcceptLarge bool                   `protobuf:"varint,10,opt,name=accept_large,json=acceptLarge,proto3" json:"accept_large,omitempty"` // whether the reply to a read may contain a large value
@@ -655,7 +655,7 @@ type Reply struct {
 	Valued        bool                   `protobuf:"varint,7,opt,name=valued,proto3" json:"valued,omitempty"` // of a prepare: held has its value
 	Age           int64                  `protobuf:"varint,8,opt,name=age,proto3" json:"age,omitempty"`       // of a prepare: nanoseconds for which the node has held the change, since it started
 	Above         int64                  `protobuf:"fixed64,9,opt,name=above,proto3" json:"above,omitempty"`  // with OUTBID: the next ballot must be above this timestamp
-	Busy          bool                   `protobuf:"varint,10,opt,name=busy,proto3" json:"busy,omitempty"`    // with OUTBID: the node waits for the proposal of another coordinator
+	Busy          bool                   `protobuf:"varint,10,opt,name=busy,proto3" json:"busy,omitempty"`    // with OUTBID: the node waits for the proposal of another operation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -1,0 +1,40 @@
+package e2e
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// A cluster runs two hours ahead, and then twice with the right time.
+func TestClocksAreSetBack(t *testing.T) {
+	const clients, rounds = 8, 20
+	dir := t.TempDir()
+	for run, program := range []string{buildSkewed(t), binary, binary} {
+		p := startDevProgram(t, program, "-data", dir)
+		c, err := client.Dial(p.grpc, client.Options{})
+		must(t, err)
+		var all sync.WaitGroup
+		for w := range clients {
+			all.Go(func() {
+				for i := range rounds {
+					if _, err := c.Increment(t.Context(), client.IncrementRequest{Key: "counter", Delta: 1}); err != nil {
+						t.Errorf("run %d: %v", run, err)
+					}
+					if err := c.Put(t.Context(), fmt.Sprint(run, w, i%5), nil); err != nil {
+						t.Errorf("run %d: %v", run, err)
+					}
+				}
+			})
+		}
+		all.Wait()
+		want := fmt.Sprint((run + 1) * clients * rounds)
+		if got, err := c.Get(t.Context(), "counter"); err != nil || string(got) != want {
+			t.Fatalf("run %d: the counter is %q, %v; want %s", run, got, err, want)
+		}
+		must(t, c.Close())
+		p.kill()
+	}
+}
