@@ -70,17 +70,7 @@ func (o *outage) includes(at time.Time) bool {
 type failure struct {
 	from, to     time.Time
 	write, keyed bool
-	conditional  bool
 	err          error
-}
-
-// undecided reports whether a conditional write is in doubt because the key has changed since
-// its first attempt. The coordinator finds that out, or the client when it tries again. No
-// waiting would help: a plain write leaves no trace of the changes before it.
-func (f *failure) undecided() bool {
-	_, outcome := infoOf(f.err)
-	return f.conditional && outcome == string(client.InDoubt) &&
-		(errors.Is(f.err, client.ErrConditionNotMet) || strings.Contains(f.err.Error(), "other clients have changed the key"))
 }
 
 func newRound(b *testbed, faults []fault, seed uint64) *round {
@@ -203,13 +193,13 @@ func (r *round) change(id int, key, value string) {
 			r.seen.add(id, key, in, began, open, register{})
 		}
 	}
-	r.count(failure{from: began, write: true, conditional: true, err: err})
+	r.count(failure{from: began, write: true, err: err})
 }
 
 func (r *round) increment() {
 	began := time.Now()
 	_, err := r.client.Increment(context.Background(), client.IncrementRequest{Key: sumKey, Delta: 1})
-	r.count(failure{from: began, write: true, conditional: true, err: err})
+	r.count(failure{from: began, write: true, err: err})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
@@ -391,7 +381,6 @@ func (r *round) judge() {
 // tally adds up rounds.
 type tally struct {
 	operations, failed, avoidable int
-	undecided                     int
 	struck, near                  map[string]int // by fault
 }
 
@@ -409,10 +398,6 @@ func (t *tally) add(r *round) {
 	}
 	for _, f := range r.failures {
 		if r.excused(f) {
-			continue
-		}
-		if f.undecided() {
-			t.undecided++
 			continue
 		}
 		t.avoidable++
@@ -442,7 +427,7 @@ func (t *tally) table(faults []fault) string {
 		fmt.Fprintf(w, "%s\t%d\t%d\t\n", f.name, t.struck[f.name], t.near[f.name])
 	}
 	w.Flush()
-	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: a quorum and, for idempotency keys, Redis were available;\n"+
-		"%d conditional writes are in doubt because others have changed the key", t.operations, t.failed, t.avoidable, t.undecided)
+	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: a quorum and, for idempotency keys, Redis were available",
+		t.operations, t.failed, t.avoidable)
 	return text.String()
 }
