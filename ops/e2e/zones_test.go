@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -118,4 +119,14 @@ func TestZoneIsCutOff(t *testing.T) {
 	if !last.GetDone() || last.GetKeysRepaired() > 0 || last.GetCompared() == 0 {
 		t.Errorf("comparison of the replicas: %v", last)
 	}
+}
+
+func TestZoneWithoutJoinIsReported(t *testing.T) {
+	node := startStorage(t, "storage-1", t.TempDir(), "-zone", "a")
+	eventually(t, startTimeout, func() error {
+		if log := node.output(); !strings.Contains(log, "no effect without -join") {
+			return fmt.Errorf("no warning in the log:\n%s", log)
+		}
+		return nil
+	})
 }

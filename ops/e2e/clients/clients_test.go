@@ -93,7 +93,7 @@ func startCoordinator(t *testing.T, protocol string) string {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
-	cmd := exec.Command(program, "-dev", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0", "-redis-listen", "127.0.0.1:0")
+	cmd := exec.Command(program, "-dev", "-data", t.TempDir(), "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0", "-redis-listen", "127.0.0.1:0")
 	out := &addressWriter{protocol: protocol, found: make(chan string, 1)}
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
