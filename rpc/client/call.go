@@ -60,11 +60,6 @@ func (c *Client) release(done *call) {
 
 func (c *call) mutates() bool { return c.kind != coordinatorpb.PipelineOperation_KIND_READ }
 
-// conditional reports whether the operation depends on the current value.
-func (c *call) conditional() bool {
-	return c.condition != nil || c.keepTTL || c.increment != nil || c.alone != nil
-}
-
 // check returns an error if the coordinator would certainly refuse the operation
 // because of its size. Such an operation is not sent: a message that is too large for
 // gRPC would end the stream, and leave the operation in doubt.

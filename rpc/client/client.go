@@ -142,7 +142,8 @@ type WriteRequest struct {
 	Tenant string // empty: Options.Tenant
 	Level  Level  // empty: Options.Level
 	// IdempotencyKey ensures that the write takes effect at most once, however
-	// often it is sent. If it is empty, see Options.IdempotentWrites.
+	// often it is sent. If it is empty, see Options.IdempotentWrites. A repeated
+	// Update fails with ErrIdempotencyKeyConflict if the value has changed since.
 	IdempotencyKey string
 }
 
@@ -242,7 +243,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(call.due) {
 		call.due = deadline
 	}
-	if c.opts.IdempotentWrites && call.mutates() && !call.conditional() && call.idempotencyKey == "" {
+	if c.opts.IdempotentWrites && call.mutates() && call.alone == nil && call.idempotencyKey == "" {
 		call.idempotencyKey = newIdempotencyKey()
 	}
 	var caches []*Cache
@@ -250,7 +251,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 		caches = *c.caches.Load()
 		call.full = call.full || len(caches) > 0 // they need the version
 	}
-	doubt := false
+	var doubt *Error // of the first attempt whose outcome is unknown
 	for attempt := 1; ; attempt++ {
 		err := c.attempt(ctx, call)
 		if err == nil {
@@ -266,18 +267,12 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 			c.budget.earn()
 			return err
 		}
-		// If the outcome of one attempt is unknown, so is that of the operation:
-		// this attempt may still take effect after later ones have failed.
-		doubt = doubt || err.Outcome == InDoubt
-		if c.mayRetry(call, err, attempt) && rest(ctx, pauseAfter(err, attempt, call.due), call.due) {
-			continue
+		if !c.mayRetry(call, err, attempt) || !rest(ctx, pauseAfter(err, attempt, call.due), call.due) {
+			return call.failure(err, doubt, attempt)
 		}
-		last := *err
-		last.Attempts = attempt
-		if doubt {
-			last.Outcome = InDoubt
+		if doubt == nil && err.Outcome == InDoubt {
+			doubt = err
 		}
-		return &last
 	}
 }
 

@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -45,10 +47,10 @@ const maxUpdatePause = 100 * time.Millisecond
 func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
-	change, keepTTL := req.Update, req.KeepTTL
+	change, keepTTL, idempotencyKey := req.Update, req.KeepTTL, req.IdempotencyKey
 	req.Update = nil
 	current := &Current{Omitted: true}
-	for pause := time.Millisecond; ; pause = min(2*pause, maxUpdatePause) {
+	for round, pause := 1, time.Millisecond; ; round, pause = round+1, min(2*pause, maxUpdatePause) {
 		if current.Omitted {
 			found, err := c.Read(ctx, ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level})
 			if err != nil && !errors.Is(err, ErrKeyNotFound) {
@@ -62,9 +64,12 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		}
 		req.Value, req.Delete, req.KeepTTL = value, value == nil, keepTTL && value != nil
 		req.IfAbsent, req.IfVersion = current.Absent, current.Version
+		if idempotencyKey != "" && round > 1 { // the key of the round before belongs to its refusal
+			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
+		}
 		result, err := c.Write(ctx, req)
 		var failed *Error
-		if !errors.As(err, &failed) || !errors.Is(err, ErrConditionNotMet) || failed.Outcome != NotApplied || failed.Current == nil {
+		if !errors.As(err, &failed) || !errors.Is(err, ErrConditionNotMet) || failed.Current == nil {
 			return result, err
 		}
 		if sleep(ctx, rand.N(pause)) != nil {
@@ -120,13 +125,15 @@ type IncrementRequest struct {
 	// seconds. 0: the number does not expire.
 	TTL    time.Duration
 	Tenant string // empty: Options.Tenant
+	// IdempotencyKey is the same as in WriteRequest.
+	IdempotencyKey string
 }
 
 // Increment adds to a number and returns the result. If the outcome is in doubt,
-// Increment does not try again.
+// Increment tries again only with an idempotency key.
 func (c *Client) Increment(ctx context.Context, req IncrementRequest) (int64, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_INCREMENT, either(req.Tenant, c.opts.Tenant), req.Key, "")
-	call.increment, call.ttl = &req, req.TTL
+	call.increment, call.ttl, call.idempotencyKey = &req, req.TTL, req.IdempotencyKey
 	err := c.do(ctx, call)
 	number := call.number
 	c.release(call)

@@ -24,6 +24,8 @@
 //   - a write that had no effect
 //   - a write with an unknown outcome, if it has an idempotency key: it then takes
 //     effect at most once. Options.IdempotentWrites gives every write such a key.
+//   - a write that requires a version. If it has no idempotency key and the retry
+//     finds another version, the outcome stays unknown.
 //
 // So a restart of a coordinator, or of what it needs, appears as latency and not as
 // errors. With the addresses of several coordinators the others take over at once.

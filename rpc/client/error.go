@@ -22,7 +22,8 @@ var (
 	ErrTenantNotFound         = errors.New("tenant not found")
 	ErrIdempotencyKeyConflict = errors.New("idempotency key was used for another operation or value")
 	// ErrConditionNotMet, ErrOutOfBounds and ErrNotANumber mean that the current
-	// value did not permit the operation. Error.Current contains it.
+	// value did not permit the operation, which has had no effect. Error.Current
+	// contains the value.
 	ErrConditionNotMet        = errors.New("condition not met")
 	ErrOutOfBounds            = errors.New("out of bounds")
 	ErrNotANumber             = errors.New("not a number")

@@ -22,9 +22,9 @@ type Options struct {
 	// MaxAttempts limits how often an operation is tried [until its time limit]. 1
 	// disables retries.
 	MaxAttempts int
-	// IdempotentWrites creates an idempotency key for each write and delete that
-	// has neither a key nor a condition, so that it can be retried when its outcome is unknown. The
-	// coordinator then updates its idempotency store twice for each of them.
+	// IdempotentWrites creates an idempotency key for each write, delete and increment
+	// that has none, so that it can be retried when its outcome is unknown. The
+	// coordinator then updates its idempotency store for each of them.
 	IdempotentWrites bool
 	// MaxBytes limits the memory of the operations in flight on one connection
 	// [8 MiB]: their keys and values, and 4 KiB for each. Further operations wait.

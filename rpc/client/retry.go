@@ -65,6 +65,23 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	return e.Code != codes.ResourceExhausted || c.budget.take()
 }
 
+// failure returns the error of an operation from that of its last attempt. Doubt is the
+// error of an earlier attempt whose outcome is unknown, or nil.
+func (c *call) failure(last, doubt *Error, attempts int) *Error {
+	e := *last
+	switch {
+	case doubt == nil:
+	case last.Current == nil: // the earlier attempt may still take effect
+		e.Outcome = InDoubt
+	case c.idempotencyKey == "":
+		// The value that has refused the last attempt may be the result of the earlier
+		// one. With an idempotency key, a refusal is the answer to all attempts.
+		e = *doubt
+	}
+	e.Attempts = attempts
+	return &e
+}
+
 // pauseAfter returns how long to wait before the next attempt.
 func pauseAfter(e *Error, attempt int, due time.Time) time.Duration {
 	longest := maxPause

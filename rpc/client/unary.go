@@ -70,6 +70,7 @@ func (l *lane) rpc(ctx context.Context, c *call, options []grpc.CallOption) erro
 		by := c.increment
 		r, err := l.stub.IncrementKeyValue(ctx, &coordinatorpb.IncrementKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Delta: by.Delta, Min: by.Min, Max: by.Max, Initial: by.Initial, TtlSeconds: seconds(c.ttl),
+			IdempotencyKey: c.idempotencyKey,
 		}, options...)
 		if err != nil {
 			return err
