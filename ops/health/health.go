@@ -36,7 +36,7 @@ type Health struct {
 
 // New returns the health of a starting process without dependencies. Changed is called
 // when a probe finds that a dependency has stopped to work, with the reason, and with nil
-// when it works again. It may be nil.
+// when it works again. It is not called before Opened, and may be nil.
 func New(changed func(name string, err error)) *Health {
 	return &Health{changed: changed, now: time.Now}
 }
@@ -127,12 +127,12 @@ func (h *Health) ServeReady(w http.ResponseWriter, _ *http.Request) {
 // added. It takes a second at most. Recent results are reused.
 func (h *Health) Dependencies() []Dependency {
 	h.mu.Lock()
-	checks := h.checks[:len(h.checks):len(h.checks)]
+	checks, opened := h.checks[:len(h.checks):len(h.checks)], h.opened
 	h.mu.Unlock()
 	all := make([]Dependency, len(checks))
 	var probes sync.WaitGroup
 	for i, c := range checks {
-		probes.Go(func() { all[i] = c.result() })
+		probes.Go(func() { all[i] = c.result(opened) })
 	}
 	probes.Wait()
 	return all
@@ -154,7 +154,8 @@ type check struct {
 
 	mu      sync.Mutex
 	latest  Dependency
-	at      time.Time     // time of the last result; zero before the first one
+	at      time.Time     // time of the last result; zero before the first one that counts
+	failed  bool          // the last result that counts
 	running chan struct{} // closed when the current probe ends; nil without one
 	since   time.Time     // when the current probe began
 }
@@ -162,8 +163,9 @@ type check struct {
 // result returns the last result if it is still valid, or the result of a new
 // probe. If a probe takes too long, the dependency counts as down, and no other probe
 // starts until this one has ended. So a dependency that hangs blocks one
-// goroutine, not one per request.
-func (c *check) result() Dependency {
+// goroutine, not one per request. Until the stores are open, a failure is part of the
+// start: results are neither kept nor reported.
+func (c *check) result(opened bool) Dependency {
 	c.mu.Lock()
 	if c.running == nil {
 		if !c.at.IsZero() && c.now().Sub(c.at) < keep {
@@ -171,7 +173,7 @@ func (c *check) result() Dependency {
 			return c.latest
 		}
 		c.running, c.since = make(chan struct{}), c.now()
-		go c.run(c.running, c.since)
+		go c.run(c.running, c.since, opened)
 	}
 	running, since := c.running, c.since
 	c.mu.Unlock()
@@ -189,7 +191,7 @@ func (c *check) result() Dependency {
 	}
 }
 
-func (c *check) run(done chan struct{}, since time.Time) {
+func (c *check) run(done chan struct{}, since time.Time, counts bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
 	err := c.probe(ctx)
@@ -199,10 +201,13 @@ func (c *check) run(done chan struct{}, since time.Time) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if worked := c.latest.State != "down"; c.changed != nil && worked != (err == nil) {
-		c.changed(c.name, err)
+	if counts {
+		if c.changed != nil && c.failed != (err != nil) {
+			c.changed(c.name, err)
+		}
+		c.at, c.failed = c.now(), err != nil
 	}
-	c.latest, c.at, c.running = r, c.now(), nil
+	c.latest, c.running = r, nil
 	close(done)
 }
 

@@ -74,11 +74,15 @@ func TestChangesOfDependenciesAreReported(t *testing.T) {
 		var reported []error
 		h := New(func(_ string, err error) { reported = append(reported, err) })
 		down := errors.New("refused")
-		results := []error{nil, down, down, nil, nil, down}
+		results := []error{errors.New("not open yet"), nil, down, down, nil, nil, down}
 		next := 0
 		h.Check("store", func(context.Context) error { next++; return results[next-1] })
-		for range results {
-			h.Dependencies()
+		h.Dependencies()
+		h.Opened()
+		for _, want := range results[1:] {
+			if got := h.Dependencies()[0]; (got.State == "up") != (want == nil) {
+				t.Errorf("probe %d: %+v", next, got)
+			}
 			<-time.After(keep)
 		}
 		if !slices.Equal(reported, []error{down, nil, down}) {
@@ -90,6 +94,7 @@ func TestChangesOfDependenciesAreReported(t *testing.T) {
 func TestProbesRunAtOnceAndAreKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(nil)
+		h.Opened()
 		var probes atomic.Int32
 		for _, name := range []string{"a", "b", "c"} {
 			h.Check(name, func(context.Context) error {
