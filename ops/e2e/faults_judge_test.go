@@ -127,7 +127,7 @@ func (r *round) use(ctx context.Context, id int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		value := fmt.Sprintf("%d-%d-%d", r.seed, id, n)
 		req := client.WriteRequest{Key: fmt.Sprintf("%d-%d-%d", r.seed, n/operationsPerKey, rng.IntN(faultKeys)), Value: []byte(value)}
-		switch kind := rng.IntN(27); {
+		switch kind := rng.IntN(28); {
 		case kind < 9:
 			r.read(id, req.Key)
 		case kind < 12:
@@ -154,10 +154,12 @@ func (r *round) use(ctx context.Context, id int) {
 		case kind < 20:
 			r.change(id, req.Key, value)
 		case kind < 22:
-			r.increment()
+			r.increment("")
 		case kind < 23:
-			r.lead(ctx, rng)
+			r.increment(value)
 		case kind < 24:
+			r.lead(ctx, rng)
+		case kind < 25:
 			r.lock(ctx, rng)
 		default:
 			req.Key = "once-" + value
@@ -185,7 +187,7 @@ func (r *round) change(id int, key, value string) {
 	switch {
 	case err == nil:
 		r.seen.add(id, key, in, began, now, register{applied: true})
-	case errors.Is(err, client.ErrConditionNotMet) && errors.As(err, &failed) && failed.Outcome == client.NotApplied && failed.Current != nil:
+	case errors.Is(err, client.ErrConditionNotMet) && errors.As(err, &failed):
 		r.seen.add(id, key, register{}, began, now, register{value: string(failed.Current.Value)})
 		err = nil
 	default:
@@ -196,10 +198,10 @@ func (r *round) change(id int, key, value string) {
 	r.count(failure{from: began, write: true, err: err})
 }
 
-func (r *round) increment() {
+func (r *round) increment(idempotencyKey string) {
 	began := time.Now()
-	_, err := r.client.Increment(context.Background(), client.IncrementRequest{Key: sumKey, Delta: 1})
-	r.count(failure{from: began, write: true, err: err})
+	_, err := r.client.Increment(context.Background(), client.IncrementRequest{Key: sumKey, Delta: 1, IdempotencyKey: idempotencyKey})
+	r.count(failure{from: began, write: true, keyed: idempotencyKey != "", err: err})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
