@@ -208,7 +208,7 @@ func (l *lane) fail(e *Error) {
 func (l *lane) session() (lasted time.Duration, err error) {
 	ctx, cancel := context.WithCancel(l.ctx)
 	defer cancel()
-	l.conn.ResetConnectBackoff()
+	stream.EndBackoff(l.conn)
 	pipeline, err := l.stub.Pipeline(ctx, callOptions...)
 	if err != nil {
 		return 0, err

@@ -28,7 +28,7 @@ func (l *lane) invoke(ctx context.Context, c *call) *Error {
 	}
 	failed := callError(err, c.mutates())
 	if to.Addr == nil { // there was no connection
-		l.conn.ResetConnectBackoff()
+		stream.EndBackoff(l.conn)
 		failed.unsent = true
 		return failed.unsentBy(c)
 	}

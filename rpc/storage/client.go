@@ -183,7 +183,7 @@ func (c *Client) Heard() coord.Heard { return c.clock.last() }
 func (c *Client) waits() grpc.CallOption {
 	answers := c.small.unavailable() == nil
 	if answers {
-		c.conn.ResetConnectBackoff()
+		stream.EndBackoff(c.conn)
 	}
 	return grpc.WaitForReady(answers)
 }
