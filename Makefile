@@ -38,8 +38,8 @@ dev: build ## a whole cluster in one process, on your machine
 test: ## every test
 	$(GO) test -timeout 20m ./...
 
-race: ## tests with the race detector, except ops/e2e; needs a C compiler
-	CGO_ENABLED=1 $(GO) test -race $$($(GO) list ./... | grep -v /ops/e2e)
+race: ## tests with the race detector, except ops/test/e2e; needs a C compiler
+	CGO_ENABLED=1 $(GO) test -race $$($(GO) list ./... | grep -v /ops/test/e2e)
 
 lint: ## formatting, vet, staticcheck, imports
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
@@ -64,7 +64,7 @@ sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (
 		$(if $(SEED),-sim.seed=$(SEED),-sim.runs=$(or $(RUNS),100000) -sim.results=$(CURDIR)/sim-results.tsv)
 
 faults: ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... the kinds
-	$(GO) test ./ops/e2e -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
+	$(GO) test ./ops/test/e2e -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
 planted: ## show that the simulator finds planted bugs
@@ -81,14 +81,14 @@ hostile: ## hostile clients, at full size
 		-hostile.connections=10000 -hostile.resets=500000 -hostile.streams=1000
 
 scale: ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes
-	$(GO) test ./ops/e2e -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
+	$(GO) test ./ops/test/e2e -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
 		-run 'TestTopologyUnderLoad|TestReplacedDiskIsRebuilt|TestReplicasConverge|TestEqualReplicas|TestTombstonesAreForgotten'
 
 bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another build, BENCH=-h lists all flags
-	$(GO) run ./ops/bench $(BENCH)
+	$(GO) run ./ops/test/bench $(BENCH)
 
 many: ## what 200 storage nodes and 10,000 tenants cost, compared with 3 nodes; MANY=-h lists all flags
-	$(GO) run ./ops/bench many $(MANY)
+	$(GO) run ./ops/test/bench many $(MANY)
 
 clean:
 	rm -f coordinator

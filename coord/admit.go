@@ -3,7 +3,7 @@ package coord
 import (
 	"time"
 
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // DefaultMaxClockOffset is how far ahead of a replica's clock a new version's

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // ErrChangesForgotten means that a replica does not remember all changes after a position.

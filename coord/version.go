@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Writer identifies the coordinator process that issued a version. Metadata

@@ -13,12 +13,12 @@ plugins:
     opt:
       - paths=source_relative
       - features=marshal+unmarshal_unsafe+size+pool
-      - pool=github.com/pairdb/coordinator/rpc/storagepb.ExchangeRequest
-      - pool=github.com/pairdb/coordinator/rpc/storagepb.Operation
-      - pool=github.com/pairdb/coordinator/rpc/storagepb.ExchangeResponse
-      - pool=github.com/pairdb/coordinator/rpc/storagepb.Reply
-      - pool=github.com/pairdb/coordinator/rpc/storagepb.Version
-      - pool=github.com/pairdb/coordinator/rpc/storagepb.ClockEntry
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.ExchangeRequest
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.Operation
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.ExchangeResponse
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.Reply
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.Version
+      - pool=github.com/pairdb/coordinator/rpc/internal/storagepb.ClockEntry
       - pool=github.com/pairdb/coordinator/rpc/coordinatorpb.PipelineRequest
       - pool=github.com/pairdb/coordinator/rpc/coordinatorpb.PipelineOperation
       - pool=github.com/pairdb/coordinator/rpc/coordinatorpb.PipelineResponse

@@ -14,7 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // A storage node may start with an older copy of its disk: a snapshot, or the

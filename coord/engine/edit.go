@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // edit is the state machine of conditional operations on one key. It carries out several

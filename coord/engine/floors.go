@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // floorTable contains a node's floors by range. A range without a floor has 0.

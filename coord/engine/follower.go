@@ -2,7 +2,7 @@ package engine
 
 import (
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // follower decides which keys a watch must look at, and what it may forget. Like the state

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // writeBack sends best to the stale replicas, and also to the others if the

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 

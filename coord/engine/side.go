@@ -2,7 +2,7 @@ package engine
 
 import (
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // needed returns how many of rf replicas a level requires. It depends on the

@@ -275,7 +275,7 @@ func (f *simResultsFile) append(t *testing.T, c *simChunk) {
 // contract, the ring and the simulator.
 func engineVersion(t *testing.T) string {
 	hash := sha256.New()
-	for _, pattern := range []string{"*.go", "../*.go", "../internal/mutant/*.go", "../../ring/*.go"} {
+	for _, pattern := range []string{"*.go", "../*.go", "../mutant/*.go", "../../ring/*.go"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // lostNode returns the id of the node whose data is lost, or "". This node has

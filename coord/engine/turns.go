@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // turn is one client's conditional operation. It is answered once: with the result of the

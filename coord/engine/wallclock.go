@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Timestamps and expiry depend on wall clocks. A storage node refuses a version

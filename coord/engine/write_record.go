@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/mutant"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // recordArguments implements recorder.

@@ -15,7 +15,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 

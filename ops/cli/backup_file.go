@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/pairdb/coordinator/ops/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup"
 )
 
 // backupFile is a backup that was read completely and is valid.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/certs"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 func (in *invocation) certsCommand() *cli.Command {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pairdb/coordinator/ops/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 )
 
 // serveHealth serves h like the ops server.

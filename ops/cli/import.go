@@ -16,7 +16,7 @@ import (
 	"github.com/urfave/cli/v3"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/pairdb/coordinator/ops/imports"
+	"github.com/pairdb/coordinator/ops/internal/imports"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 

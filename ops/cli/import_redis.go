@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/imports"
+	"github.com/pairdb/coordinator/ops/internal/imports"
 )
 
 func (in *invocation) importRedisCommand() *cli.Command {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/pairdb/coordinator/ops/certs"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/pairdb/coordinator/ops/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 

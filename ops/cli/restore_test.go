@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/backup"
+	"github.com/pairdb/coordinator/ops/internal/backup"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 

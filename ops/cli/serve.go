@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/certs"
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 // coordinatorCommand runs a coordinator. It is the root of all other commands.

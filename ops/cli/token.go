@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/certs"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 

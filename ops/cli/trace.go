@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/pairdb/coordinator/ops/timeline"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/timeline"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 

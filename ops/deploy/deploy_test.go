@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pairdb/coordinator/ops/certs"
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 func read(t *testing.T, path string) string {

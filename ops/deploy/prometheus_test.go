@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
 
 // pages returns the metrics of a coordinator and of a storage node after

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/ops/audit"
-	"github.com/pairdb/coordinator/ops/certs"
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 

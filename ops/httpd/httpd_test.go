@@ -12,8 +12,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/pairdb/coordinator/ops/health"
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
 
 // start runs a server until the test ends, and returns its base URL.

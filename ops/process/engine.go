@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/build"
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 

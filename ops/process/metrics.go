@@ -1,7 +1,7 @@
 package process
 
 import (
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/http"
 	"github.com/pairdb/coordinator/rpc/limit"

@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/ops/guard"
-	"github.com/pairdb/coordinator/ops/health"
 	"github.com/pairdb/coordinator/ops/httpd"
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/pairdb/coordinator/ops/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 )
 
 // process is what every kind of process has in common. It knows what must be

@@ -8,9 +8,9 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/audit"
-	"github.com/pairdb/coordinator/ops/console"
-	"github.com/pairdb/coordinator/ops/logging"
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/console"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 

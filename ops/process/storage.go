@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/guard"
 	"github.com/pairdb/coordinator/ops/httpd"
-	"github.com/pairdb/coordinator/ops/logging"
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 

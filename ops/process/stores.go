@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/guard"
-	"github.com/pairdb/coordinator/ops/health"
-	"github.com/pairdb/coordinator/ops/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 

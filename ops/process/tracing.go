@@ -8,8 +8,8 @@ import (
 
 	"github.com/pairdb/coordinator/ops/build"
 	"github.com/pairdb/coordinator/ops/config"
-	"github.com/pairdb/coordinator/ops/metrics"
-	"github.com/pairdb/coordinator/ops/tracing"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 )
 
 // maxFlush limits how long the last spans may take to be sent at the end.

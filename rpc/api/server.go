@@ -19,11 +19,11 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/stats"
 
-	"github.com/pairdb/coordinator/rpc/codec"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Servers that accept more than manyConnections give each a small read buffer,

@@ -5,9 +5,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pairdb/coordinator/rpc/codec"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // outgoing is a message that is used for one batch of calls after another.

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // The pauses between DNS lookups grow from lookupMin to lookupMax while connections

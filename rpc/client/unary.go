@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // invoke sends a call in an RPC of its own.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // watchSilence is how long a watch waits for an update before it connects again.

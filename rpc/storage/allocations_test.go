@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/storagepb"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // The allocation budget of the way between coordinator and storage node, per

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 // batch is a message of operations. It is reused for the next one.

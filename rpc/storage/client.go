@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/codec"
-	"github.com/pairdb/coordinator/rpc/storagepb"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Options configure a Client. Fields that are zero have the default in brackets.

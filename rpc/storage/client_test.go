@@ -18,7 +18,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
-	"github.com/pairdb/coordinator/rpc/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 func version(timestamp int64, value []byte) coord.Version {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 // nodeClock contains the clocks that a storage node reported last. Its methods are

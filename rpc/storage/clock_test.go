@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 func (r *memoryReplica) at(incarnation uint64, clock time.Duration) {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
-	"github.com/pairdb/coordinator/rpc/codec"
-	"github.com/pairdb/coordinator/rpc/storagepb"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // errNoRoom refuses a read whose value would exceed the limit of bytes in flight.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
-	"github.com/pairdb/coordinator/rpc/codec"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"google.golang.org/grpc"
 )
 

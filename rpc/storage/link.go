@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/stream"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // sweepInterval is how often a link looks for calls whose deadline has passed.

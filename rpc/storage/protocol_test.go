@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/pairdb/coordinator/rpc/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 func TestTheHighestCommonVersionIsChosen(t *testing.T) {

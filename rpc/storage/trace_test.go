@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/codec"
-	"github.com/pairdb/coordinator/rpc/storagepb"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 // unobserved is a stats.Handler that does nothing.

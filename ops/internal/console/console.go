@@ -1,0 +1,228 @@
+// Package console serves a web page for operators. It begins with a verdict on the
+// cluster, and shows the nodes, the load, recent events and the replicas of a key. The
+// page has no external parts. It reads a stream of server-sent events from this process.
+package console
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"embed"
+	"errors"
+	"net"
+	"net/http"
+	"path"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const (
+	// maxStreams limits the streams to open pages. A page has one, and another one while it
+	// shows a key.
+	maxStreams = 32
+	// writeTimeout is how long a browser may take to accept an event.
+	writeTimeout = 5 * time.Second
+	// keyTimeout limits the time to inspect a key.
+	keyTimeout = 5 * time.Second
+)
+
+// ErrForbidden is wrapped by Authorize if the caller is authenticated but not allowed.
+var ErrForbidden = errors.New("forbidden")
+
+// Engine is the source of the console's data. *engine.Coordinator implements it.
+type Engine interface {
+	Status(context.Context) coord.Status
+	Counters() coord.Counters
+	Explain(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error)
+	Read(context.Context, coord.ReadRequest) (coord.ReadResult, error)
+	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
+	Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error)
+	Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
+	Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
+	StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error)
+	Coordinators(context.Context) ([]coord.RunningCoordinator, error)
+	RunningMigration() (coord.MigrationState, bool)
+	Migration(ctx context.Context, id string) (coord.MigrationState, error)
+}
+
+// Options configure a Console. All functions must be
+// safe for concurrent use.
+type Options struct {
+	Version  string
+	Metrics  *metrics.Set
+	Health   *health.Health
+	Requests *Requests // recent slow and failed requests; nil: none are shown
+	// Stores names the products behind the dependencies in Health, such as "Redis"
+	// for "idempotency".
+	Stores map[string]string
+	// TenantLimits apply to tenants without limits of their own.
+	TenantLimits coord.TenantLimits
+
+	// TraceMessage converts a trace to the message that clients get.
+	TraceMessage func(*coord.Trace) *pb.Trace
+
+	// Authorize checks whether a request may see everything. It returns nil, an
+	// error that wraps ErrForbidden, or another error, after which the page asks
+	// for a token and sends it as "Authorization: Bearer TOKEN". If Authorize is nil,
+	// no token is needed, and keys are shown only with ShowKeys.
+	Authorize func(*http.Request) error
+	ShowKeys  bool
+	// Insecure reports that others may connect without TLS and tokens.
+	Insecure bool
+}
+
+// Console serves the page. Close it before its server is
+// shut down, because open streams would delay that.
+type Console struct {
+	options Options
+	mux     *http.ServeMux
+	engine  atomic.Pointer[Engine] // nil until Attach
+	watcher watcher
+	streams chan struct{} // limits the open streams
+
+	closing sync.Once
+	closed  chan struct{}
+}
+
+// Attach sets the engine. Before that, the page shows only whether the process is ready.
+func (c *Console) Attach(e Engine) { c.engine.Store(&e) }
+
+// attached returns the engine, or nil before Attach.
+func (c *Console) attached() Engine {
+	if engine := c.engine.Load(); engine != nil {
+		return *engine
+	}
+	return nil
+}
+
+//go:embed page
+var page embed.FS
+
+// files are the parts of the page, by their paths.
+var files = map[string]string{
+	"/{$}":               "index.html",
+	"/console/app.js":    "app.js",
+	"/console/chart.js":  "chart.js",
+	"/console/key.js":    "key.js",
+	"/console/login.js":  "login.js",
+	"/console/ring.js":   "ring.js",
+	"/console/trace.js":  "trace.js",
+	"/console/dom.js":    "dom.js",
+	"/console/style.css": "style.css",
+	"/console/uplot.js":  "uplot/uPlot.js",
+	"/console/uplot.css": "uplot/uPlot.css",
+}
+
+var contentTypes = map[string]string{".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8"}
+
+// New returns a console without an engine. It watches the process until it is closed.
+func New(o Options) *Console {
+	c := &Console{options: o, mux: http.NewServeMux(), streams: make(chan struct{}, maxStreams), closed: make(chan struct{})}
+	c.watcher = watcher{options: &c.options, engine: c.attached, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
+	for path, file := range files {
+		c.mux.HandleFunc("GET "+path, serveFile(file))
+	}
+	c.mux.HandleFunc("GET /console/events", c.authorized(c.serveEvents))
+	c.mux.HandleFunc("POST /console/key", c.authorized(c.withEngine(c.serveKey)))
+	c.mux.HandleFunc("POST /console/changes", c.authorized(c.withEngine(c.serveChanges)))
+	c.mux.HandleFunc("POST /console/trace", c.authorized(c.withEngine(c.serveTrace)))
+	c.mux.HandleFunc("POST /console/keys", c.authorized(c.withEngine(c.serveKeys)))
+	go c.watcher.run(c.closed)
+	go c.watcher.readCatalogue(c.closed)
+	return c
+}
+
+// ServeHTTP serves / and all paths under /console/.
+func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
+	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "no-referrer")
+	h.Set("Cache-Control", "no-store")
+	c.mux.ServeHTTP(w, r)
+}
+
+// Close ends all streams. It does not wait for them.
+func (c *Console) Close() { c.closing.Do(func() { close(c.closed) }) }
+
+// serveFile serves a static part of the page, without data of the cluster.
+func serveFile(name string) http.HandlerFunc {
+	text, err := page.ReadFile("page/" + name)
+	if err != nil {
+		panic(err) // it is embedded
+	}
+	var packed bytes.Buffer
+	zip := gzip.NewWriter(&packed)
+	_, _ = zip.Write(text) // a buffer accepts everything
+	_ = zip.Close()
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", contentTypes[path.Ext(name)])
+		body := text
+		if acceptsGzip(r) {
+			w.Header().Set("Content-Encoding", "gzip")
+			body = packed.Bytes()
+		}
+		_, _ = w.Write(body) // it fails only if the browser is gone
+	}
+}
+
+func acceptsGzip(r *http.Request) bool {
+	return strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
+}
+
+// withEngine calls h if there is an engine.
+func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, Engine)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		engine := c.attached()
+		if engine == nil {
+			_, reason := c.options.Health.Ready()
+			refuse(w, http.StatusServiceUnavailable, reason)
+			return
+		}
+		h(w, r, engine)
+	}
+}
+
+// authorized calls h for authorized requests.
+func (c *Console) authorized(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if c.options.Authorize != nil {
+			if err := c.options.Authorize(r); err != nil {
+				status := http.StatusUnauthorized
+				if errors.Is(err, ErrForbidden) {
+					status = http.StatusForbidden
+				} else {
+					w.Header().Set("WWW-Authenticate", "Bearer")
+				}
+				refuse(w, status, err.Error())
+				return
+			}
+		}
+		// Protects from DNS rebinding: a page of another site whose name was changed to
+		// resolve to this process would have the same origin.
+		if c.options.Authorize == nil && c.options.ShowKeys && !cannotBeRebound(r.Host) {
+			refuse(w, http.StatusForbidden, "without authentication, use localhost or an IP address, not a host name")
+			return
+		}
+		h(w, r)
+	}
+}
+
+// cannotBeRebound reports whether a host is localhost or an IP address, which others cannot redirect.
+func cannotBeRebound(hostPort string) bool {
+	host, _, err := net.SplitHostPort(hostPort)
+	if err != nil {
+		host = strings.Trim(hostPort, "[]")
+	}
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host) != nil
+}
+
+// showsKeys reports whether keys and values may be shown.
+func (o *Options) showsKeys() bool { return o.Authorize != nil || o.ShowKeys }

@@ -1,0 +1,81 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+)
+
+// maxEvents limits the remembered events.
+const maxEvents = 200
+
+// event is something that has happened to the cluster.
+type event struct {
+	AtMillis int64    `json:"at"`
+	Severity severity `json:"severity"`
+	Text     string   `json:"text"`
+}
+
+// changes returns the events between two samples. A nil sample is the start of
+// the process.
+func changes(before, after *sample) (events []event) {
+	add := func(s severity, format string, args ...any) {
+		events = append(events, event{after.at.UnixMilli(), s, cut(fmt.Sprintf(format, args...), maxErrorBytes)})
+	}
+	was, is := new(facts), &after.facts
+	if before != nil {
+		was = &before.facts
+	}
+	switch {
+	case is.Ready && !was.Ready:
+		add(good, "this coordinator is ready")
+	case !is.Ready && is.Reason != was.Reason && before != nil:
+		add(warning, "%s", is.Reason)
+	}
+	for _, d := range is.Dependencies {
+		at := slices.IndexFunc(was.Dependencies, func(old health.Dependency) bool { return old.Name == d.Name })
+		if !was.Ready || at < 0 || was.Dependencies[at].State == d.State {
+			continue // a store that is not open yet is part of the start
+		}
+		if d.State == "up" {
+			add(good, "%s answers again", is.store(d))
+		} else {
+			add(bad, "%s does not answer: %s", is.store(d), d.Error)
+		}
+	}
+	if !is.Running {
+		return events
+	}
+	for i := range is.Status.Nodes {
+		n := &is.Status.Nodes[i]
+		at := slices.IndexFunc(was.Status.Nodes, func(old coord.NodeState) bool { return old.ID == n.ID })
+		down := at >= 0 && was.Status.Nodes[at].Unavailable != nil
+		switch {
+		case !down && n.Unavailable != nil:
+			add(bad, "%s is down: %v", n.ID, n.Unavailable)
+		case down && n.Unavailable == nil:
+			add(good, "%s is back", n.ID)
+		}
+	}
+	if by := is.Status.ClockCorrection; (by == 0) != (was.Status.ClockCorrection == 0) {
+		if by == 0 {
+			add(good, "the clock of this coordinator agrees with the others again")
+		} else {
+			add(warning, "the clock of this coordinator is wrong by %v", by.Abs().Round(time.Second))
+		}
+	}
+	if m := after.ended; m != nil {
+		how := good
+		if m.Status != coord.MigrationCompleted {
+			how = warning
+		}
+		add(how, "topology change %s: %s", m.Status, describe(&m.Migration))
+	}
+	if m := is.Migration; m != nil && (was.Migration == nil || was.Migration.ID != m.ID) {
+		add(warning, "topology change begun: %s", describe(&m.Migration))
+	}
+	return events
+}

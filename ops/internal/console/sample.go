@@ -1,0 +1,82 @@
+package console
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+)
+
+// sample is the state of the process at one moment. Its counts are totals; two
+// samples give rates.
+type sample struct {
+	at       time.Time
+	facts    facts
+	findings []finding
+	counted  metrics.Snapshot
+	tenants  []metrics.TenantTotals
+	counters coord.Counters
+	ended    *coord.MigrationState // since the sample before; nil: none
+}
+
+// span is the time between two samples.
+type span struct{ from, to *sample }
+
+// rate returns by how much a total has grown per second. A total that became
+// smaller was reset in between, and counts as 0.
+func (s span) rate(from, to uint64) float64 {
+	seconds := s.to.at.Sub(s.from.at).Seconds()
+	if to <= from || seconds <= 0 {
+		return 0
+	}
+	return short(float64(to-from) / seconds)
+}
+
+// latencies describes the requests, or calls, between two samples.
+type latencies struct {
+	PerSecond float64 `json:"per_s"`
+	P50       float64 `json:"p50"` // in seconds; 0 if there were no requests
+	P95       float64 `json:"p95"`
+	P99       float64 `json:"p99"`
+}
+
+func (s span) latencies(of func(*metrics.Snapshot) []uint64) latencies {
+	from, grown := of(&s.from.counted), slices.Clone(of(&s.to.counted))
+	total := uint64(0)
+	for i := range grown {
+		if i < len(from) {
+			grown[i] -= min(from[i], grown[i])
+		}
+		total += grown[i]
+	}
+	bounds := s.to.counted.BoundsSeconds
+	return latencies{s.rate(0, total), quantile(0.5, grown, bounds), quantile(0.95, grown, bounds), quantile(0.99, grown, bounds)}
+}
+
+func reads(s *metrics.Snapshot) []uint64  { return s.Reads.Buckets }
+func writes(s *metrics.Snapshot) []uint64 { return s.Writes.Buckets }
+
+// quantile estimates a quantile from the counts of a histogram. Within a bucket it
+// interpolates. The last bound also stands for all larger values. It returns 0 if
+// the histogram is empty.
+func quantile(q float64, counts []uint64, bounds []float64) float64 {
+	total := uint64(0)
+	for _, n := range counts {
+		total += n
+	}
+	rank, seen, low := q*float64(total), 0.0, 0.0
+	for i, n := range counts {
+		if i == len(bounds) {
+			break
+		}
+		if n > 0 && seen+float64(n) >= rank {
+			return short(low + (bounds[i]-low)*(rank-seen)/float64(n))
+		}
+		seen, low = seen+float64(n), bounds[i]
+	}
+	if total == 0 {
+		return 0
+	}
+	return low
+}

@@ -1,0 +1,226 @@
+package console
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+)
+
+// state is one event of the stream. Rates and latencies are those of the last seconds.
+type state struct {
+	AtMillis      int64              `json:"at"`
+	Findings      []finding          `json:"findings"` // the most severe first
+	NodeID        string             `json:"node_id"`
+	Version       string             `json:"version"`
+	StartedMillis int64              `json:"started_at"`
+	InFlight      int                `json:"in_flight"`
+	ShowsKeys     bool               `json:"shows_keys"`
+	Stores        []shownStore       `json:"stores"`
+	Nodes         []shownNode        `json:"nodes"`
+	Coordinators  []shownCoordinator `json:"coordinators"`
+	Reads         latencies          `json:"reads"`
+	Writes        latencies          `json:"writes"`
+	Failed        float64            `json:"failed"`
+	Tenants       []shownTenant      `json:"tenants"`
+	Migration     *shownMigration    `json:"migration"`
+	Repairs       shownRepairs       `json:"repairs"`
+	Points        []point            `json:"points,omitempty"`   // new ones, oldest first
+	Events        []event            `json:"events,omitempty"`   // new ones, oldest first
+	Requests      []requestGroup     `json:"requests,omitempty"` // all, if there are new ones
+}
+
+type shownCoordinator struct {
+	ID            string `json:"id"`
+	Version       string `json:"version"`
+	StartedMillis int64  `json:"started_at"`
+	GRPC          string `json:"grpc"`
+	Ops           string `json:"ops"`
+}
+
+type shownStore struct {
+	Name       string  `json:"name"`
+	Up         bool    `json:"up"`
+	TookMillis float64 `json:"took_ms"`
+}
+
+type shownNode struct {
+	ID            string    `json:"id"`
+	Address       string    `json:"address"`          // and its zone
+	State         string    `json:"state"`            // up, down, joining or leaving
+	Reason        string    `json:"reason,omitempty"` // why it is down
+	ClockSeconds  float64   `json:"clock_s"`          // by which its wall clock is ahead
+	Keys          int64     `json:"keys"`
+	Disk          float64   `json:"disk"` // used share
+	Hints         int64     `json:"hints"`
+	OldestSeconds float64   `json:"oldest_s"` // age of the oldest hint
+	Owed          int       `json:"owed"`     // ranges
+	Calls         latencies `json:"calls"`
+	Errors        float64   `json:"errors"`
+}
+
+// shownTenant is a tenant. Factor is 0 if it is not in the catalogue.
+type shownTenant struct {
+	ID     string      `json:"id"`
+	Factor int         `json:"replication_factor"`
+	Stored int64       `json:"stored"` // bytes of its keys and values; -1: unknown
+	Limits shownLimits `json:"limits"`
+	tenantRate
+}
+
+type tenantRate struct {
+	Reads   float64 `json:"reads"`
+	Writes  float64 `json:"writes"`
+	Failed  float64 `json:"failed"`
+	Refused float64 `json:"refused"`
+}
+
+// shownLimits are the limits in force; 0 means that there is none.
+type shownLimits struct {
+	Operations  int64 `json:"operations"` // per second
+	Bytes       int64 `json:"bytes"`      // per second
+	Concurrency int64 `json:"concurrency"`
+	Stored      int64 `json:"stored"` // bytes, in the whole cluster
+}
+
+type shownMigration struct {
+	What string  `json:"what"`
+	Keys int64   `json:"keys"` // examined so far
+	Of   int64   `json:"of"`   // estimated
+	Part float64 `json:"part"` // 0 to 1
+}
+
+// shownRepairs are totals since the start.
+type shownRepairs struct {
+	Conflicts uint64 `json:"conflicts"`
+	Repaired  uint64 `json:"repaired"`
+	Delivered uint64 `json:"delivered"` // hints
+	Dropped   uint64 `json:"dropped"`   // hints
+}
+
+// received is what an open page has received.
+type received struct {
+	console        *Console
+	points, events int
+	requests       uint64
+}
+
+// serveEvents sends a state immediately and then every second, until the browser
+// disconnects or the console is closed.
+func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request) {
+	c.stream(w, r, func(send func(string, any) error) {
+		page := received{console: c}
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for send("state", page.next(time.Now())) == nil {
+			select {
+			case <-tick.C:
+			case <-r.Context().Done():
+				return
+			case <-c.closed:
+				return
+			}
+		}
+	})
+}
+
+// next returns the current state, and what is new since the last one.
+func (s *received) next(now time.Time) state {
+	c := s.console
+	recent := c.watcher.look(now)
+	e := describeState(recent, c.watcher.known(), &c.options)
+	e.ShowsKeys = c.options.showsKeys()
+	e.Points, s.points, e.Events, s.events = c.watcher.since(s.points, s.events)
+	if c.options.Requests != nil {
+		s.requests, e.Requests = c.options.Requests.since(s.requests)
+		if !e.ShowsKeys {
+			for i := range e.Requests {
+				e.Requests[i].Key, e.Requests[i].Error = "", "" // the error may contain the key
+			}
+		}
+	}
+	return e
+}
+
+func describeState(s span, known catalogue, o *Options) state {
+	to := s.to
+	f := &to.facts
+	e := state{
+		AtMillis: to.at.UnixMilli(), Findings: to.findings, Version: o.Version,
+		Reads: s.latencies(reads), Writes: s.latencies(writes), Failed: s.rate(s.from.counted.Failed, to.counted.Failed),
+		Repairs: shownRepairs{to.counted.Conflicts, to.counted.Repairs, to.counters.HintsReplayed, to.counters.HintsGivenUp},
+	}
+	for _, d := range f.Dependencies {
+		e.Stores = append(e.Stores, shownStore{f.store(d), d.State == "up", d.LatencyMillis})
+	}
+	if !f.Running {
+		return e
+	}
+	e.NodeID, e.StartedMillis, e.InFlight = f.Status.NodeID, f.Status.StartedAt.UnixMilli(), f.Status.InFlight
+	for i := range f.Status.Nodes {
+		e.Nodes = append(e.Nodes, s.node(&f.Status.Nodes[i]))
+	}
+	for _, r := range known.coordinators {
+		e.Coordinators = append(e.Coordinators, shownCoordinator{r.Writer.ID, r.Version, r.StartedAt.UnixMilli(), r.GRPCAddress, r.OpsAddress})
+	}
+	e.Tenants = s.tenants(&known, o.TenantLimits)
+	if m := f.Migration; m != nil {
+		e.Migration = &shownMigration{describe(&m.Migration), m.Keys, m.Total, m.Part}
+	}
+	return e
+}
+
+func (s span) node(n *coord.NodeState) shownNode {
+	shown := shownNode{
+		ID: n.ID, Address: n.Address(), State: "up", ClockSeconds: short(n.ClockOffset.Seconds()), Keys: n.Keys, Disk: short(n.DiskUsedFraction),
+		Hints: n.Debt.Hints, Owed: n.Debt.OwedRanges,
+	}
+	if n.Port == 0 {
+		shown.Address = n.Host // embedded
+	}
+	if n.Zone != "" {
+		shown.Address += ", zone " + n.Zone
+	}
+	switch {
+	case n.Unavailable != nil:
+		shown.State, shown.Reason = "down", cut(n.Unavailable.Error(), maxErrorBytes)
+	case n.Status == coord.NodeInactive:
+		shown.State = "joining"
+	case n.Status == coord.NodeDraining:
+		shown.State = "leaving"
+	}
+	if !n.Debt.Oldest.IsZero() {
+		shown.OldestSeconds = short(max(s.to.at.Sub(n.Debt.Oldest).Seconds(), 0))
+	}
+	calls := func(m *metrics.Snapshot) metrics.ReplicaTotals {
+		for _, r := range m.Replicas {
+			if r.Node == n.ID {
+				return r
+			}
+		}
+		return metrics.ReplicaTotals{}
+	}
+	shown.Calls = s.latencies(func(m *metrics.Snapshot) []uint64 { return calls(m).Buckets })
+	shown.Errors = s.rate(calls(&s.from.counted).Errors, calls(&s.to.counted).Errors)
+	return shown
+}
+
+// tenants returns the tenants of the catalogue and those that are counted by name.
+func (s span) tenants(known *catalogue, fallback coord.TenantLimits) []shownTenant {
+	rates := s.tenantRates()
+	var all []shownTenant
+	for i := range known.tenants {
+		t, stored := &known.tenants[i], int64(-1)
+		if known.stored != nil {
+			stored = known.stored[i]
+		}
+		l := t.Limits.Or(fallback)
+		all = append(all, shownTenant{t.ID, t.ReplicationFactor, stored, shownLimits{max(l.OperationsPerSecond, 0), max(l.BytesPerSecond, 0), max(l.Concurrency, 0), max(l.StoredBytes, 0)}, rates[t.ID]})
+		delete(rates, t.ID)
+	}
+	for id, rate := range rates {
+		all = append(all, shownTenant{ID: id, Stored: -1, tenantRate: rate})
+	}
+	return all
+}

@@ -1,0 +1,205 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+)
+
+const (
+	// interval is the time between two samples, and between two events of a stream.
+	interval = time.Second
+	// window is the time for which current rates and latencies are computed.
+	window = 10 * time.Second
+	// step is the time between two points of the charts, which cover an hour.
+	step      = 5 * time.Second
+	maxPoints = int(time.Hour / step)
+	// catalogueInterval is the time between two readings of what the metadata store
+	// knows, and catalogueTimeout limits one.
+	catalogueInterval = 5 * time.Second
+	catalogueTimeout  = 2 * time.Second
+	// maxTenants limits the listed tenants.
+	maxTenants = 100
+)
+
+// watcher samples the state of the process, also while no page is open. So a page
+// that is opened after a failure shows how it began.
+type watcher struct {
+	options *Options
+	engine  func() Engine // nil before Attach
+
+	mu      sync.Mutex
+	samples []*sample // of the window, oldest first
+	points  recent[point]
+	events  recent[event]
+	drawn   *sample // the end of the latest point
+
+	catalogued sync.Mutex
+	catalogue  catalogue
+}
+
+// catalogue is what the metadata store knew when it answered last.
+type catalogue struct {
+	tenants      []coord.Tenant // the first ones
+	stored       []int64        // bytes of each of them; nil if too few storage nodes answer
+	coordinators []coord.RunningCoordinator
+}
+
+// point is a point of the charts: Unix seconds, reads, writes and failures per second,
+// and in seconds p50 and p99 of reads and of writes, or 0 if there were none.
+type point [8]float64
+
+// run samples until closed is closed.
+func (w *watcher) run(closed <-chan struct{}) {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		w.look(time.Now())
+		select {
+		case <-tick.C:
+		case <-closed:
+			return
+		}
+	}
+}
+
+// readCatalogue reads the catalogue regularly until closed is closed. A store that
+// does not answer delays only this.
+func (w *watcher) readCatalogue(closed <-chan struct{}) {
+	for {
+		if engine := w.engine(); engine != nil {
+			ctx, cancel := context.WithTimeout(context.Background(), catalogueTimeout)
+			next := w.known()
+			if tenants, err := engine.Tenants(ctx, "", maxTenants); err == nil {
+				next.tenants, next.stored = tenants, nil
+				if sizes, err := engine.StoredSizes(ctx, tenants); err == nil {
+					next.stored = sizes.Bytes
+				}
+			}
+			if running, err := engine.Coordinators(ctx); err == nil {
+				next.coordinators = running
+			}
+			cancel()
+			w.catalogued.Lock()
+			w.catalogue = next
+			w.catalogued.Unlock()
+		}
+		select {
+		case <-time.After(catalogueInterval):
+		case <-closed:
+			return
+		}
+	}
+}
+
+func (w *watcher) known() catalogue {
+	w.catalogued.Lock()
+	defer w.catalogued.Unlock()
+	return w.catalogue
+}
+
+// look returns the time since the oldest sample of the window. It takes a new sample
+// unless the latest one is recent.
+func (w *watcher) look(now time.Time) span {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	engine := w.engine()
+	if n := len(w.samples); n == 0 || now.Sub(w.samples[n-1].at) >= interval/2 || w.samples[n-1].facts.Running != (engine != nil) {
+		w.add(w.take(engine, now))
+	}
+	return span{w.samples[0], w.samples[len(w.samples)-1]}
+}
+
+// add adds a sample, and the events and the point of the charts that follow from it.
+func (w *watcher) add(s *sample) {
+	var before *sample
+	if len(w.samples) > 0 {
+		before = w.samples[len(w.samples)-1]
+	}
+	for _, e := range changes(before, s) {
+		w.events.add(e)
+	}
+	w.samples = append(w.samples, s)
+	for len(w.samples) > 2 && s.at.Sub(w.samples[1].at) >= window {
+		w.samples = slices.Delete(w.samples, 0, 1)
+	}
+	s.facts.Failed = s.counted.Failed - min(w.samples[0].counted.Failed, s.counted.Failed)
+	s.findings = verdict(s.facts)
+	if w.drawn == nil {
+		w.drawn = s
+	} else if s.at.Sub(w.drawn.at) >= step-interval/2 {
+		w.points.add(span{w.drawn, s}.point())
+		w.drawn = s
+	}
+}
+
+func (s span) point() point {
+	r, w := s.latencies(reads), s.latencies(writes)
+	return point{float64(s.to.at.Unix()), r.PerSecond, w.PerSecond, s.rate(s.from.counted.Failed, s.to.counted.Failed), r.P50, r.P99, w.P50, w.P99}
+}
+
+// take takes a sample. It takes a second if a dependency does not answer.
+func (w *watcher) take(engine Engine, now time.Time) *sample {
+	o := w.options
+	s := &sample{at: now, counted: o.Metrics.Snapshot(), tenants: o.Metrics.Tenants()}
+	f := &s.facts
+	f.Dependencies, f.Stores, f.Insecure = o.Health.Dependencies(), o.Stores, o.Insecure
+	f.Ready, f.Reason = o.Health.Ready()
+	f.HidesErrors = !o.showsKeys()
+	if engine == nil {
+		return s
+	}
+	f.Running, f.Status, s.counters = true, engine.Status(context.Background()), engine.Counters()
+	if m, ok := engine.RunningMigration(); ok {
+		f.Migration = &m
+	}
+	for _, t := range w.known().tenants {
+		if !slices.Contains(f.Factors, t.ReplicationFactor) {
+			f.Factors = append(f.Factors, t.ReplicationFactor)
+		}
+	}
+	if n := len(w.samples); n > 0 {
+		s.ended = outcome(engine, w.samples[n-1].facts.Migration, f.Migration)
+	}
+	return s
+}
+
+// outcome returns the migration that was in progress, if it has ended.
+func outcome(engine Engine, before, after *coord.MigrationState) *coord.MigrationState {
+	if before == nil || after != nil && after.ID == before.ID {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), catalogueTimeout)
+	defer cancel()
+	m, err := engine.Migration(ctx, before.ID)
+	if err != nil {
+		return before // the metadata store does not answer
+	}
+	return &m
+}
+
+// tenantRates returns the load of each tenant that is counted by name.
+func (s span) tenantRates() map[string]tenantRate {
+	before := map[string]metrics.TenantTotals{}
+	for _, t := range s.from.tenants {
+		before[t.ID] = t
+	}
+	rates := map[string]tenantRate{}
+	for _, t := range s.to.tenants {
+		b := before[t.ID]
+		rates[t.ID] = tenantRate{s.rate(b.Reads, t.Reads), s.rate(b.Writes, t.Writes), s.rate(b.Failed, t.Failed), s.rate(b.Refused, t.Refused)}
+	}
+	return rates
+}
+
+// since returns the points and events that are new to a page, and how many there
+// were in total.
+func (w *watcher) since(points, events int) ([]point, int, []event, int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.points.since(points), w.points.seen, w.events.since(events), w.events.seen
+}

@@ -1,0 +1,91 @@
+package console
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+// A key is read from three replicas, at different widths and in both colour schemes.
+func TestKeyOnThreeReplicas(t *testing.T) {
+	grpc, ops := freeAddress(t), freeAddress(t)
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops)
+	client(t, "put", "-addr", grpc, "cart", `<b id="markup">three items</b>`)
+	for _, look := range []struct {
+		name          string
+		width, height int64
+		scheme        string
+	}{{"light-wide", 1400, 1000, "light"}, {"dark-wide", 1400, 1000, "dark"}, {"light-narrow", 390, 844, "light"}, {"dark-narrow", 390, 844, "dark"}} {
+		t.Run(look.name, func(t *testing.T) {
+			ctx := browse(t, "http://"+ops+"/", look.width, look.height, look.scheme)
+			// Like an operator.
+			if err := chromedp.Run(ctx, chromedp.SendKeys("#key-key", "cart\r", chromedp.ByQuery), chromedp.WaitVisible("#copies .copy", chromedp.ByQuery)); err != nil {
+				t.Fatal(err)
+			}
+			waitFor(t, ctx, `document.querySelectorAll('#copies [data-relation=greatest]').length === 3`)
+			for i := range 3 {
+				card := fmt.Sprintf(`document.querySelector('[data-copy=storage-%d]')`, i+1)
+				if got := evaluate[string](t, ctx, card+`.querySelector('pre').textContent`); got != `<b id="markup">three items</b>` {
+					t.Errorf("storage-%d shows %q", i+1, got)
+				}
+				if text := evaluate[string](t, ctx, card+`.textContent`); !strings.Contains(text, "{coordinator-1:1}") {
+					t.Errorf("storage-%d shows no clock: %q", i+1, text)
+				}
+			}
+			// The steps of a read are drawn, each bar within its track.
+			if err := chromedp.Run(ctx, chromedp.Click("#key-trace", chromedp.ByQuery), chromedp.WaitVisible("#trace li", chromedp.ByQuery)); err != nil {
+				t.Fatal(err)
+			}
+			if text := evaluate[string](t, ctx, `document.querySelector('#trace > p').textContent`); !strings.Contains(text, "Read at quorum: found, in ") {
+				t.Errorf("the read: %q", text)
+			}
+			if n := evaluate[int](t, ctx, `document.querySelectorAll('#trace li[data-what=read]').length`); n < 2 {
+				t.Errorf("%d reads of replicas are drawn", n)
+			}
+			if n := evaluate[int](t, ctx, `[...document.querySelectorAll('#trace .bar')].filter((b) => {
+				const bar = b.getBoundingClientRect(), track = b.parentElement.getBoundingClientRect();
+				return bar.width < 2 || track.width < 90 || bar.left < track.left - 4 || bar.right > track.right + 4;
+			}).length`); n != 0 {
+				t.Errorf("%d bars are not on their tracks", n)
+			}
+			if evaluate[bool](t, ctx, `!!document.getElementById('markup')`) {
+				t.Error("a value has become markup")
+			}
+			if n := evaluate[int](t, ctx, `document.querySelectorAll('#ring path[data-node]').length`); n != 3 {
+				t.Errorf("the ring has %d nodes", n)
+			}
+			if !evaluate[bool](t, ctx, `!!document.getElementById('ring-key')`) {
+				t.Error("the key has no place on the ring")
+			}
+			checkWidth(t, ctx)
+			light := evaluate[string](t, ctx, `getComputedStyle(document.body).backgroundColor`) == "rgb(245, 246, 248)"
+			if light != (look.scheme == "light") {
+				t.Error("the colours are those of the other scheme")
+			}
+			picture(t, ctx, "key-"+look.name)
+		})
+	}
+}
+
+// A shown key is updated when it changes, and so is the next one.
+func TestShownKeyIsUpdated(t *testing.T) {
+	grpc, ops := freeAddress(t), freeAddress(t)
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops)
+	client(t, "put", "-addr", grpc, "cart", "first")
+	ctx := browse(t, "http://"+ops+"/", 1400, 1000, "light")
+	shows := func(value string) {
+		t.Helper()
+		waitFor(t, ctx, fmt.Sprintf(`[...document.querySelectorAll('#copies pre')].filter((e) => e.textContent === %q).length === 3`, value))
+	}
+	for _, key := range []string{"cart", "other"} {
+		if err := chromedp.Run(ctx, chromedp.SetValue("#key-key", key, chromedp.ByQuery), chromedp.SendKeys("#key-key", "\r", chromedp.ByQuery)); err != nil {
+			t.Fatal(err)
+		}
+		for _, value := range []string{"second", "third"} {
+			client(t, "put", "-addr", grpc, key, value)
+			shows(value)
+		}
+	}
+}

@@ -1,0 +1,214 @@
+package helm
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+func get[T runtime.Object](t *testing.T, all objects, name string) T {
+	t.Helper()
+	object, ok := all[name].(T)
+	if !ok {
+		t.Fatalf("there is no %s among %v", name, names(all))
+	}
+	return object
+}
+
+// templates returns the pod templates of both workloads, by app.
+func templates(t *testing.T, all objects) map[string]corev1.PodTemplateSpec {
+	return map[string]corev1.PodTemplateSpec{
+		"coordinator": get[*appsv1.Deployment](t, all, "Deployment/coordinator").Spec.Template,
+		"storage":     get[*appsv1.StatefulSet](t, all, "StatefulSet/storage").Spec.Template,
+	}
+}
+
+func TestSelectorsMeetTheirPods(t *testing.T) {
+	all := render(t, "")
+	pods := templates(t, all)
+	meets := func(what, app string, selector labels.Selector) {
+		t.Helper()
+		for other, pod := range pods {
+			if got := selector.Matches(labels.Set(pod.Labels)); got != (other == app) {
+				t.Errorf("%s selects the pods of %s: %t", what, other, got)
+			}
+		}
+	}
+	selector := func(s *metav1.LabelSelector) labels.Selector {
+		made, err := metav1.LabelSelectorAsSelector(s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return made
+	}
+	for name, object := range all {
+		app := strings.TrimSuffix(name[strings.IndexByte(name, '/')+1:], "-pods")
+		switch o := object.(type) {
+		case *corev1.Service:
+			meets(name, app, labels.SelectorFromSet(o.Spec.Selector))
+			for _, port := range o.Spec.Ports {
+				if !hasPort(pods[app], port.TargetPort.StrVal) {
+					t.Errorf("%s: no container has port %s", name, port.TargetPort.String())
+				}
+			}
+		case *appsv1.Deployment:
+			meets(name, app, selector(o.Spec.Selector))
+		case *appsv1.StatefulSet:
+			meets(name, app, selector(o.Spec.Selector))
+			if all["Service/"+o.Spec.ServiceName] == nil {
+				t.Errorf("%s: its service %s is missing", name, o.Spec.ServiceName)
+			}
+		case *policyv1.PodDisruptionBudget:
+			meets(name, app, selector(o.Spec.Selector))
+		case *networkingv1.NetworkPolicy:
+			meets(name, app, selector(&o.Spec.PodSelector))
+			for _, rule := range o.Spec.Ingress {
+				for _, port := range rule.Ports {
+					if !hasPort(pods[app], port.Port.StrVal) {
+						t.Errorf("%s: no container has port %s", name, port.Port)
+					}
+				}
+			}
+		case *autoscalingv2.HorizontalPodAutoscaler:
+			if target := o.Spec.ScaleTargetRef; all[target.Kind+"/"+target.Name] == nil {
+				t.Errorf("%s: its target %s/%s is missing", name, target.Kind, target.Name)
+			}
+		}
+	}
+}
+
+func hasPort(pod corev1.PodTemplateSpec, name string) bool {
+	return slices.ContainsFunc(pod.Spec.Containers[0].Ports, func(p corev1.ContainerPort) bool { return p.Name == name })
+}
+
+func TestPodsAreConfinedBoundedAndProbed(t *testing.T) {
+	all := render(t, "")
+	for app, pod := range templates(t, all) {
+		spec, c := pod.Spec, pod.Spec.Containers[0]
+		if all["ServiceAccount/"+spec.ServiceAccountName] == nil {
+			t.Errorf("%s: service account %q is missing", app, spec.ServiceAccountName)
+		}
+		if s := spec.SecurityContext; s.RunAsNonRoot == nil || !*s.RunAsNonRoot || s.SeccompProfile == nil {
+			t.Errorf("%s may run as root or without seccomp: %+v", app, s)
+		}
+		if s := c.SecurityContext; s.ReadOnlyRootFilesystem == nil || !*s.ReadOnlyRootFilesystem ||
+			s.AllowPrivilegeEscalation == nil || *s.AllowPrivilegeEscalation || len(s.Capabilities.Drop) != 1 {
+			t.Errorf("%s: its container is not confined: %+v", app, s)
+		}
+		if c.Resources.Requests.Cpu().IsZero() || c.Resources.Limits.Memory().IsZero() {
+			t.Errorf("%s: no request of processor time or no limit of memory", app)
+		}
+		for what, probe := range map[string]*corev1.Probe{"live": c.LivenessProbe, "ready": c.ReadinessProbe} {
+			if probe == nil || probe.HTTPGet == nil || probe.HTTPGet.Path != "/health/"+what || !hasPort(pod, probe.HTTPGet.Port.StrVal) {
+				t.Errorf("%s: probe of %s is %+v", app, what, probe)
+			}
+		}
+		mounted := map[string]bool{}
+		for _, v := range spec.Volumes {
+			mounted[v.Name] = true
+		}
+		if app == "storage" {
+			for _, claim := range get[*appsv1.StatefulSet](t, all, "StatefulSet/storage").Spec.VolumeClaimTemplates {
+				mounted[claim.Name] = true
+			}
+		}
+		for _, m := range c.VolumeMounts {
+			if !mounted[m.Name] {
+				t.Errorf("%s mounts volume %s, which is missing", app, m.Name)
+			}
+		}
+	}
+}
+
+// Each process gets exactly the files that its configuration names.
+func TestPodsGetTheirSecrets(t *testing.T) {
+	all := render(t, "")
+	pods := templates(t, all)
+	pods["scale-down"] = get[*batchv1.Job](t, all, "Job/storage-scale-down").Spec.Template
+	for app, pod := range pods {
+		settings := strings.Join(pod.Spec.Containers[0].Args, "\n")
+		var files []string
+		for _, v := range pod.Spec.Volumes {
+			switch {
+			case v.Projected != nil:
+				for _, source := range v.Projected.Sources {
+					for _, item := range source.Secret.Items {
+						files = append(files, item.Path)
+					}
+				}
+			case v.ConfigMap != nil:
+				settings = get[*corev1.ConfigMap](t, all, "ConfigMap/"+v.ConfigMap.Name).Data["coordinator.hcl"]
+			}
+		}
+		for _, m := range regexp.MustCompile(`/run/secrets/pairdb/([\w.-]+)`).FindAllStringSubmatch(settings, -1) {
+			if !slices.Contains(files, m[1]) {
+				t.Errorf("%s: its configuration names %s, and it gets %q", app, m[1], files)
+			}
+		}
+		if slices.Sort(files); len(files) < 4 || len(slices.Compact(slices.Clone(files))) != len(files) {
+			t.Errorf("%s gets %q", app, files)
+		}
+	}
+}
+
+func TestCoordinatorsReadTheirConfiguration(t *testing.T) {
+	all := render(t, "")
+	var config *corev1.ConfigMap
+	for _, volume := range templates(t, all)["coordinator"].Spec.Volumes {
+		if volume.ConfigMap != nil {
+			config = get[*corev1.ConfigMap](t, all, "ConfigMap/"+volume.ConfigMap.Name)
+		}
+	}
+	if config == nil || !bytes.Contains([]byte(config.Data["coordinator.hcl"]), []byte(`node_id  = "auto"`)) {
+		t.Errorf("the configuration is %+v", config)
+	}
+	c := templates(t, all)["coordinator"].Spec.Containers[0]
+	if want := "[-config /etc/pairdb/coordinator.hcl]"; fmt.Sprint(c.Args) != want {
+		t.Errorf("arguments %v, want %s", c.Args, want)
+	}
+}
+
+func TestPodsAreSpreadOverZones(t *testing.T) {
+	for app, pod := range templates(t, render(t, "")) {
+		zones := pod.Spec.TopologySpreadConstraints[0]
+		if zones.TopologyKey != corev1.LabelTopologyZone || zones.MaxSkew != 1 || zones.LabelSelector.MatchLabels["app"] != app {
+			t.Errorf("%s: got %+v", app, zones)
+		}
+	}
+}
+
+// Updates keep a quorum, and pods have enough time to drain.
+func TestUpdatesKeepServing(t *testing.T) {
+	all := render(t, "")
+	update := get[*appsv1.Deployment](t, all, "Deployment/coordinator").Spec.Strategy.RollingUpdate
+	if update.MaxUnavailable.IntValue() != 0 || update.MaxSurge.IntValue() < 1 {
+		t.Errorf("coordinators are updated with %+v", update)
+	}
+	pods := templates(t, all)
+	const shutdown, preStop = 30, 5 // seconds, of coordinator.hcl and below
+	coordinator := pods["coordinator"].Spec
+	if s := coordinator.Containers[0].Lifecycle.PreStop.Sleep; s == nil || s.Seconds != preStop {
+		t.Errorf("preStop is %+v", s)
+	}
+	if grace := *coordinator.TerminationGracePeriodSeconds; grace < shutdown+preStop {
+		t.Errorf("a coordinator has %d s to end, and may need %d", grace, shutdown+preStop)
+	}
+	for _, app := range []string{"coordinator", "storage"} {
+		if b := get[*policyv1.PodDisruptionBudget](t, all, "PodDisruptionBudget/"+app); b.Spec.MaxUnavailable.IntValue() != 1 {
+			t.Errorf("%s: %v may be disrupted at once", app, b.Spec.MaxUnavailable)
+		}
+	}
+}
