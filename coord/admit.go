@@ -48,7 +48,7 @@ func Admit(held *Head, floor int64, promised Ballot, incoming *Head, intent Inte
 			promised = Ballot{floor, lastWriter}
 		}
 		if incoming.Ballot().Compare(promised) < 0 {
-			return false, &OutbidError{Above: promised.Timestamp}
+			return false, &PreemptedError{Above: promised.Timestamp}
 		}
 	}
 	if order < 0 {

@@ -12,33 +12,33 @@ type State struct {
 	Age time.Duration
 }
 
-// UpdateKind is what a conditional operation does to a key.
-type UpdateKind uint8
+// MutationKind is what a conditional operation does to a key.
+type MutationKind uint8
 
 const (
-	UpdateNone UpdateKind = iota // the key stays as it is
-	UpdateSet
-	UpdateDelete
+	MutationNone MutationKind = iota // the key stays as it is
+	MutationSet
+	MutationDelete
 )
 
-// Update is how an EditFunc changes a key.
-type Update struct {
-	Kind    UpdateKind
+// Mutation is how an EditFunc changes a key.
+type Mutation struct {
+	Kind    MutationKind
 	Value   []byte // for UpdateSet; it must not be changed afterwards
 	Expires int64  // for UpdateSet, as in State
 }
 
-// EditFunc decides how a key changes, depending on its value. Now is the coordinator's clock.
+// UpdateFunc decides how a key changes, depending on its value. Now is the coordinator's clock.
 // The answer is returned to the caller. It must be a pure function, because it may
 // run several times. The last answer counts.
-type EditFunc func(found State, now time.Time) (Update, any)
+type UpdateFunc func(found State, now time.Time) (Mutation, any)
 
-// EditRequest asks the engine to change a key depending on its value. The EditFunc sees the
+// UpdateRequest asks the engine to change a key depending on its value. The EditFunc sees the
 // newest value, and nothing else changes the key in between.
-type EditRequest struct {
+type UpdateRequest struct {
 	Tenant string
 	Key    string
-	Edit   EditFunc
+	Update UpdateFunc
 	// Lease is set if Key is the name of a lease, not a key.
 	Lease bool
 	// NeedsValue is set if Edit depends on State.Value. Otherwise the value may
@@ -59,9 +59,9 @@ type EditRequest struct {
 	Trace    *Trace
 }
 
-// EditResult is the answer to a conditional operation.
-type EditResult struct {
-	Answer   any      // of the EditFunc
+// UpdateResult is the answer to a conditional operation.
+type UpdateResult struct {
+	Response any      // of the EditFunc
 	Change   ChangeID // of the key after the operation; the zero ChangeID if it was never written
 	Clock    Clock
 	Replicas int // as in WriteResult

@@ -75,8 +75,8 @@ func AppendHistory(dst []byte, h *History) []byte {
 		dst = appendString(dst, h.Plain.Writer.ID)
 		dst = binary.AppendUvarint(dst, h.Plain.Writer.Incarnation)
 	}
-	dst = binary.AppendUvarint(dst, uint64(len(h.Edits)))
-	for _, e := range h.Edits {
+	dst = binary.AppendUvarint(dst, uint64(len(h.Updates)))
+	for _, e := range h.Updates {
 		dst = binary.AppendUvarint(dst, uint64(e.Timestamp))
 		dst = binary.BigEndian.AppendUint32(dst, e.Writer)
 	}
@@ -199,20 +199,20 @@ func (d *decoder) history(timestamp int64) *History {
 		h.Plain.Writer = Writer{d.id("writer of the plain write"), d.uvarint("incarnation of the plain write")}
 	}
 	edits := d.uvarint("number of edits")
-	if part > math.MaxUint32 || edits > MaxEdits || h.Plain.Timestamp > timestamp {
+	if part > math.MaxUint32 || edits > MaxUpdates || h.Plain.Timestamp > timestamp {
 		d.fail("history")
 	}
 	for range edits {
 		if d.err != nil {
 			return nil
 		}
-		e := Edit{Timestamp: d.int63("edit")}
+		e := UpdateID{Timestamp: d.int63("edit")}
 		if len(d.rest) < 4 || e.Timestamp == 0 || e.Timestamp > timestamp {
 			d.fail("edit")
 			return nil
 		}
 		e.Writer, d.rest = binary.BigEndian.Uint32(d.rest), d.rest[4:]
-		h.Edits = append(h.Edits, e)
+		h.Updates = append(h.Updates, e)
 	}
 	return h
 }

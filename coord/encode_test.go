@@ -18,7 +18,7 @@ func randomHead(rng *rand.Rand) Head {
 			before = Head{}
 		}
 		h.History = before.Repeated()
-		for range rng.IntN(MaxEdits + 2) {
+		for range rng.IntN(MaxUpdates + 2) {
 			before.History = h.History
 			h.History = before.Changed(Ballot{1 + rng.Int64N(h.Timestamp), h.Writer}, rng.Uint32N(100))
 		}

@@ -35,13 +35,13 @@ var (
 	// ErrReplicaUnavailable means that the replica did not answer. The call
 	// may or may not have taken effect.
 	ErrReplicaUnavailable = errors.New("replica unavailable")
-	// ErrReplicaRefused means that the replica, or the connection to it,
+	// ErrReplicaRejected means that the replica, or the connection to it,
 	// rejected the call. The call has had no effect and will have none. If the
 	// error also wraps ErrReplicaUnavailable, the same call may be sent again.
-	ErrReplicaRefused = errors.New("replica refused")
+	ErrReplicaRejected = errors.New("replica refused")
 	// ErrDiskFull is a refusal for lack of disk space. It wraps
 	// ErrReplicaRefused.
-	ErrDiskFull = fmt.Errorf("%w: disk full", ErrReplicaRefused)
+	ErrDiskFull = fmt.Errorf("%w: disk full", ErrReplicaRejected)
 )
 
 // Outcome is the effect of a failed write.
@@ -125,11 +125,11 @@ type StaleRingError struct {
 }
 
 func (e *StaleRingError) Error() string {
-	return fmt.Sprintf("%v: the ring is outdated, the replica knows epoch %d", ErrReplicaRefused, e.Epoch)
+	return fmt.Sprintf("%v: the ring is outdated, the replica knows epoch %d", ErrReplicaRejected, e.Epoch)
 }
 
 // Unwrap returns ErrReplicaRefused.
-func (e *StaleRingError) Unwrap() error { return ErrReplicaRefused }
+func (e *StaleRingError) Unwrap() error { return ErrReplicaRejected }
 
 // OlderDiskError is how a replica refuses every call if its disk is an older
 // copy of the one that it had. It wraps ErrReplicaRefused.
@@ -149,8 +149,8 @@ func CheckGeneration(disk, known uint64) error {
 
 func (e *OlderDiskError) Error() string {
 	return fmt.Sprintf("%v: its disk is an older copy (generation %d, known is %d); it has no vote until it is rebuilt, or accepted with: coordinator node accept-older",
-		ErrReplicaRefused, e.Generation, e.Known)
+		ErrReplicaRejected, e.Generation, e.Known)
 }
 
 // Unwrap returns ErrReplicaRefused.
-func (e *OlderDiskError) Unwrap() error { return ErrReplicaRefused }
+func (e *OlderDiskError) Unwrap() error { return ErrReplicaRejected }

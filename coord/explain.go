@@ -34,7 +34,7 @@ type ExplainedReplica struct {
 	Latency     time.Duration
 	P95         time.Duration // of recent reads, like Latency; 0 if there were none
 	Outstanding int           // calls that it has not answered yet
-	Debt        Debt
+	Debt        HintBacklog
 }
 
 // ExplainedLevel is what a consistency level requires of a key's replicas.

@@ -10,11 +10,11 @@ import (
 // Hint is a version that one of its key's replicas has missed. It is not an
 // acknowledgement. It only helps that replica to catch up.
 type Hint struct {
-	Node    string // id of the storage node that missed it
-	Tenant  string
-	Key     string
-	Token   ring.Token // of Tenant and Key
-	Version Version
+	Node     string // id of the storage node that missed it
+	Keyspace string
+	Key      string
+	Token    ring.Token // of Tenant and Key
+	Version  Version
 	// Committed is set if a quorum has accepted the version. Otherwise the node may
 	// refuse it because of a later change.
 	Committed bool
@@ -23,28 +23,28 @@ type Hint struct {
 
 // Size returns the number of bytes that the hint counts for.
 func (h *Hint) Size() int64 {
-	return int64(len(h.Node) + len(h.Tenant) + len(h.Key) + len(h.Version.Value) + hintOverhead)
+	return int64(len(h.Node) + len(h.Keyspace) + len(h.Key) + len(h.Version.Value) + hintOverhead)
 }
 
 // hintOverhead is the approximate size of a hint without its strings and
 // value.
 const hintOverhead = 128
 
-// OwedRangeBits sets the size of an owed range: it contains all tokens with
+// RangeBits sets the size of an owed range: it contains all tokens with
 // the same first OwedRangeBits bits.
-const OwedRangeBits = 12
+const RangeBits = 12
 
-// OwedRange returns the number of the range that contains a token.
-func OwedRange(t ring.Token) uint16 { return uint16(t >> (64 - OwedRangeBits)) }
+// RangeOf returns the number of the range that contains a token.
+func RangeOf(t ring.Token) uint16 { return uint16(t >> (64 - RangeBits)) }
 
-// Debt is what a storage node is owed: hints to be replayed, and ranges whose
+// HintBacklog is what a storage node is owed: hints to be replayed, and ranges whose
 // hints were lost, so that its replicas must be compared.
-type Debt struct {
-	Node       string
-	Hints      int64
-	Bytes      int64     // of the hints, by Hint.Size
-	Oldest     time.Time // the earliest Since of the hints; zero if there are none
-	OwedRanges int
+type HintBacklog struct {
+	Node        string
+	Hints       int64
+	Bytes       int64     // of the hints, by Hint.Size
+	Oldest      time.Time // the earliest Since of the hints; zero if there are none
+	DirtyRanges int
 }
 
 // Hints stores hints for all coordinators. Methods are safe for concurrent use
@@ -69,15 +69,15 @@ type Hints interface {
 	// ExpireHints removes at most limit hints whose Since is before a time,
 	// and marks their ranges as owed. It returns the number of hints removed.
 	ExpireHints(ctx context.Context, before time.Time, limit int) (int, error)
-	// Owe marks ranges as owed to node.
-	Owe(ctx context.Context, node string, ranges []uint16) error
-	// Owed lists the ranges that are owed to node, in order.
-	Owed(ctx context.Context, node string) ([]uint16, error)
-	// Settle removes the marks of ranges that are no longer owed to node.
-	Settle(ctx context.Context, node string, ranges []uint16) error
-	// Debts lists what nodes are owed, sorted by node. Nodes that are owed
+	// MarkDirty marks ranges as owed to node.
+	MarkDirty(ctx context.Context, node string, ranges []uint16) error
+	// DirtyRanges lists the ranges that are owed to node, in order.
+	DirtyRanges(ctx context.Context, node string) ([]uint16, error)
+	// MarkClean removes the marks of ranges that are no longer owed to node.
+	MarkClean(ctx context.Context, node string, ranges []uint16) error
+	// Backlogs lists what nodes are owed, sorted by node. Nodes that are owed
 	// nothing are omitted.
-	Debts(ctx context.Context) ([]Debt, error)
+	Backlogs(ctx context.Context) ([]HintBacklog, error)
 }
 
 // DefaultHintLifetime is how long a hint is kept, counted from the start of

@@ -23,8 +23,8 @@ func (b Ballot) Compare(x Ballot) int {
 // Ballot returns the identity of a version.
 func (h *Head) Ballot() Ballot { return Ballot{h.Timestamp, h.Writer} }
 
-// MaxEdits is the greatest number of changes in a History.
-const MaxEdits = 8
+// MaxUpdates is the greatest number of changes in a History.
+const MaxUpdates = 8
 
 // History is what a conditional version records about the changes before it. It
 // shows whether an earlier attempt took effect. Plain versions need none: each is
@@ -32,22 +32,22 @@ const MaxEdits = 8
 type History struct {
 	// Plain is the newest plain write. It is zero if there was none.
 	Plain Ballot
-	// Edits are the conditional changes since then, newest first, at most
+	// Updates are the conditional changes since then, newest first, at most
 	// MaxEdits. If there are none, the version is that plain write, proposed
 	// again under another ballot.
-	Edits []Edit
+	Updates []UpdateID
 	// Part is the number of the newest change among those that were proposed
 	// together.
 	Part uint32
 }
 
-// Edit is the ballot of a conditional change, with a hash of its writer.
-type Edit struct {
+// UpdateID is the ballot of a conditional change, with a hash of its writer.
+type UpdateID struct {
 	Timestamp int64
 	Writer    uint32
 }
 
-func (b Ballot) edit() Edit { return Edit{b.Timestamp, b.Writer.hash()} }
+func (b Ballot) updateID() UpdateID { return UpdateID{b.Timestamp, b.Writer.hash()} }
 
 // hash returns the 32-bit FNV-1a hash of a writer.
 func (w Writer) hash() uint32 {
@@ -63,11 +63,11 @@ func (w Writer) hash() uint32 {
 
 // plain returns the newest plain write up to h, and the conditional changes since
 // then.
-func (h *Head) plain() (Ballot, []Edit) {
+func (h *Head) plain() (Ballot, []UpdateID) {
 	if h.History == nil {
 		return h.Ballot(), nil
 	}
-	return h.History.Plain, h.History.Edits
+	return h.History.Plain, h.History.Updates
 }
 
 // conditional reports whether a version comes from a conditional operation. A plain write
@@ -78,8 +78,8 @@ func (h *Head) conditional() bool { return h.History != nil && h.History.Plain !
 // under a ballot. Part is the number of the change among those proposed together.
 func (h *Head) Changed(b Ballot, part uint32) *History {
 	plain, edits := h.plain()
-	edits = append([]Edit{b.edit()}, edits...)
-	return &History{Plain: plain, Edits: edits[:min(len(edits), MaxEdits)], Part: part}
+	edits = append([]UpdateID{b.updateID()}, edits...)
+	return &History{Plain: plain, Updates: edits[:min(len(edits), MaxUpdates)], Part: part}
 }
 
 // Repeated returns the history of a version that has the content of h, and another
@@ -135,7 +135,7 @@ func (h *Head) Fate(attempt *Head) Fate {
 		return FateApplied
 	case plain != base:
 		return FateUnknown
-	case len(own) > 1 && !slices.Contains(edits, own[1]), len(own) == 1 && len(edits) == MaxEdits:
+	case len(own) > 1 && !slices.Contains(edits, own[1]), len(own) == 1 && len(edits) == MaxUpdates:
 		return FateUnknown // the change that it was based on is too long ago
 	}
 	return FateLost

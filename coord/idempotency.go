@@ -9,9 +9,9 @@ import (
 // remembered once its effect is decided.
 const DefaultIdempotencyTTL = 24 * time.Hour
 
-// KeyedRequest identifies a request with an idempotency key. The same idempotency
+// IdempotentRequest identifies a request with an idempotency key. The same idempotency
 // key for another tenant or key is another request.
-type KeyedRequest struct {
+type IdempotentRequest struct {
 	Tenant         string
 	Key            string
 	IdempotencyKey string
@@ -32,9 +32,9 @@ const (
 	// RecordReserved means that an attempt is in progress and nothing is
 	// decided. The record disappears when its lease ends.
 	RecordReserved RecordState = iota + 1
-	// RecordMinted means that the version is decided for good. It may or may
+	// RecordAssigned means that the version is decided for good. It may or may
 	// not have been sent to replicas. Sending it again is always correct.
-	RecordMinted
+	RecordAssigned
 	// RecordDone means that the version has met Level once.
 	RecordDone
 )
@@ -44,13 +44,13 @@ type IdempotencyRecord struct {
 	State       RecordState
 	Fingerprint Fingerprint
 	Attempt     AttemptID // who reserved it, and later who minted it
-	Minted      Head      // the decided version, from RecordMinted on
-	Answer      []byte    // of a conditional operation, from RecordMinted on
+	Version     Head      // the decided version, from RecordMinted on
+	Response    []byte    // of a conditional operation, from RecordMinted on
 	Level       Level     // for RecordDone
 }
 
-// MaxAnswerBytes limits IdempotencyRecord.Answer.
-const MaxAnswerBytes = 8 << 10
+// MaxResponseBytes limits IdempotencyRecord.Answer.
+const MaxResponseBytes = 8 << 10
 
 // Idempotency stores idempotency records for all coordinators. Each method is
 // one atomic step on one record. Methods are safe for concurrent use and
@@ -60,24 +60,24 @@ type Idempotency interface {
 	// Reserve creates a record in state RecordReserved that expires after
 	// lease, unless a record exists. It returns the current record. The caller
 	// owns it if and only if its Attempt is the caller's.
-	Reserve(ctx context.Context, key KeyedRequest, fp Fingerprint, attempt AttemptID, lease time.Duration) (IdempotencyRecord, error)
-	// Mint decides the version of the record that attempt has reserved, and its
+	Reserve(ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, lease time.Duration) (IdempotencyRecord, error)
+	// AssignVersion decides the version of the record that attempt has reserved, and its
 	// answer, which has at most MaxAnswerBytes. The record is then kept for the store's TTL. Repeating the same mint changes
 	// nothing. It returns the current record, or the zero IdempotencyRecord if there is
 	// none. The mint has succeeded if and only if the record belongs to
 	// attempt and is no longer RecordReserved.
-	Mint(ctx context.Context, key KeyedRequest, attempt AttemptID, version Head, answer []byte) (IdempotencyRecord, error)
+	AssignVersion(ctx context.Context, key IdempotentRequest, attempt AttemptID, version Head, answer []byte) (IdempotencyRecord, error)
 	// Complete records that the minted version (same timestamp and writer) has
 	// met level. It does nothing if there is no such record, or if the record
 	// has a higher level. The TTL does not change.
-	Complete(ctx context.Context, key KeyedRequest, version Head, level Level) error
+	Complete(ctx context.Context, key IdempotentRequest, version Head, level Level) error
 	// Release ends a reservation of attempt early. It does nothing if there is
 	// none.
-	Release(ctx context.Context, key KeyedRequest, attempt AttemptID) error
+	Release(ctx context.Context, key IdempotentRequest, attempt AttemptID) error
 	// Retract removes a record that attempt has minted with a version, because the
 	// version can never take effect. It does nothing if there is none, or if it is
 	// RecordDone.
-	Retract(ctx context.Context, key KeyedRequest, attempt AttemptID, version Head) error
+	Retract(ctx context.Context, key IdempotentRequest, attempt AttemptID, version Head) error
 	// Ping checks whether the store answers.
 	Ping(ctx context.Context) error
 	Close() error

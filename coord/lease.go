@@ -34,37 +34,37 @@ type LeaseAnswer struct {
 
 // AcquireLease returns the function that gives a lease to a holder, or renews it, unless
 // another holder has it.
-func AcquireLease(holder string, ttl time.Duration) EditFunc {
-	return func(found State, _ time.Time) (Update, any) {
+func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
+	return func(found State, _ time.Time) (Mutation, any) {
 		held, err := leaseOf(&found)
 		if err != nil {
-			return Update{}, LeaseAnswer{Err: err}
+			return Mutation{}, LeaseAnswer{Err: err}
 		}
 		next := lease{holder: holder, ttl: ttl}
 		if left := held.left(&found); left > 0 {
 			if held.holder != holder {
-				return Update{}, LeaseAnswer{Left: left, Holder: held.holder}
+				return Mutation{}, LeaseAnswer{Left: left, Holder: held.holder}
 			}
 			next.token = held.token
 		}
-		return Update{Kind: UpdateSet, Value: next.encode()}, LeaseAnswer{Token: next.token}
+		return Mutation{Kind: MutationSet, Value: next.encode()}, LeaseAnswer{Token: next.token}
 	}
 }
 
 // ReleaseLease returns the function that ends the lease with a fencing token. It is refused
 // if another holder has got the lease since.
-func ReleaseLease(token int64) EditFunc {
-	return func(found State, _ time.Time) (Update, any) {
+func ReleaseLease(token int64) UpdateFunc {
+	return func(found State, _ time.Time) (Mutation, any) {
 		held, err := leaseOf(&found)
 		switch left := held.left(&found); {
 		case err != nil:
-			return Update{}, LeaseAnswer{Err: err}
+			return Mutation{}, LeaseAnswer{Err: err}
 		case held.token == token:
-			return Update{Kind: UpdateDelete}, LeaseAnswer{}
+			return Mutation{Kind: MutationDelete}, LeaseAnswer{}
 		case left > 0:
-			return Update{}, LeaseAnswer{Left: left, Holder: held.holder}
+			return Mutation{}, LeaseAnswer{Left: left, Holder: held.holder}
 		}
-		return Update{}, LeaseAnswer{}
+		return Mutation{}, LeaseAnswer{}
 	}
 }
 

@@ -10,15 +10,15 @@ type leases struct{ state State }
 
 // run runs an EditFunc some time after the last change. It returns the fencing token of a
 // lease that was acquired.
-func (l *leases) run(edit EditFunc, after time.Duration) (token int64, answer LeaseAnswer) {
+func (l *leases) run(edit UpdateFunc, after time.Duration) (token int64, answer LeaseAnswer) {
 	l.state.Age += after
 	next, got := edit(l.state, time.Now())
 	answer = got.(LeaseAnswer)
-	if next.Kind == UpdateNone {
+	if next.Kind == MutationNone {
 		return 0, answer
 	}
 	change := ChangeID{Timestamp: l.state.Change.Timestamp + 100, Writer: 1}
-	l.state = State{Exists: next.Kind == UpdateSet, Value: next.Value, Change: change}
+	l.state = State{Exists: next.Kind == MutationSet, Value: next.Value, Change: change}
 	if token = answer.Token; token == 0 {
 		token = change.Timestamp
 	}
@@ -28,7 +28,7 @@ func (l *leases) run(edit EditFunc, after time.Duration) (token int64, answer Le
 func TestLease(t *testing.T) {
 	const ttl = 10 * time.Second
 	l := new(leases)
-	expect := func(what string, edit EditFunc, after time.Duration, token int64, holder string, left time.Duration) {
+	expect := func(what string, edit UpdateFunc, after time.Duration, token int64, holder string, left time.Duration) {
 		t.Helper()
 		got, answer := l.run(edit, after)
 		if answer.Err != nil || answer.Holder != holder || answer.Left != left || got != token {
@@ -57,8 +57,8 @@ func TestLease(t *testing.T) {
 func TestUnknownLeaseFormats(t *testing.T) {
 	for _, stored := range []string{"", "\x02", "\x01", "\x01\x80", "\x01\x02", "\x01\x02\xff"} {
 		found := State{Exists: true, Value: []byte(stored)}
-		for name, edit := range map[string]EditFunc{"acquire": AcquireLease("a", time.Minute), "release": ReleaseLease(1)} {
-			if next, answer := edit(found, time.Now()); next.Kind != UpdateNone || answer.(LeaseAnswer).Err == nil {
+		for name, edit := range map[string]UpdateFunc{"acquire": AcquireLease("a", time.Minute), "release": ReleaseLease(1)} {
+			if next, answer := edit(found, time.Now()); next.Kind != MutationNone || answer.(LeaseAnswer).Err == nil {
 				t.Errorf("%s accepts %q", name, stored)
 			}
 		}

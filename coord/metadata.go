@@ -24,8 +24,8 @@ type Identity struct {
 // names, which keeps vector clocks short.
 const AutoNodeID = "auto"
 
-// Change reports that metadata may have changed.
-type Change struct {
+// MetadataEvent reports that metadata may have changed.
+type MetadataEvent struct {
 	Tenant   string // id of a tenant that was created, changed or deleted
 	Topology bool   // the nodes or the epoch have changed
 	Lost     bool   // changes may have been missed, so anything may have changed
@@ -37,7 +37,7 @@ type Watcher interface {
 	// Watch calls changed for every change within a second, one at a time,
 	// until ctx ends. If the store does not answer, Watch retries, and reports
 	// Lost once it is back.
-	Watch(ctx context.Context, changed func(Change))
+	Watch(ctx context.Context, changed func(MetadataEvent))
 }
 
 // TopologyStep is a new topology, with the conditions and changes that belong

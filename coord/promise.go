@@ -11,9 +11,9 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// OutbidError is how a replica refuses a ballot that is too low. It wraps
+// PreemptedError is how a replica refuses a ballot that is too low. It wraps
 // ErrReplicaRefused.
-type OutbidError struct {
+type PreemptedError struct {
 	// Above is the timestamp that the next ballot must exceed.
 	Above int64
 	// Busy means that another operation is about to propose a version. The
@@ -21,15 +21,15 @@ type OutbidError struct {
 	Busy bool
 }
 
-func (e *OutbidError) Error() string {
+func (e *PreemptedError) Error() string {
 	if e.Busy {
-		return fmt.Sprintf("%v: another operation is changing the key", ErrReplicaRefused)
+		return fmt.Sprintf("%v: another operation is changing the key", ErrReplicaRejected)
 	}
-	return fmt.Sprintf("%v: a later operation has changed the key or is about to", ErrReplicaRefused)
+	return fmt.Sprintf("%v: a later operation has changed the key or is about to", ErrReplicaRejected)
 }
 
 // Unwrap returns ErrReplicaRefused.
-func (e *OutbidError) Unwrap() error { return ErrReplicaRefused }
+func (e *PreemptedError) Unwrap() error { return ErrReplicaRejected }
 
 const (
 	// promiseMemory is how long a replica remembers the promise for a key at
@@ -72,8 +72,8 @@ type promise struct {
 
 // Cover is what a replica must store before it answers, so that a promise survives a restart.
 type Cover struct {
-	Stored int64 // the new number for NewPromises, or 0
-	Floor  int64 // what the floor of the key's range must be at least, or 0
+	Stored       int64 // the new number for NewPromises, or 0
+	LowWaterMark int64 // what the floor of the key's range must be at least, or 0
 }
 
 // NewPromises returns the promises of a replica that starts. Stored is the number that
@@ -108,9 +108,9 @@ func (p *Promises) general() Ballot {
 	return Ballot{}
 }
 
-// Floor returns Call.Floor for a key whose range has a floor. A promise far ahead of the clock
+// LowWaterMark returns Call.Floor for a key whose range has a floor. A promise far ahead of the clock
 // is left out unless the range is, too: the other replicas may be a quorum without it.
-func (p *Promises) Floor(key *Position, floor int64) int64 {
+func (p *Promises) LowWaterMark(key *Position, floor int64) int64 {
 	if promised := p.Of(key).Timestamp; promised > floor && (!p.farAhead(promised) || p.farAhead(floor)) {
 		return promised
 	}
@@ -148,11 +148,11 @@ func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, f
 	order := b.Compare(known.ballot)
 	switch {
 	case known.busyUntil > now && order != 0:
-		return Cover{}, &OutbidError{Above: above, Busy: true}
+		return Cover{}, &PreemptedError{Above: above, Busy: true}
 	case order < 0 && mutant.Planted != mutant.AnyBallot,
 		b.Timestamp <= floor && mutant.Planted != mutant.BallotBelowFloor,
 		b.Compare(held.Ballot()) <= 0 && mutant.Planted != mutant.BallotBelowHeld:
-		return Cover{}, &OutbidError{Above: above}
+		return Cover{}, &PreemptedError{Above: above}
 	}
 	if intent != IntentPropose {
 		if err := checkAhead(b.Timestamp, above, p.wall(), p.maxOffset); err != nil {
@@ -196,7 +196,7 @@ func (p *Promises) Release(key *Position, b Ballot) {
 func (p *Promises) keep(key *Position, made promise, now time.Duration) (cover Cover) {
 	switch timestamp := made.ballot.Timestamp; {
 	case p.farAhead(timestamp):
-		made.floored, cover.Floor = true, timestamp
+		made.floored, cover.LowWaterMark = true, timestamp
 	case timestamp > p.stored:
 		p.stored = timestamp + int64(promiseLead)
 		cover.Stored = p.stored
@@ -211,7 +211,7 @@ func (p *Promises) keep(key *Position, made promise, now time.Duration) (cover C
 	}
 	if _, known := p.recent[*key]; !known {
 		own := *key
-		own.Tenant, own.Key = strings.Clone(key.Tenant), strings.Clone(key.Key)
+		own.Keyspace, own.Key = strings.Clone(key.Keyspace), strings.Clone(key.Key)
 		key = &own
 	}
 	p.recent[*key] = made
@@ -233,5 +233,5 @@ func checkAhead(timestamp, known int64, wall time.Time, maxOffset time.Duration)
 		return nil
 	}
 	return fmt.Errorf("%w: timestamp is %v ahead of the replica's clock, at most %v is accepted",
-		ErrReplicaRefused, time.Unix(0, timestamp).Sub(wall).Round(time.Millisecond), maxOffset)
+		ErrReplicaRejected, time.Unix(0, timestamp).Sub(wall).Round(time.Millisecond), maxOffset)
 }

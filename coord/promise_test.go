@@ -11,10 +11,10 @@ func TestPromises(t *testing.T) {
 	second := int64(time.Second)
 	at := func(s int64, id string) Ballot { return Ballot{wall.UnixNano() + s, Writer{id, 1}} }
 	key, other := &Position{1, "t", "k"}, &Position{2, "t", "other"}
-	prepare := func(p *Promises, k *Position, b Ballot, held *Head, floor int64, now time.Duration) *OutbidError {
+	prepare := func(p *Promises, k *Position, b Ballot, held *Head, floor int64, now time.Duration) *PreemptedError {
 		t.Helper()
 		_, err := p.Prepare(k, b, IntentWrite, held, floor, now, 10*time.Millisecond)
-		outbid := (*OutbidError)(nil)
+		outbid := (*PreemptedError)(nil)
 		if err != nil && !errors.As(err, &outbid) {
 			t.Fatal(err)
 		}
@@ -39,7 +39,7 @@ func TestPromises(t *testing.T) {
 	if err := prepare(p, key, at(8, "b"), held, at(8, "").Timestamp, 5*time.Millisecond); err == nil {
 		t.Error("a ballot at the floor is accepted")
 	}
-	if _, err := p.Prepare(key, at(3600*second, "b"), IntentWrite, held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRefused) || errors.As(err, new(*OutbidError)) {
+	if _, err := p.Prepare(key, at(3600*second, "b"), IntentWrite, held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRejected) || errors.As(err, new(*PreemptedError)) {
 		t.Errorf("a ballot an hour ahead: %v", err)
 	}
 
@@ -49,11 +49,11 @@ func TestPromises(t *testing.T) {
 	}
 	promised := p.Of(key).Timestamp
 	wall = wall.Add(-10 * time.Minute)
-	if alone, behind := p.Floor(key, 0), p.Floor(key, promised-1); alone != 0 || behind != promised {
+	if alone, behind := p.LowWaterMark(key, 0), p.LowWaterMark(key, promised-1); alone != 0 || behind != promised {
 		t.Errorf("after the clock was corrected the floor is %d, and %d in a range that is ahead", alone, behind)
 	}
 	wall = wall.Add(10 * time.Minute)
-	if floor := p.Floor(key, 0); floor != promised {
+	if floor := p.LowWaterMark(key, 0); floor != promised {
 		t.Errorf("the floor is %d", floor)
 	}
 	restarted := NewPromises(stored, clock, time.Minute)
@@ -78,7 +78,7 @@ func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
 	far := Ballot{wall.Add(time.Hour).UnixNano(), Writer{"c1", 1}}
 	for i, key := range []string{"a", "b", "c", "d"} {
 		cover, err := p.Prepare(&Position{Key: key}, far, IntentPropose, new(Head), 0, time.Duration(i)*time.Minute, 0)
-		if err != nil || cover != (Cover{Floor: far.Timestamp}) {
+		if err != nil || cover != (Cover{LowWaterMark: far.Timestamp}) {
 			t.Fatalf("%s: %+v, %v", key, cover, err)
 		}
 	}

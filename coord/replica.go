@@ -61,7 +61,7 @@ const (
 type Call struct {
 	Kind     CallKind
 	Intent   Intent // for CallApply and CallPrepare
-	Tenant   string // the tenant's keyspace
+	Keyspace string // the tenant's keyspace
 	Key      string
 	Token    ring.Token    // of the tenant's id and Key
 	Epoch    uint64        // of the ring that chose the replica; a replica with a higher one returns a *StaleRingError
@@ -74,7 +74,7 @@ type Call struct {
 	// refuses an apply or drop from another incarnation, or one that is older
 	// than MessageLifetime. If Incarnation is 0, neither is checked.
 	Incarnation uint64
-	Heard       time.Duration
+	NodeClock   time.Duration
 	// Generation is the greatest generation that is known of the node's disk
 	// (see Replica.Advance). A node with a lower one fails with an
 	// *OlderDiskError.
@@ -91,11 +91,11 @@ type Call struct {
 	// Age is set in answers to CallPrepare. It is how long the node has held the newest
 	// change of the key, by its own clock, since it started.
 	Age time.Duration
-	// Floor is set in answers to CallHead, CallRead and CallPrepare. A new
+	// LowWaterMark is set in answers to CallHead, CallRead and CallPrepare. A new
 	// version must be above it. It is the greatest timestamp among the deleted or
 	// expired versions that were dropped from the range around the key, and the
 	// ballot that is promised for the key.
-	Floor int64
+	LowWaterMark int64
 	// Err is why there is no answer. It wraps ErrReplicaRefused if the call
 	// has had no effect and will have none, and ErrReplicaUnavailable if there
 	// may be an answer later. It wraps both if the call may be sent again.
@@ -131,9 +131,9 @@ type Replica interface {
 	// succeed. It does not ask the node. If there is no connection, it makes
 	// the replica connect at once.
 	Unavailable() error
-	// Heard returns what the node has reported last. An idle node is heard at
+	// Heartbeat returns what the node has reported last. An idle node is heard at
 	// least every MessageLifetime / 4.
-	Heard() Heard
+	Heartbeat() Heartbeat
 	// Describe asks the node for its identity and how full it is.
 	Describe(context.Context) (NodeDescription, error)
 	// Sizes returns how many bytes the keys and values in each keyspace have,
@@ -147,22 +147,22 @@ type Replica interface {
 	Adopt(ctx context.Context, epoch uint64, topology []byte) error
 	// Scan lists keys in the order of Position.
 	Scan(context.Context, ScanRequest) (ScanPage, error)
-	// Sums returns checksums of what the node holds in spans, so that nodes
+	// Checksums returns checksums of what the node holds in spans, so that nodes
 	// can be compared without listing their keys. A replica limits its work: it
 	// may answer for the first spans only, but for at least one.
-	Sums(context.Context, SumRequest) ([]SpanSums, error)
+	Checksums(context.Context, ChecksumRequest) ([]SpanChecksums, error)
 	// Changes returns which keys of a keyspace have changed after a position, in
 	// the order of their changes. The replica remembers the changes of a keyspace from
 	// the first call on. It fails with ErrChangesForgotten if it does not
 	// remember all changes since the position.
 	Changes(context.Context, ChangesRequest) (ChangesPage, error)
-	// Floors raises the floors (see Call.Floor) of ranges to at least the
+	// LowWaterMarks raises the floors (see Call.Floor) of ranges to at least the
 	// given timestamps, durably before it returns. It returns the floors of
 	// all ranges that have one, in order. Each is reported as at least the greatest
 	// ballot that was promised for any key before the epoch. Epoch is the same as in ScanRequest.
 	// Generation is the same as in Call. The replica does not keep raise, and
 	// the caller owns the result.
-	Floors(ctx context.Context, epoch, generation uint64, raise []RangeFloor) ([]RangeFloor, error)
+	LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []LowWaterMark) ([]LowWaterMark, error)
 	// Advance raises the generation of the node's disk, and returns it once it
 	// is durable. It stays the same if nothing has changed on the disk since it
 	// was raised last. So a copy of the disk that lacks something from before
@@ -181,8 +181,8 @@ type Replica interface {
 // MaxSizes is the greatest number of keyspaces in a call of Replica.Sizes.
 const MaxSizes = 1000
 
-// Heard is what a storage node reports about itself with every answer.
-type Heard struct {
+// Heartbeat is what a storage node reports about itself with every answer.
+type Heartbeat struct {
 	// Incarnation differs between any two starts of the node. It is 0 if the
 	// node was never heard.
 	Incarnation uint64
@@ -195,7 +195,7 @@ type Heard struct {
 }
 
 // WallAt returns the node's wall clock at a moment of this process.
-func (h *Heard) WallAt(now time.Time) time.Time { return h.Wall.Add(now.Sub(h.At)) }
+func (h *Heartbeat) WallAt(now time.Time) time.Time { return h.Wall.Add(now.Sub(h.At)) }
 
 // MessageLifetime is how long a mutation may take to reach a node. A later one
 // is refused, because it might bring back a value that was deleted and
@@ -217,14 +217,14 @@ type NodeDescription struct {
 // Position is a place in a replica's key order, which is by token, then
 // tenant, then key.
 type Position struct {
-	Token  ring.Token
-	Tenant string
-	Key    string
+	Token    ring.Token
+	Keyspace string `json:"Tenant"` // the name in stored checkpoints
+	Key      string
 }
 
 // Compare orders positions in the way replicas store them.
 func (p Position) Compare(q Position) int {
-	return cmp.Or(cmp.Compare(p.Token, q.Token), cmp.Compare(p.Tenant, q.Tenant), cmp.Compare(p.Key, q.Key))
+	return cmp.Or(cmp.Compare(p.Token, q.Token), cmp.Compare(p.Keyspace, q.Keyspace), cmp.Compare(p.Key, q.Key))
 }
 
 // ScanRequest asks for the keys in a span of tokens, after a position.
@@ -235,7 +235,7 @@ type ScanRequest struct {
 	Epoch      uint64
 	Generation uint64 // the same as in Call
 	Span       ring.Span
-	Tenant     string    // a keyspace; empty: all
+	Keyspace   string    // a keyspace; empty: all
 	Prefix     string    // of the keys
 	After      *Position // nil: from the start of the span
 	// DeadFor limits the scan, unless it is 0, to tombstones and expired
@@ -284,31 +284,31 @@ type ScanItem struct {
 	Unchanged bool // the node has not stored it after ScanRequest.Since
 }
 
-// SumRequest asks for the checksums of spans.
-type SumRequest struct {
+// ChecksumRequest asks for the checksums of spans.
+type ChecksumRequest struct {
 	Epoch    uint64      // the same as in ScanRequest
 	Spans    []ring.Span // at most MaxSumSpans
 	Keyspace string      // of one tenant; empty: all
 }
 
-// MaxSumSpans is the greatest number of spans in a SumRequest.
-const MaxSumSpans = 4096
+// MaxChecksumSpans is the greatest number of spans in a SumRequest.
+const MaxChecksumSpans = 4096
 
-// SpanSums contains the checksum of each keyspace in a span, sorted by keyspace.
+// SpanChecksums contains the checksum of each keyspace in a span, sorted by keyspace.
 // Keyspaces without keys are omitted.
-type SpanSums []KeyspaceSum
+type SpanChecksums []KeyspaceChecksum
 
-// KeyspaceSum is the checksum of a keyspace. Nodes with the same versions of the
+// KeyspaceChecksum is the checksum of a keyspace. Nodes with the same versions of the
 // same keys have the same checksum. Nodes that differ have different
 // checksums, except with a probability of 2^-64.
-type KeyspaceSum struct {
+type KeyspaceChecksum struct {
 	Keyspace string
 	Keys     int64
-	Sum      uint64 // exclusive or of VersionSum for all keys
+	Checksum uint64 // exclusive or of VersionSum for all keys
 }
 
-// RangeFloor is the floor of one range (see Call.Floor and OwedRange).
-type RangeFloor struct {
+// LowWaterMark is the floor of one range (see Call.Floor and OwedRange).
+type LowWaterMark struct {
 	Range     uint16 // below 1 << OwedRangeBits
 	Timestamp int64  // above 0
 }

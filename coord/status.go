@@ -13,13 +13,13 @@ type Counters struct {
 	WatchResyncs   uint64 // watches that sent all keys again, because changes may have been missed
 }
 
-// ChoreStats counts the housekeeping work of this coordinator.
-type ChoreStats struct {
-	Leads       bool  // it does the housekeeping now
+// MaintenanceStats counts the housekeeping work of this coordinator.
+type MaintenanceStats struct {
+	LeaseHolder bool  // it does the housekeeping now
 	KeysCopied  int64 // by topology changes
 	BytesCopied int64 // of their values
 	Repairs     RepairStats
-	Forgotten   int64 // tombstones and expired values that were collected
+	Collected   int64 // tombstones and expired values that were collected
 }
 
 // RepairStats counts what this coordinator has compared and repaired.
@@ -41,7 +41,7 @@ type NodeState struct {
 	Latency          time.Duration // recent mean of its answers; 0 if there were none
 	ClockKnown       bool          // the node has reported its wall clock
 	ClockOffset      time.Duration // how far its wall clock is ahead of the time that this coordinator uses
-	Debt             Debt          // hints and ranges that it is owed
+	Backlog          HintBacklog   // hints and ranges that it is owed
 }
 
 // RunningCoordinator is a coordinator of the cluster, as it describes itself.
@@ -61,7 +61,7 @@ type Status struct {
 	StartedAt   time.Time
 	InFlight    int // operations in progress
 	Nodes       []NodeState
-	Chores      ChoreStats
+	Maintenance MaintenanceStats
 	// ClockCorrection is what this coordinator adds to its wall clock, because
 	// that differs from those of most storage nodes.
 	ClockCorrection time.Duration

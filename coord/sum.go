@@ -14,7 +14,7 @@ const (
 	sumLast  = 0xc4ceb9fe1a85ec53
 )
 
-// VersionSum returns a 64-bit hash of a key and the identity of its version:
+// VersionChecksum returns a 64-bit hash of a key and the identity of its version:
 // the timestamp, the writer's id and its incarnation. Two nodes hold the same
 // versions if the exclusive or of their hashes is equal, except with a
 // probability of 2^-64. The hash is the same in every process and release. It
@@ -24,7 +24,7 @@ const (
 // bytes in little-endian words of 8, the last one padded with zeros. Each word
 // is multiplied with the state to 128 bits, whose halves are combined. The
 // final mixing step is that of MurmurHash3 (Appleby, 2011).
-func VersionSum(key string, h *Head) uint64 {
+func VersionChecksum(key string, h *Head) uint64 {
 	sum := sumString(sumSeed, key)
 	sum = sumMix(sum, uint64(h.Timestamp))
 	sum = sumString(sum, h.Writer.ID)

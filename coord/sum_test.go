@@ -17,7 +17,7 @@ func TestVersionSumIsStable(t *testing.T) {
 		{"key", Head{Timestamp: 1_700_000_000_000_000_000, Writer: Writer{ID: "coordinator-1", Incarnation: 7}}, 0x526e9932568929e2},
 		{"a key of more than eight bytes", Head{Timestamp: 1 << 62, Writer: Writer{ID: "coordinator-1", Incarnation: 1 << 60}}, 0xf68051819129e6b5},
 	} {
-		if got := VersionSum(c.key, &c.head); got != c.want {
+		if got := VersionChecksum(c.key, &c.head); got != c.want {
 			t.Errorf("key %q, %s: sum %#x, want %#x", c.key, &c.head, got, c.want)
 		}
 	}
@@ -37,7 +37,7 @@ func TestVersionSumTellsApart(t *testing.T) {
 					h := Head{Timestamp: int64(1 + ts), Writer: Writer{ID: fmt.Sprint("c", w), Incarnation: uint64(inc)}}
 					key := fmt.Sprint("key", k)
 					name := fmt.Sprintf("%s %s", key, &h)
-					sum := VersionSum(key, &h)
+					sum := VersionChecksum(key, &h)
 					if other, ok := seen[sum]; ok {
 						t.Fatalf("%s and %s have the sum %#x", name, other, sum)
 					}
@@ -51,22 +51,22 @@ func TestVersionSumTellsApart(t *testing.T) {
 			}
 		}
 	}
-	a := VersionSum("ab", &Head{Timestamp: 1, Writer: Writer{ID: "c"}})
-	b := VersionSum("a", &Head{Timestamp: 1, Writer: Writer{ID: "bc"}})
-	if a == b || VersionSum("a\x00", &Head{Timestamp: 1, Writer: Writer{ID: "c"}}) == VersionSum("a", &Head{Timestamp: 1, Writer: Writer{ID: "c"}}) {
+	a := VersionChecksum("ab", &Head{Timestamp: 1, Writer: Writer{ID: "c"}})
+	b := VersionChecksum("a", &Head{Timestamp: 1, Writer: Writer{ID: "bc"}})
+	if a == b || VersionChecksum("a\x00", &Head{Timestamp: 1, Writer: Writer{ID: "c"}}) == VersionChecksum("a", &Head{Timestamp: 1, Writer: Writer{ID: "c"}}) {
 		t.Error("keys and writers run into each other")
 	}
 	// Every bit of the timestamp affects about half of the hash's bits.
 	h := Head{Timestamp: 1_700_000_000_000_000_000, Writer: Writer{ID: "coordinator-1", Incarnation: 1}}
-	base := VersionSum("key", &h)
+	base := VersionChecksum("key", &h)
 	for bit := range 62 {
 		other := h
 		other.Timestamp ^= 1 << bit
-		if n := onesCount(base ^ VersionSum("key", &other)); n < 12 || n > 52 {
+		if n := onesCount(base ^ VersionChecksum("key", &other)); n < 12 || n > 52 {
 			t.Errorf("bit %d of the timestamp changes %d bits of the sum", bit, n)
 		}
 	}
-	if n := testing.AllocsPerRun(100, func() { VersionSum("key", &h) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { VersionChecksum("key", &h) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
@@ -82,7 +82,7 @@ func BenchmarkVersionSum(b *testing.B) {
 	h := Head{Timestamp: 1_700_000_000_000_000_000, Writer: Writer{ID: "coordinator-1", Incarnation: 7}}
 	var sum uint64
 	for b.Loop() {
-		sum ^= VersionSum("user:0000001234", &h)
+		sum ^= VersionChecksum("user:0000001234", &h)
 	}
 	_ = sum
 }

@@ -197,7 +197,7 @@ func (c *Idempotency) open() error {
 }
 
 // Reserve implements coord.Idempotency.
-func (c *Idempotency) Reserve(ctx context.Context, key coord.KeyedRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
 	return c.do(ctx, "reserve", &key, func(r *storedRecord, now time.Time) {
 		if r.State == 0 {
 			*r = storedRecord{coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}, now.Add(lease)}
@@ -205,25 +205,25 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.KeyedRequest, fp co
 	})
 }
 
-// Mint implements coord.Idempotency.
-func (c *Idempotency) Mint(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
+// AssignVersion implements coord.Idempotency.
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
 	if _, err := idempotency.EncodeMinted(&version, answer); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
 	return c.do(ctx, "mint", &key, func(r *storedRecord, now time.Time) {
 		if r.State == coord.RecordReserved && r.Attempt == attempt {
-			r.State, r.Minted, r.Answer, r.ends = coord.RecordMinted, version, answer, now.Add(c.opts.TTL)
+			r.State, r.Version, r.Response, r.ends = coord.RecordAssigned, version, answer, now.Add(c.opts.TTL)
 		}
 	})
 }
 
 // Complete implements coord.Idempotency.
-func (c *Idempotency) Complete(ctx context.Context, key coord.KeyedRequest, version coord.Head, level coord.Level) error {
+func (c *Idempotency) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
 	_, err := c.do(ctx, "complete", &key, func(r *storedRecord, _ time.Time) {
-		if r.State >= coord.RecordMinted && r.Level < level && r.Minted.Compare(&version) == 0 {
+		if r.State >= coord.RecordAssigned && r.Level < level && r.Version.Compare(&version) == 0 {
 			r.State, r.Level = coord.RecordDone, level
 		}
 	})
@@ -231,7 +231,7 @@ func (c *Idempotency) Complete(ctx context.Context, key coord.KeyedRequest, vers
 }
 
 // Release implements coord.Idempotency.
-func (c *Idempotency) Release(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID) error {
+func (c *Idempotency) Release(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID) error {
 	_, err := c.do(ctx, "release", &key, func(r *storedRecord, _ time.Time) {
 		if r.State == coord.RecordReserved && r.Attempt == attempt {
 			*r = storedRecord{}
@@ -241,9 +241,9 @@ func (c *Idempotency) Release(ctx context.Context, key coord.KeyedRequest, attem
 }
 
 // Retract implements coord.Idempotency.
-func (c *Idempotency) Retract(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID, version coord.Head) error {
+func (c *Idempotency) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
 	_, err := c.do(ctx, "retract", &key, func(r *storedRecord, _ time.Time) {
-		if r.State == coord.RecordMinted && r.Attempt == attempt && r.Minted.Compare(&version) == 0 {
+		if r.State == coord.RecordAssigned && r.Attempt == attempt && r.Version.Compare(&version) == 0 {
 			*r = storedRecord{}
 		}
 	})
@@ -253,7 +253,7 @@ func (c *Idempotency) Retract(ctx context.Context, key coord.KeyedRequest, attem
 // Ping implements coord.Idempotency. It reads from the database, and fails if the
 // disk is full.
 func (c *Idempotency) Ping(ctx context.Context) error {
-	_, err := c.do(ctx, "ping", &coord.KeyedRequest{}, func(*storedRecord, time.Time) {})
+	_, err := c.do(ctx, "ping", &coord.IdempotentRequest{}, func(*storedRecord, time.Time) {})
 	if err == nil {
 		err = c.diskFull()
 	}
@@ -268,7 +268,7 @@ func (c *Idempotency) diskFull() error {
 }
 
 // do has the goroutine change a record, and returns the record after that.
-func (c *Idempotency) do(ctx context.Context, doing string, key *coord.KeyedRequest, change func(*storedRecord, time.Time)) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) do(ctx context.Context, doing string, key *coord.IdempotentRequest, change func(*storedRecord, time.Time)) (coord.IdempotencyRecord, error) {
 	call := &recordCall{ctx: ctx, key: idempotency.Hash(key), change: change, done: make(chan struct{})}
 	err := ctx.Err()
 	if err == nil {

@@ -16,8 +16,8 @@ import (
 // TestIdempotencyRecordsSurviveKill kills.
 const idempotencyVictim = "PAIRDB_TEST_IDEMPOTENCY_VICTIM"
 
-func numberedKey(i int) coord.KeyedRequest {
-	return coord.KeyedRequest{Tenant: "t", Key: "k", IdempotencyKey: strconv.Itoa(i)}
+func numberedKey(i int) coord.IdempotentRequest {
+	return coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: strconv.Itoa(i)}
 }
 
 // TestIdempotencyVictim mints records and prints a line for each until it is killed.
@@ -32,7 +32,7 @@ func TestIdempotencyVictim(t *testing.T) {
 			t.Fatal(err)
 		}
 		version := coord.Head{Timestamp: int64(i + 1), Writer: coord.Writer{ID: "c1", Incarnation: 1}}
-		if _, err := c.Mint(t.Context(), numberedKey(i), coord.AttemptID{1}, version, nil); err != nil {
+		if _, err := c.AssignVersion(t.Context(), numberedKey(i), coord.AttemptID{1}, version, nil); err != nil {
 			t.Fatal(err)
 		}
 		fmt.Println("minted", i)
@@ -68,7 +68,7 @@ func TestIdempotencyRecordsSurviveKill(t *testing.T) {
 	c := openTestIdempotency(t, IdempotencyOptions{Dir: dir})
 	for i := range minted {
 		record, err := c.Reserve(t.Context(), numberedKey(i), coord.Fingerprint{9}, coord.AttemptID{9}, time.Minute)
-		if err != nil || record.State != coord.RecordMinted || record.Minted.Timestamp != int64(i+1) {
+		if err != nil || record.State != coord.RecordAssigned || record.Version.Timestamp != int64(i+1) {
 			t.Fatalf("record %d of %d: got %+v, error %v", i, minted, record, err)
 		}
 	}

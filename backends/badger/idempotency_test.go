@@ -74,7 +74,7 @@ func TestIdempotencyInUse(t *testing.T) {
 	}
 }
 
-var testKey = coord.KeyedRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}
+var testKey = coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}
 
 func reserve(t *testing.T, c *Idempotency, attempt coord.AttemptID) (coord.IdempotencyRecord, error) {
 	return c.Reserve(t.Context(), testKey, coord.Fingerprint{}, attempt, time.Minute)
@@ -93,7 +93,7 @@ func TestIdempotencyDiskFull(t *testing.T) {
 	free.Store(0)
 	awaitPing(t, c, false)
 	version := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}}
-	if _, err := c.Mint(t.Context(), testKey, coord.AttemptID{1}, version, nil); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
+	if _, err := c.AssignVersion(t.Context(), testKey, coord.AttemptID{1}, version, nil); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Errorf("mint on a full disk: got error %v", err)
 	}
 	if record, err := reserve(t, c, coord.AttemptID{2}); err != nil || record.Attempt != (coord.AttemptID{1}) {

@@ -26,7 +26,7 @@ func benchmarkDo(b *testing.B, opts NodeOptions, total int, prepare func(call *c
 		tokens[i] = ring.KeyToken("default", keys[i])
 		loaded.Add(1)
 		n.Do(&coord.Call{
-			Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "default", Key: keys[i], Token: tokens[i],
+			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "default", Key: keys[i], Token: tokens[i],
 			Version: testVersion(1, make([]byte, 100)), Caller: waitGroupCaller{&loaded},
 		})
 		if i%10_000 == 0 {
@@ -46,7 +46,7 @@ func benchmarkDo(b *testing.B, opts NodeOptions, total int, prepare func(call *c
 			b.Fatal(call.Err)
 		}
 		k := i * 7919 % total
-		*call = coord.Call{Tenant: "default", Key: keys[k], Token: tokens[k], Caller: free}
+		*call = coord.Call{Keyspace: "default", Key: keys[k], Token: tokens[k], Caller: free}
 		prepare(call, i)
 		n.Do(call)
 	}
@@ -93,7 +93,7 @@ func (ignored) Done(*coord.Call) {}
 func TestAllocations(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, []byte("value")))
-	call := coord.Call{Tenant: "t", Key: "k", Token: ring.KeyToken("t", "k"), Caller: ignored{}}
+	call := coord.Call{Keyspace: "t", Key: "k", Token: ring.KeyToken("t", "k"), Caller: ignored{}}
 	for kind, most := range map[coord.CallKind]float64{coord.CallHead: 0, coord.CallRead: 1} {
 		call.Kind = kind
 		if allocs := testing.AllocsPerRun(1000, func() { n.Do(&call) }); allocs > most {

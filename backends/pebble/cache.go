@@ -54,7 +54,7 @@ func (c *cache) slot(key *coord.Position) *atomic.Pointer[entry] {
 // get returns what is durable for a key, or nil if the key is not cached.
 func (c *cache) get(key *coord.Position) *entry {
 	e := c.slot(key).Load()
-	if e == nil || e.key.Key != key.Key || e.key.Tenant != key.Tenant || e.key.Token != key.Token {
+	if e == nil || e.key.Key != key.Key || e.key.Keyspace != key.Keyspace || e.key.Token != key.Token {
 		return nil
 	}
 	if int64(e.at) > c.committed.Load() {

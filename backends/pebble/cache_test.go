@@ -13,7 +13,7 @@ import (
 )
 
 func cached(timestamp int64, value string) *entry {
-	e := &entry{key: coord.Position{Token: 1, Tenant: "t", Key: "k"}}
+	e := &entry{key: coord.Position{Token: 1, Keyspace: "t", Key: "k"}}
 	e.head.Timestamp, e.value, e.known = timestamp, []byte(value), true
 	return e
 }
@@ -55,7 +55,7 @@ func TestCacheIgnoresOutdatedReads(t *testing.T) {
 func TestCacheDistinguishesEqualTokens(t *testing.T) {
 	c := newCache(1 << 20)
 	c.fill(nil, cached(1, ""))
-	if e := c.get(&coord.Position{Token: 1, Tenant: "t", Key: "other"}); e != nil {
+	if e := c.get(&coord.Position{Token: 1, Keyspace: "t", Key: "other"}); e != nil {
 		t.Errorf("got %+v for another key with the same token", e)
 	}
 }
@@ -113,7 +113,7 @@ func testReadsAgree(t *testing.T, slots int) {
 				k := i * 7 % keys
 				least := acknowledged[k].Load()
 				kind := coord.CallHead + coord.CallKind(i%2)
-				call := do(n, &coord.Call{Kind: kind, Tenant: "t", Key: fmt.Sprint(k)})
+				call := do(n, &coord.Call{Kind: kind, Keyspace: "t", Key: fmt.Sprint(k)})
 				if call.Err != nil || call.Held.Timestamp < least {
 					t.Errorf("%s of key %d: got %s, error %v, after %d was acknowledged", kind, k, &call.Held.Head, call.Err, least)
 					return
@@ -151,7 +151,7 @@ func TestCachedReadsAreAnsweredAtOnce(t *testing.T) {
 	n.reads.close() // only Do can answer now
 	for key, want := range map[string]string{"k": "value", "deleted": "", "absent": ""} {
 		var caller answered
-		call := &coord.Call{Kind: coord.CallRead, Tenant: "t", Key: key, Token: ring.KeyToken("t", key), Caller: &caller}
+		call := &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key), Caller: &caller}
 		n.Do(call)
 		if !caller.done || call.Err != nil || string(call.Held.Value) != want || call.Held.Live(time.Now()) != (key == "k") {
 			t.Errorf("key %s: finished %t with %q, error %v, want %q at once", key, caller.done, call.Held.Value, call.Err, want)

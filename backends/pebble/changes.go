@@ -136,7 +136,7 @@ func (l *changeLog) add(b *batch, key *coord.Position, head *coord.Head) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	k := l.keyspaces[key.Tenant]
+	k := l.keyspaces[key.Keyspace]
 	if k == nil {
 		return
 	}
@@ -145,7 +145,7 @@ func (l *changeLog) add(b *batch, key *coord.Position, head *coord.Head) {
 	}
 	l.last++
 	k.written = l.last
-	stored, value := changeKey(key.Tenant, l.last), appendChange(nil, &coord.KeyChange{Key: key.Key, Version: head.Ballot()})
+	stored, value := changeKey(key.Keyspace, l.last), appendChange(nil, &coord.KeyChange{Key: key.Key, Version: head.Ballot()})
 	b.set(stored, value)
 	current := &l.periods[len(l.periods)-1]
 	current.last = l.last
@@ -281,7 +281,7 @@ func (l *changeLog) ask(keyspace string) (since, end uint64, changed <-chan stru
 // Changes implements coord.Replica.
 func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coord.ChangesPage, err error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage || req.Keyspace == "" || strings.IndexByte(req.Keyspace, 0) >= 0 {
-		return page, fmt.Errorf("%w: %w: changes of keyspace %q, limit %d", coord.ErrReplicaRefused, coord.ErrInvalidRequest, req.Keyspace, req.Limit)
+		return page, fmt.Errorf("%w: %w: changes of keyspace %q, limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Keyspace, req.Limit)
 	}
 	patience := time.NewTimer(req.Wait)
 	defer patience.Stop()

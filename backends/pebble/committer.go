@@ -26,7 +26,7 @@ type committer struct {
 	waiting []*coord.Call          // for the commit
 	answers []answer               // for each waiting call
 	promise int64                  // the number to store for promises; 0: as it is
-	floors  []coord.RangeFloor     // to raise for promises
+	floors  []coord.LowWaterMark   // to raise for promises
 	now     moment                 // of the batch
 
 	key, record []byte // buffers
@@ -148,9 +148,9 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		return err
 	}
 	if err := checkMutation(call); err != nil {
-		return fmt.Errorf("%w: %w", coord.ErrReplicaRefused, err)
+		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
-	key := coord.Position{Token: call.Token, Tenant: call.Tenant, Key: call.Key}
+	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
 	at, staged := c.byKey[key]
 	floor := n.floors.of(call.Token)
 	var current *entry
@@ -159,7 +159,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	} else if current = n.cache.get(&key); current == nil {
 		var err error
 		if current, _, err = n.load(&key, &c.key, false); err != nil {
-			return fmt.Errorf("%w: %w", coord.ErrReplicaRefused, err)
+			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}
 	}
 	var store bool
@@ -209,7 +209,7 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found answer,
 	if !found.valued && found.found.size <= preparedValueBytes {
 		_, value, err := n.load(key, &c.key, true)
 		if err != nil {
-			return fmt.Errorf("%w: %w", coord.ErrReplicaRefused, err)
+			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}
 		found.value, found.valued = value, true
 	}
@@ -222,14 +222,14 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found answer,
 // cover makes a promise durable with the next commit.
 func (c *committer) cover(key *coord.Position, cover coord.Cover) {
 	c.promise = max(c.promise, cover.Stored)
-	if cover.Floor != 0 {
-		c.floors = append(c.floors, coord.RangeFloor{Range: coord.OwedRange(key.Token), Timestamp: cover.Floor})
+	if cover.LowWaterMark != 0 {
+		c.floors = append(c.floors, coord.LowWaterMark{Range: coord.RangeOf(key.Token), Timestamp: cover.LowWaterMark})
 	}
 }
 
 // checkMutation returns an error if an apply or drop is malformed.
 func checkMutation(call *coord.Call) error {
-	if err := checkKey(call.Tenant, call.Key); err != nil {
+	if err := checkKey(call.Keyspace, call.Key); err != nil {
 		return err
 	}
 	if call.Kind == coord.CallApply {
@@ -244,14 +244,14 @@ func checkMutation(call *coord.Call) error {
 // checkAge refuses a mutation that was sent to another incarnation of the node, or too
 // long ago: it may be older than a deletion that was dropped since.
 func (m moment) checkAge(call *coord.Call) error {
-	switch age := m.clock - call.Heard; {
+	switch age := m.clock - call.NodeClock; {
 	case call.Incarnation == 0:
 		return nil
 	case call.Incarnation != m.incarnation:
 		return fmt.Errorf("%w, %w: the message was sent to incarnation %d of the node, this is incarnation %d",
-			coord.ErrReplicaRefused, coord.ErrReplicaUnavailable, call.Incarnation, m.incarnation)
+			coord.ErrReplicaRejected, coord.ErrReplicaUnavailable, call.Incarnation, m.incarnation)
 	case age > coord.MessageLifetime:
-		return fmt.Errorf("%w: the message is %v old", coord.ErrReplicaRefused, age.Round(time.Millisecond))
+		return fmt.Errorf("%w: the message is %v old", coord.ErrReplicaRejected, age.Round(time.Millisecond))
 	}
 	return nil
 }
@@ -330,7 +330,7 @@ func (c *committer) commit() {
 			if a.valued {
 				call.Held.Value = bytes.Clone(a.value)
 			}
-			call.Floor, call.Age = n.floors.of(call.Token), c.now.clock-a.found.changed
+			call.LowWaterMark, call.Age = n.floors.of(call.Token), c.now.clock-a.found.changed
 		}
 		call.Finish(err)
 	}
@@ -368,9 +368,9 @@ func (c *committer) makeDurable(b *batch) error {
 func (c *committer) write(b *batch, ch *change) (created int64) {
 	n, before, after := c.node, ch.before, ch.after
 	key := &after.key
-	c.key = appendKey(c.key[:0], nsRecord, key.Token, key.Tenant, key.Key)
+	c.key = appendKey(c.key[:0], nsRecord, key.Token, key.Keyspace, key.Key)
 	if ch.floor != 0 {
-		n.floors.raise(coord.OwedRange(key.Token), ch.floor, b)
+		n.floors.raise(coord.RangeOf(key.Token), ch.floor, b)
 	}
 	if before.head.Exists() {
 		created--
@@ -399,7 +399,7 @@ func (c *committer) write(b *batch, ch *change) (created int64) {
 		n.changes.add(b, key, &after.head)
 	}
 	if before.head.Exists() && (after.head.Tombstone || !after.head.Exists()) {
-		n.commits.deleted.Add(keyBytes(key.Tenant, key.Key, before.size))
+		n.commits.deleted.Add(keyBytes(key.Keyspace, key.Key, before.size))
 	}
 	return created
 }

@@ -86,7 +86,7 @@ func (n *Node) adopt(epoch uint64, encoded []byte) error {
 // Adopt implements coord.Replica.
 func (n *Node) Adopt(ctx context.Context, epoch uint64, encoded []byte) error {
 	if len(encoded) > maxTopologyBytes {
-		return fmt.Errorf("%w: the topology has %d bytes, at most %d are accepted", coord.ErrReplicaRefused, len(encoded), maxTopologyBytes)
+		return fmt.Errorf("%w: the topology has %d bytes, at most %d are accepted", coord.ErrReplicaRejected, len(encoded), maxTopologyBytes)
 	}
 	if err := n.epoch.check(epoch); err != nil {
 		return err

@@ -23,21 +23,21 @@ func TestOldMessagesAreRefused(t *testing.T) {
 	var clock testClock
 	clock.advance(time.Hour)
 	n := openTestNode(t, NodeOptions{Clock: clock.read})
-	reported := n.Heard()
+	reported := n.Heartbeat()
 	incarnation, heard := reported.Incarnation, reported.Clock
 	if heard != time.Hour || incarnation == 0 {
 		t.Fatalf("heard incarnation %d and clock %v, want one and 1h", incarnation, heard)
 	}
 	messages := func() []*coord.Call {
 		return []*coord.Call{
-			{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "k", Version: testVersion(1, []byte("v")), Incarnation: incarnation, Heard: heard},
-			{Kind: coord.CallApply, Intent: coord.IntentRepair, Tenant: "t", Key: "long", Version: testVersion(1, make([]byte, 2*inlineBytes)), Incarnation: incarnation, Heard: heard},
-			{Kind: coord.CallDrop, Tenant: "t", Key: "k", Version: testVersion(1, nil), Incarnation: incarnation, Heard: heard},
+			{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: testVersion(1, []byte("v")), Incarnation: incarnation, NodeClock: heard},
+			{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "long", Version: testVersion(1, make([]byte, 2*inlineBytes)), Incarnation: incarnation, NodeClock: heard},
+			{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: testVersion(1, nil), Incarnation: incarnation, NodeClock: heard},
 		}
 	}
 	clock.advance(coord.MessageLifetime + 1)
 	for _, call := range messages() {
-		if do(n, call); !errors.Is(call.Err, coord.ErrReplicaRefused) || !strings.Contains(call.Err.Error(), "old") {
+		if do(n, call); !errors.Is(call.Err, coord.ErrReplicaRejected) || !strings.Contains(call.Err.Error(), "old") {
 			t.Errorf("%s with a message that is too old: error %v", call.Kind, call.Err)
 		}
 	}
@@ -54,7 +54,7 @@ func TestOldMessagesAreRefused(t *testing.T) {
 	}
 	n = reopen(t, n)
 	for _, call := range messages() {
-		if do(n, call); !errors.Is(call.Err, coord.ErrReplicaRefused) || !strings.Contains(call.Err.Error(), "incarnation") {
+		if do(n, call); !errors.Is(call.Err, coord.ErrReplicaRejected) || !strings.Contains(call.Err.Error(), "incarnation") {
 			t.Errorf("%s with a message to the incarnation before: error %v", call.Kind, call.Err)
 		}
 	}

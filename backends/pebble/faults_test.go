@@ -108,7 +108,7 @@ func use(disk vfs.FS) (acknowledged map[string]int64, stopped error) {
 			timestamp++
 			key := fmt.Sprint(i % 7)
 			if call := do(n, &coord.Call{
-				Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: key, Deadline: time.Now().Add(time.Second),
+				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Deadline: time.Now().Add(time.Second),
 				Version: testVersion(timestamp, make([]byte, []int{10, 2 * inlineBytes}[i%2])),
 			}); call.Err == nil {
 				acknowledged[key] = timestamp
@@ -201,7 +201,7 @@ func TestFailedCommitStopsTheNode(t *testing.T) {
 	n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, &broken)})
 	mustApply(t, n, "k", testVersion(1, []byte("first")))
 	broken.On()
-	if call := apply(n, "k", testVersion(2, []byte("second"))); !errors.Is(call.Err, coord.ErrReplicaUnavailable) || errors.Is(call.Err, coord.ErrReplicaRefused) {
+	if call := apply(n, "k", testVersion(2, []byte("second"))); !errors.Is(call.Err, coord.ErrReplicaUnavailable) || errors.Is(call.Err, coord.ErrReplicaRejected) {
 		t.Errorf("the failed commit: got error %v, want ErrReplicaUnavailable", call.Err)
 	}
 	broken.Off()

@@ -15,13 +15,13 @@ import (
 
 // floors are the greatest timestamps of dropped deletions and of promises far ahead, by range.
 // They only rise. A drop raises its floor before it becomes visible itself.
-type floors [1 << coord.OwedRangeBits]atomic.Int64
+type floors [1 << coord.RangeBits]atomic.Int64
 
-func (f *floors) of(t ring.Token) int64 { return f[coord.OwedRange(t)].Load() }
+func (f *floors) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
 
 // floorOf returns coord.Call.Floor for a key.
 func (n *Node) floorOf(key *coord.Position) int64 {
-	return n.promises.Floor(key, n.floors.of(key.Token))
+	return n.promises.LowWaterMark(key, n.floors.of(key.Token))
 }
 
 // raise makes a floor at least timestamp, in memory and in a batch. Only the committer
@@ -51,11 +51,11 @@ func (f *floors) load(n *Node) error {
 	return nil
 }
 
-// Floors implements coord.Replica.
-func (n *Node) Floors(ctx context.Context, epoch, generation uint64, raise []coord.RangeFloor) ([]coord.RangeFloor, error) {
+// LowWaterMarks implements coord.Replica.
+func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	for _, r := range raise {
 		if int(r.Range) >= len(n.floors) || r.Timestamp <= 0 {
-			return nil, fmt.Errorf("%w: raise floor of range %d to %d", coord.ErrReplicaRefused, r.Range, r.Timestamp)
+			return nil, fmt.Errorf("%w: raise floor of range %d to %d", coord.ErrReplicaRejected, r.Range, r.Timestamp)
 		}
 	}
 	err := n.generation.check(generation)
@@ -71,18 +71,18 @@ func (n *Node) Floors(ctx context.Context, epoch, generation uint64, raise []coo
 			return nil, fmt.Errorf("raise floors: %w", err)
 		}
 	}
-	var all []coord.RangeFloor
+	var all []coord.LowWaterMark
 	promised := n.promised.Load()
 	for at := range n.floors {
 		// The nodes that get the range must not accept less than this one has promised.
 		if timestamp := max(n.floors[at].Load(), promised); timestamp != 0 {
-			all = append(all, coord.RangeFloor{Range: uint16(at), Timestamp: timestamp})
+			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}
 	}
 	return all, n.epoch.check(epoch)
 }
 
-func (n *Node) raiseFloors(raise []coord.RangeFloor) error {
+func (n *Node) raiseFloors(raise []coord.LowWaterMark) error {
 	b := n.newBatch()
 	defer b.Close()
 	for _, r := range raise {

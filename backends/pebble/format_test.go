@@ -38,7 +38,7 @@ func TestFormats(t *testing.T) {
 	}{
 		{"record key", appendKey(nil, nsRecord, 0x0102030405060708, "tenant", "key")},
 		{"value key", appendKey(nil, nsValue, ^ring.Token(0), "t", "")},
-		{"index key", appendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Tenant: "tenant", Key: "key"})},
+		{"index key", appendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
 		{"floor key", floorKey(0x0a0b)},
 		{"record with a short value", appendRecord(nil, &held{head: version.Head, size: 5}, []byte("value"), now)},
 		{"record with a long value", appendRecord(nil, &held{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now)},
@@ -67,11 +67,11 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 	for _, token := range []ring.Token{0, 1, 255, 256, 1 << 63, ^ring.Token(0)} {
 		for _, tenant := range []string{"", "a", "a\x01", "aa", "b", "\xff"} {
 			for _, key := range []string{"", "a", "a\x01", "ab", "b", "\xff\xff"} {
-				positions = append(positions, coord.Position{Token: token, Tenant: tenant, Key: key})
+				positions = append(positions, coord.Position{Token: token, Keyspace: tenant, Key: key})
 			}
 		}
 	}
-	stored := func(p coord.Position) []byte { return appendKey(nil, nsRecord, p.Token, p.Tenant, p.Key) }
+	stored := func(p coord.Position) []byte { return appendKey(nil, nsRecord, p.Token, p.Keyspace, p.Key) }
 	for _, p := range positions {
 		for _, q := range positions {
 			if got, want := bytes.Compare(stored(p), stored(q)), p.Compare(q); got != want {
@@ -79,13 +79,13 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 			}
 		}
 		token, tenant, key, err := splitKey(stored(p))
-		if err != nil || token != p.Token || string(tenant) != p.Tenant || string(key) != p.Key {
+		if err != nil || token != p.Token || string(tenant) != p.Keyspace || string(key) != p.Key {
 			t.Fatalf("%+v: split into %d, %q, %q, error %v", p, token, tenant, key, err)
 		}
 	}
 	law := func(a, b uint64, t1, t2, k1, k2 string) bool {
-		p := coord.Position{Token: ring.Token(a % 4), Tenant: t1, Key: k1}
-		q := coord.Position{Token: ring.Token(b % 4), Tenant: t2, Key: k2}
+		p := coord.Position{Token: ring.Token(a % 4), Keyspace: t1, Key: k1}
+		q := coord.Position{Token: ring.Token(b % 4), Keyspace: t2, Key: k2}
 		if checkKey(t1, k1) != nil || checkKey(t2, k2) != nil {
 			return true
 		}

@@ -27,7 +27,7 @@ func appendIndexPrefix(dst []byte, keyspace string) []byte {
 
 // appendIndexKey appends the stored key of an index entry.
 func appendIndexKey(dst []byte, p *coord.Position) []byte {
-	return append(binary.BigEndian.AppendUint64(appendIndexPrefix(dst, p.Tenant), uint64(p.Token)), p.Key...)
+	return append(binary.BigEndian.AppendUint64(appendIndexPrefix(dst, p.Keyspace), uint64(p.Token)), p.Key...)
 }
 
 // maxSequentialSkip is how many records of other keyspaces in a row a walk reads before it
@@ -55,7 +55,7 @@ func (n *Node) visitKeyspace(ctx context.Context, records *pebble.Iterator, keys
 			if more, err := each(at, rec); err != nil || !more {
 				return false, err
 			}
-			if last, skipped = at, skipped+1; at.Tenant == keyspace {
+			if last, skipped = at, skipped+1; at.Keyspace == keyspace {
 				skipped = 0
 			}
 			return skipped < maxSequentialSkip, nil
@@ -73,15 +73,15 @@ func (n *Node) visitKeyspace(ctx context.Context, records *pebble.Iterator, keys
 // nextRecord returns the stored key of a keyspace's first record after a position, or nil.
 // The iterator is bounded by the index entries of the keyspace.
 func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) ([]byte, error) {
-	start := appendIndexKey(nil, &coord.Position{Token: after.Token, Tenant: keyspace})
+	start := appendIndexKey(nil, &coord.Position{Token: after.Token, Keyspace: keyspace})
 	for valid := index.SeekGE(start); valid; valid = index.Next() {
 		entry := index.Key()
 		if len(entry) < len(start) {
 			return nil, fmt.Errorf("decode index entry: %w: %d bytes", coord.ErrCorrupt, len(entry))
 		}
 		token, key := binary.BigEndian.Uint64(entry[len(start)-8:]), entry[len(start):]
-		if p := (coord.Position{Token: ring.Token(token), Tenant: keyspace, Key: string(key)}); p.Compare(after) > 0 {
-			return appendKey(nil, nsRecord, p.Token, p.Tenant, p.Key), nil
+		if p := (coord.Position{Token: ring.Token(token), Keyspace: keyspace, Key: string(key)}); p.Compare(after) > 0 {
+			return appendKey(nil, nsRecord, p.Token, p.Keyspace, p.Key), nil
 		}
 	}
 	return nil, explain(index.Error())
@@ -106,7 +106,7 @@ func (n *Node) buildIndex(who identity) error {
 		if err != nil {
 			return err
 		}
-		b.set(appendIndexKey(nil, &coord.Position{Token: token, Tenant: string(keyspace), Key: string(key)}), nil)
+		b.set(appendIndexKey(nil, &coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}), nil)
 		if b.Len() >= indexBatchBytes {
 			if err := b.commit(); err != nil {
 				return err

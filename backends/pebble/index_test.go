@@ -19,7 +19,7 @@ func mutate(t *testing.T, n *Node, kind coord.CallKind, positions []coord.Positi
 	for some := range slices.Chunk(positions, 1000) {
 		done := make(finished, len(some))
 		for _, p := range some {
-			n.Do(&coord.Call{Kind: kind, Intent: coord.IntentWrite, Token: p.Token, Tenant: p.Tenant, Key: p.Key, Version: testVersion(1, nil), Caller: done})
+			n.Do(&coord.Call{Kind: kind, Intent: coord.IntentWrite, Token: p.Token, Keyspace: p.Keyspace, Key: p.Key, Version: testVersion(1, nil), Caller: done})
 		}
 		for range some {
 			if call := <-done; call.Err != nil {
@@ -34,7 +34,7 @@ func fillKeyspace(t *testing.T, n *Node, keyspace string, keys int) (positions [
 	t.Helper()
 	for i := range keys {
 		key := fmt.Sprint("k", i)
-		positions = append(positions, coord.Position{Token: ring.KeyToken(keyspace, key), Tenant: keyspace, Key: key})
+		positions = append(positions, coord.Position{Token: ring.KeyToken(keyspace, key), Keyspace: keyspace, Key: key})
 	}
 	mutate(t, n, coord.CallApply, positions)
 	slices.SortFunc(positions, coord.Position.Compare)
@@ -79,7 +79,7 @@ func TestWorkOfAScan(t *testing.T) {
 		keyspace, prefix string
 		keys, pages      int
 	}{{"small", "", 20, 1}, {"empty", "", 0, 1}, {"large", "k0", 1, 2}} {
-		found, pages := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Tenant: c.keyspace, Prefix: c.prefix, Limit: 100})
+		found, pages := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Keyspace: c.keyspace, Prefix: c.prefix, Limit: 100})
 		if len(found) != c.keys || pages != c.pages {
 			t.Errorf("%s: %d keys in %d pages, want %d in %d", c.keyspace, len(found), pages, c.keys, c.pages)
 		}
@@ -94,7 +94,7 @@ func TestScansOfKeyspacesMissNothing(t *testing.T) {
 	var all []coord.Position
 	for i, keys := range []int{30, 2000, 100, 500, 3} {
 		for key := range keys {
-			all = append(all, coord.Position{Token: token(), Tenant: keyspaces[i], Key: fmt.Sprint(key)})
+			all = append(all, coord.Position{Token: token(), Keyspace: keyspaces[i], Key: fmt.Sprint(key)})
 		}
 	}
 	random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -104,9 +104,9 @@ func TestScansOfKeyspacesMissNothing(t *testing.T) {
 	held := slices.SortedFunc(slices.Values(all[300:]), coord.Position.Compare)
 	for range 300 {
 		a, b := token(), token()
-		req := coord.ScanRequest{Span: ring.Span{First: min(a, b), Last: max(a, b)}, Tenant: keyspaces[random.IntN(len(keyspaces))], Limit: 1 + random.IntN(50)}
+		req := coord.ScanRequest{Span: ring.Span{First: min(a, b), Last: max(a, b)}, Keyspace: keyspaces[random.IntN(len(keyspaces))], Limit: 1 + random.IntN(50)}
 		want := slices.DeleteFunc(slices.Clone(held), func(p coord.Position) bool {
-			return p.Tenant != req.Tenant || p.Token < req.Span.First || p.Token > req.Span.Last
+			return p.Keyspace != req.Keyspace || p.Token < req.Span.First || p.Token > req.Span.Last
 		})
 		if got, _ := scanToEnd(t, n, req); !slices.Equal(got, want) {
 			t.Fatalf("%+v: got %v, want %v", req, got, want)
@@ -139,7 +139,7 @@ func TestDirectoryWithoutIndexIsUpgraded(t *testing.T) {
 	}
 	storeRaw(t, n, []byte(identityKey), []byte(`{"format":1,"id":"storage-1","uuid":"u"}`))
 	n = reopen(t, n)
-	if got, _ := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Tenant: "a", Limit: 100}); !slices.Equal(got, want) {
+	if got, _ := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Keyspace: "a", Limit: 100}); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if got := indexEntries(t, n); got != large+len(want) {

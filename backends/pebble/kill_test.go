@@ -55,8 +55,8 @@ func childValue(i int64) []byte {
 // writeStep writes a new key, and one that changes in each step.
 func writeStep(i int64) []*coord.Call {
 	return []*coord.Call{
-		{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: fmt.Sprint("k", i), Version: testVersion(i, childValue(i))},
-		{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "hot", Version: testVersion(i, nil)},
+		{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: fmt.Sprint("k", i), Version: testVersion(i, childValue(i))},
+		{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "hot", Version: testVersion(i, nil)},
 	}
 }
 
@@ -64,8 +64,8 @@ func writeStep(i int64) []*coord.Call {
 func reapStep(i int64) []*coord.Call {
 	key := fmt.Sprint("k", i)
 	return []*coord.Call{
-		{Kind: coord.CallApply, Intent: coord.IntentRepair, Epoch: uint64(i), Tenant: "t", Key: key, Version: deletion(i)},
-		{Kind: coord.CallDrop, Epoch: uint64(i), Tenant: "t", Key: key, Version: deletion(i)},
+		{Kind: coord.CallApply, Intent: coord.IntentRepair, Epoch: uint64(i), Keyspace: "t", Key: key, Version: deletion(i)},
+		{Kind: coord.CallDrop, Epoch: uint64(i), Keyspace: "t", Key: key, Version: deletion(i)},
 	}
 }
 
@@ -131,13 +131,13 @@ func TestKillKeepsEpochsAndFloors(t *testing.T) {
 	if err != nil || d.Epoch < uint64(acknowledged) || d.Epoch > uint64(acknowledged)+1 {
 		t.Errorf("the node knows epoch %d, %d were acknowledged, error %v", d.Epoch, acknowledged, err)
 	}
-	if incarnation := n.Heard().Incarnation; incarnation <= began {
+	if incarnation := n.Heartbeat().Incarnation; incarnation <= began {
 		t.Errorf("the node is in incarnation %d, the one before was at least %d", incarnation, began)
 	}
 	for i := int64(1); i <= acknowledged; i++ {
-		got := do(n, &coord.Call{Kind: coord.CallHead, Tenant: "t", Key: fmt.Sprint("k", i)})
-		if got.Err != nil || got.Held.Exists() || got.Floor < i {
-			t.Fatalf("key %d of %d: got %s and floor %d, error %v", i, acknowledged, &got.Held.Head, got.Floor, got.Err)
+		got := do(n, &coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: fmt.Sprint("k", i)})
+		if got.Err != nil || got.Held.Exists() || got.LowWaterMark < i {
+			t.Fatalf("key %d of %d: got %s and floor %d, error %v", i, acknowledged, &got.Held.Head, got.LowWaterMark, got.Err)
 		}
 	}
 	if keys := n.keys.Load(); keys > 1 {

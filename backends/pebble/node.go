@@ -279,10 +279,10 @@ func (n *Node) start(m memory) {
 
 var (
 	errClosed      = fmt.Errorf("%w: storage node is closed", coord.ErrReplicaUnavailable)
-	errQueueFull   = fmt.Errorf("%w: too many calls are waiting", coord.ErrReplicaRefused)
-	errLate        = fmt.Errorf("%w: the deadline passed before the call began", coord.ErrReplicaRefused)
+	errQueueFull   = fmt.Errorf("%w: too many calls are waiting", coord.ErrReplicaRejected)
+	errLate        = fmt.Errorf("%w: the deadline passed before the call began", coord.ErrReplicaRejected)
 	errOverdue     = fmt.Errorf("%w: the deadline passed during the call", coord.ErrReplicaUnavailable)
-	errUnknownCall = fmt.Errorf("%w: unknown kind of call", coord.ErrReplicaRefused)
+	errUnknownCall = fmt.Errorf("%w: unknown kind of call", coord.ErrReplicaRejected)
 )
 
 // Do implements coord.Replica. Reads of cached keys are answered before it returns.
@@ -307,7 +307,7 @@ func (n *Node) Do(call *coord.Call) {
 			return
 		}
 	case coord.CallRelease:
-		n.promises.Release(&coord.Position{Token: call.Token, Tenant: call.Tenant, Key: call.Key}, call.Version.Ballot())
+		n.promises.Release(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}, call.Version.Ballot())
 		call.Finish(nil)
 		return
 	case coord.CallHead, coord.CallRead:
@@ -355,9 +355,9 @@ func (n *Node) failure() error {
 // running. The process should then close the node and end.
 func (n *Node) Failed() <-chan error { return n.failed }
 
-// Heard implements coord.Replica.
-func (n *Node) Heard() coord.Heard {
-	return coord.Heard{Incarnation: n.incarnation, Clock: n.opts.Clock(), Wall: n.opts.Wall(), At: time.Now()}
+// Heartbeat implements coord.Replica.
+func (n *Node) Heartbeat() coord.Heartbeat {
+	return coord.Heartbeat{Incarnation: n.incarnation, Clock: n.opts.Clock(), Wall: n.opts.Wall(), At: time.Now()}
 }
 
 // Describe implements coord.Replica. The number of keys is exact. The number of bytes is

@@ -26,7 +26,7 @@ type reader struct {
 
 // read finishes a read from the cache, or leaves it to the readers.
 func (n *Node) read(call *coord.Call) {
-	e := n.cache.get(&coord.Position{Token: call.Token, Tenant: call.Tenant, Key: call.Key})
+	e := n.cache.get(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key})
 	if e == nil || call.Kind == coord.CallRead && !e.known {
 		n.enqueue(n.reads, call)
 		return
@@ -64,15 +64,15 @@ func (r *reader) read(i int, now time.Time) {
 		return
 	}
 	// Others may finish the call from here on.
-	key, withValue, late := coord.Position{Token: call.Token, Tenant: call.Tenant, Key: call.Key}, call.Kind == coord.CallRead, expired(call, now)
+	key, withValue, late := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}, call.Kind == coord.CallRead, expired(call, now)
 	r.inFlight.mu.Unlock()
 	var version coord.Version
-	err := checkKey(key.Tenant, key.Key)
+	err := checkKey(key.Keyspace, key.Key)
 	switch {
 	case late:
 		err = errLate
 	case err != nil:
-		err = fmt.Errorf("%w: %w", coord.ErrReplicaRefused, err)
+		err = fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	default:
 		var e *entry
 		if e, version.Value, err = r.node.load(&key, &r.key, withValue); err != nil {
@@ -92,7 +92,7 @@ func (n *Node) finishRead(call *coord.Call, version coord.Version, err error) {
 		err = n.epoch.check(call.Epoch)
 	}
 	if err == nil {
-		call.Held, call.Floor = version, n.floorOf(&coord.Position{Token: call.Token, Tenant: call.Tenant, Key: call.Key})
+		call.Held, call.LowWaterMark = version, n.floorOf(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key})
 	}
 	call.Finish(err)
 }
@@ -101,14 +101,14 @@ func (n *Node) finishRead(call *coord.Call, version coord.Version, err error) {
 // the value, which is returned only if it was asked for.
 func (n *Node) load(key *coord.Position, buffer *[]byte, withValue bool) (*entry, []byte, error) {
 	seen, fill := n.cache.observe(key)
-	*buffer = appendKey((*buffer)[:0], nsRecord, key.Token, key.Tenant, key.Key)
-	e := &entry{key: coord.Position{Token: key.Token, Tenant: n.ids.string(key.Tenant), Key: strings.Clone(key.Key)}}
+	*buffer = appendKey((*buffer)[:0], nsRecord, key.Token, key.Keyspace, key.Key)
+	e := &entry{key: coord.Position{Token: key.Token, Keyspace: n.ids.string(key.Keyspace), Key: strings.Clone(key.Key)}}
 	value, err := n.loadRecord(n.db, e, *buffer, withValue)
 	if err == nil && withValue && e.size > inlineBytes {
 		value, err = n.loadLong(e, *buffer)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("read key %q of tenant %q: %w", key.Key, key.Tenant, err)
+		return nil, nil, fmt.Errorf("read key %q of tenant %q: %w", key.Key, key.Keyspace, err)
 	}
 	if fill {
 		n.cache.fill(seen, e)

@@ -43,7 +43,7 @@ func (n *Node) walk(ctx context.Context, r pebble.Reader, keyspace string, span 
 func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
 	first = appendKey(nil, nsRecord, span.First, "", "")[:9]
 	if after != nil && after.Token >= span.First {
-		first = append(appendKey(nil, nsRecord, after.Token, after.Tenant, after.Key), 0)
+		first = append(appendKey(nil, nsRecord, after.Token, after.Keyspace, after.Key), 0)
 	}
 	if span.Last == ^ring.Token(0) {
 		return first, []byte{nsRecord + 1}
@@ -71,7 +71,7 @@ func (n *Node) visit(ctx context.Context, it *pebble.Iterator, first, end []byte
 		if err != nil {
 			return fmt.Errorf("read key %q of tenant %q: %w", key, tenant, err)
 		}
-		if more, err := each(coord.Position{Token: token, Tenant: last, Key: string(key)}, &rec); err != nil || !more {
+		if more, err := each(coord.Position{Token: token, Keyspace: last, Key: string(key)}, &rec); err != nil || !more {
 			return err
 		}
 		if visits%checkEvery == 0 && ctx.Err() != nil {
@@ -109,7 +109,7 @@ func (n *Node) beginScan(ctx context.Context, epoch, generation uint64) (end fun
 // Scan implements coord.Replica.
 func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.ScanPage, err error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return page, fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRefused, coord.ErrInvalidRequest, req.Limit)
+		return page, fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
 	}
 	end, err := n.beginScan(ctx, req.Epoch, req.Generation)
 	if err != nil {
@@ -119,16 +119,16 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	now, wall := moment{n.incarnation, n.opts.Clock()}, n.opts.Wall()
 	page.At = coord.Moment{Incarnation: n.incarnation, Clock: time.Duration(n.cache.committed.Load())}
 	visits, size := 0, 0
-	err = n.walk(ctx, n.db, req.Tenant, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
+	err = n.walk(ctx, n.db, req.Keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
 		if len(page.Items) == req.Limit || size > maxScanBytes {
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil
 		}
 		unchanged := !coord.Moment{Incarnation: rec.stored.incarnation, Clock: rec.stored.clock}.After(req.Since)
-		if (req.Tenant == "" || at.Tenant == req.Tenant) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) &&
+		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) &&
 			(req.DeadFor == 0 || now.deadFor(rec, wall, req.DeadFor)) {
 			page.Items = append(page.Items, coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged})
-			size += len(at.Tenant) + len(at.Key) + 64*(1+len(rec.head.Clock))
+			size += len(at.Keyspace) + len(at.Key) + 64*(1+len(rec.head.Clock))
 		}
 		if visits++; visits == maxScanVisits {
 			page.Next = &at

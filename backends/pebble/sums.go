@@ -21,42 +21,42 @@ const maxSumsWork = 64 << 10
 // sumTable adds up the keys of a span by keyspace.
 type sumTable struct {
 	only string // keyspace; empty: all
-	sums map[string]coord.KeyspaceSum
+	sums map[string]coord.KeyspaceChecksum
 	read int // records, of all spans
 }
 
 func (t *sumTable) add(keyspace string, keys int64, sum uint64) {
 	if t.only == "" || keyspace == t.only {
 		s := t.sums[keyspace]
-		t.sums[keyspace] = coord.KeyspaceSum{Keyspace: keyspace, Keys: s.Keys + keys, Sum: s.Sum ^ sum}
+		t.sums[keyspace] = coord.KeyspaceChecksum{Keyspace: keyspace, Keys: s.Keys + keys, Checksum: s.Checksum ^ sum}
 	}
 }
 
 // addRecord adds a record, for Node.visit.
 func (t *sumTable) addRecord(at coord.Position, rec *record) (more bool, err error) {
 	t.read++
-	t.add(at.Tenant, 1, coord.VersionSum(at.Key, &rec.head))
+	t.add(at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
 	return true, nil
 }
 
 // take returns the sums, sorted, and empties the table.
-func (t *sumTable) take() coord.SpanSums {
-	sums := make(coord.SpanSums, 0, len(t.sums))
+func (t *sumTable) take() coord.SpanChecksums {
+	sums := make(coord.SpanChecksums, 0, len(t.sums))
 	for _, s := range t.sums {
 		if s.Keys != 0 {
 			sums = append(sums, s)
 		}
 	}
 	clear(t.sums)
-	slices.SortFunc(sums, func(a, b coord.KeyspaceSum) int { return strings.Compare(a.Keyspace, b.Keyspace) })
+	slices.SortFunc(sums, func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) })
 	return sums
 }
 
-// Sums implements coord.Replica. The hash tree has the sums of whole leaves. The ends of
+// Checksums implements coord.Replica. The hash tree has the sums of whole leaves. The ends of
 // each span are read from the database, and everything until the tree is complete.
-func (n *Node) Sums(ctx context.Context, req coord.SumRequest) ([]coord.SpanSums, error) {
-	if len(req.Spans) > coord.MaxSumSpans {
-		return nil, fmt.Errorf("%w: sums of %d spans, at most %d are accepted", coord.ErrReplicaRefused, len(req.Spans), coord.MaxSumSpans)
+func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	if len(req.Spans) > coord.MaxChecksumSpans {
+		return nil, fmt.Errorf("%w: sums of %d spans, at most %d are accepted", coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
 	}
 	end, err := n.beginScan(ctx, req.Epoch, 0)
 	if err != nil {
@@ -69,11 +69,11 @@ func (n *Node) Sums(ctx context.Context, req coord.SumRequest) ([]coord.SpanSums
 		return nil, fmt.Errorf("%w: sums: %w", coord.ErrReplicaUnavailable, explain(err))
 	}
 	defer it.Close()
-	table := sumTable{only: req.Keyspace, sums: make(map[string]coord.KeyspaceSum)}
-	all, total := make([]coord.SpanSums, len(req.Spans)), 0
+	table := sumTable{only: req.Keyspace, sums: make(map[string]coord.KeyspaceChecksum)}
+	all, total := make([]coord.SpanChecksums, len(req.Spans)), 0
 	for i, span := range req.Spans {
 		if span.First > span.Last {
-			return nil, fmt.Errorf("%w: sums: span %d ends before it begins", coord.ErrReplicaRefused, i)
+			return nil, fmt.Errorf("%w: sums: span %d ends before it begins", coord.ErrReplicaRejected, i)
 		}
 		for _, part := range n.tree.sums(span, &table) {
 			if err = ctx.Err(); err == nil {
@@ -107,9 +107,9 @@ func (n *Node) countTree() {
 	errStopped := errors.New("the node was closed")
 	visits := 0
 	err := n.walk(context.Background(), snapshot, "", ring.Everything(), nil, func(at coord.Position, rec *record) (bool, error) {
-		counted.add(at.Token, at.Tenant, 1, coord.VersionSum(at.Key, &rec.head))
-		counted.bytes += keyBytes(at.Tenant, at.Key, rec.size)
-		counted.resize(at.Tenant, liveBytes(at.Key, &rec.head, rec.size))
+		counted.add(at.Token, at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
+		counted.bytes += keyBytes(at.Keyspace, at.Key, rec.size)
+		counted.resize(at.Keyspace, liveBytes(at.Key, &rec.head, rec.size))
 		if visits++; visits%checkEvery != 0 {
 			return true, nil
 		}

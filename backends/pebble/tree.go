@@ -202,16 +202,16 @@ func (t *tree) committed(changes []change, at time.Duration) {
 		var sum uint64
 		if before.head.Exists() {
 			keys--
-			sum ^= coord.VersionSum(before.key.Key, &before.head)
-			t.bytes -= keyBytes(before.key.Tenant, before.key.Key, before.size)
+			sum ^= coord.VersionChecksum(before.key.Key, &before.head)
+			t.bytes -= keyBytes(before.key.Keyspace, before.key.Key, before.size)
 		}
 		if after.head.Exists() {
 			keys++
-			sum ^= coord.VersionSum(after.key.Key, &after.head)
-			t.bytes += keyBytes(after.key.Tenant, after.key.Key, after.size)
+			sum ^= coord.VersionChecksum(after.key.Key, &after.head)
+			t.bytes += keyBytes(after.key.Keyspace, after.key.Key, after.size)
 		}
-		t.add(after.key.Token, after.key.Tenant, keys, sum)
-		t.resize(after.key.Tenant, liveBytes(after.key.Key, &after.head, after.size)-liveBytes(after.key.Key, &before.head, before.size))
+		t.add(after.key.Token, after.key.Keyspace, keys, sum)
+		t.resize(after.key.Keyspace, liveBytes(after.key.Key, &after.head, after.size)-liveBytes(after.key.Key, &before.head, before.size))
 	}
 }
 

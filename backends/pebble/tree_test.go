@@ -15,11 +15,11 @@ import (
 // naiveTree keeps every key.
 type naiveTree map[coord.Position]coord.Head
 
-func (n naiveTree) sums(span ring.Span, keyspace string) coord.SpanSums {
-	table := sumTable{only: keyspace, sums: map[string]coord.KeyspaceSum{}}
+func (n naiveTree) sums(span ring.Span, keyspace string) coord.SpanChecksums {
+	table := sumTable{only: keyspace, sums: map[string]coord.KeyspaceChecksum{}}
 	for p, h := range n {
 		if span.Contains(p.Token) {
-			table.add(p.Tenant, 1, coord.VersionSum(p.Key, &h))
+			table.add(p.Keyspace, 1, coord.VersionChecksum(p.Key, &h))
 		}
 	}
 	return table.take()
@@ -27,12 +27,12 @@ func (n naiveTree) sums(span ring.Span, keyspace string) coord.SpanSums {
 
 // sumsOf returns the sums of a tree in a span. What the tree leaves at the ends comes from a
 // naive one.
-func sumsOf(t *tree, span ring.Span, keyspace string, rest naiveTree) (sums coord.SpanSums, left []ring.Span) {
-	table := sumTable{only: keyspace, sums: map[string]coord.KeyspaceSum{}}
+func sumsOf(t *tree, span ring.Span, keyspace string, rest naiveTree) (sums coord.SpanChecksums, left []ring.Span) {
+	table := sumTable{only: keyspace, sums: map[string]coord.KeyspaceChecksum{}}
 	left = t.sums(span, &table)
 	for _, part := range left {
 		for _, s := range rest.sums(part, keyspace) {
-			table.add(s.Keyspace, s.Keys, s.Sum)
+			table.add(s.Keyspace, s.Keys, s.Checksum)
 		}
 	}
 	return table.take(), left
@@ -56,7 +56,7 @@ func TestTreeAgainstNaive(t *testing.T) {
 			apply := func() {
 				at++
 				keyspace, key := fmt.Sprint("s", rng.IntN(4)), fmt.Sprint("k", rng.IntN(1000))
-				p := coord.Position{Token: ring.KeyToken(keyspace, key), Tenant: keyspace, Key: key}
+				p := coord.Position{Token: ring.KeyToken(keyspace, key), Keyspace: keyspace, Key: key}
 				before, after := all[p], testVersion(int64(at), nil).Head
 				if before.Exists() && rng.IntN(3) == 0 {
 					after = coord.Head{}
@@ -90,7 +90,7 @@ func TestTreeAgainstNaive(t *testing.T) {
 			snapshot := maps.Clone(all)
 			counted := live.begin(at)
 			// A commit in the snapshot may be reported late.
-			live.committed([]change{keyChange(coord.Position{Token: 1, Tenant: "late", Key: "late"}, coord.Head{}, testVersion(1, nil).Head)}, at)
+			live.committed([]change{keyChange(coord.Position{Token: 1, Keyspace: "late", Key: "late"}, coord.Head{}, testVersion(1, nil).Head)}, at)
 			for range 500 {
 				apply()
 			}
@@ -98,9 +98,9 @@ func TestTreeAgainstNaive(t *testing.T) {
 				t.Fatalf("before it is complete, %x of everything are left", left)
 			}
 			for p, h := range snapshot {
-				counted.add(p.Token, p.Tenant, 1, coord.VersionSum(p.Key, &h))
-				counted.bytes += keyBytes(p.Tenant, p.Key, 10)
-				counted.resize(p.Tenant, liveBytes(p.Key, &h, 10))
+				counted.add(p.Token, p.Keyspace, 1, coord.VersionChecksum(p.Key, &h))
+				counted.bytes += keyBytes(p.Keyspace, p.Key, 10)
+				counted.resize(p.Keyspace, liveBytes(p.Key, &h, 10))
 			}
 			live.complete(counted)
 			check()
@@ -111,8 +111,8 @@ func TestTreeAgainstNaive(t *testing.T) {
 			var bytes int64
 			want := map[string]int64{"none": 0}
 			for p := range all {
-				bytes += keyBytes(p.Tenant, p.Key, 10)
-				want[p.Tenant] += int64(len(p.Key) + 10)
+				bytes += keyBytes(p.Keyspace, p.Key, 10)
+				want[p.Keyspace] += int64(len(p.Key) + 10)
 			}
 			names := slices.Collect(maps.Keys(want))
 			if got, known := live.sizesOf(names); !known || !slices.EqualFunc(names, got, func(name string, size int64) bool { return size == want[name] }) {
@@ -151,7 +151,7 @@ func TestTreeIsCompletedDuringWrites(t *testing.T) {
 	for i := 0; i < 300 || !complete(); i++ {
 		mustApply(t, n, fmt.Sprint("k", i*7%4000), testVersion(int64(i+2), []byte("longer")))
 	}
-	table := sumTable{sums: map[string]coord.KeyspaceSum{}}
+	table := sumTable{sums: map[string]coord.KeyspaceChecksum{}}
 	if left := n.tree.sums(ring.Everything(), &table); len(left) != 0 {
 		t.Fatalf("%x are left of everything", left)
 	}
@@ -170,13 +170,13 @@ func TestSumsReadABlockOnce(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, make([]byte, 8<<20)))
 	n = reopen(t, n)
-	spans := make([]ring.Span, coord.MaxSumSpans)
+	spans := make([]ring.Span, coord.MaxChecksumSpans)
 	for i := range spans { // the ends of leaves are read from the database
 		first := ring.Token(i) << 52
 		spans[i] = ring.Span{First: first + 1, Last: first | (1<<52 - 2)}
 	}
 	before := n.db.Metrics().BlockCache.Misses
-	sums, err := n.Sums(t.Context(), coord.SumRequest{Spans: spans})
+	sums, err := n.Checksums(t.Context(), coord.ChecksumRequest{Spans: spans})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ func hintGroup(node string, group, n int, value []byte) []coord.Hint {
 	for i := range hints {
 		key := fmt.Sprintf("customer-%d/order-%d", group, i)
 		hints[i] = coord.Hint{
-			Node: node, Tenant: "shop", Key: key, Token: ring.KeyToken("shop", key),
+			Node: node, Keyspace: "shop", Key: key, Token: ring.KeyToken("shop", key),
 			Version: coord.Version{Head: head(int64(group + 1)), Value: value},
 			Since:   time.Unix(0, int64(group*n+i)),
 		}

@@ -141,7 +141,7 @@ func versionID(h *coord.Head) []byte {
 
 // Reserve implements coord.Idempotency. The first statement locks the record even
 // if it does not change it, so that it still exists when the second one reads it.
-func (c *Idempotency) Reserve(ctx context.Context, key coord.KeyedRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
 	id := idempotency.Hash(&key)
 	return c.step(ctx, "reserve", func(b *pgx.Batch) {
 		b.Queue(`INSERT INTO idempotency_records AS record (id, state, level, fingerprint, attempt, ends)
@@ -153,8 +153,8 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.KeyedRequest, fp co
 	})
 }
 
-// Mint implements coord.Idempotency.
-func (c *Idempotency) Mint(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
+// AssignVersion implements coord.Idempotency.
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
 	minted, err := idempotency.EncodeMinted(&version, answer)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
@@ -169,7 +169,7 @@ func (c *Idempotency) Mint(ctx context.Context, key coord.KeyedRequest, attempt 
 }
 
 // Complete implements coord.Idempotency.
-func (c *Idempotency) Complete(ctx context.Context, key coord.KeyedRequest, version coord.Head, level coord.Level) error {
+func (c *Idempotency) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (c *Idempotency) Complete(ctx context.Context, key coord.KeyedRequest, vers
 }
 
 // Release implements coord.Idempotency.
-func (c *Idempotency) Release(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID) error {
+func (c *Idempotency) Release(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID) error {
 	id := idempotency.Hash(&key)
 	_, err := c.step(ctx, "release", func(b *pgx.Batch) {
 		b.Queue("DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND state = 1", id[:], attempt[:])
@@ -192,7 +192,7 @@ func (c *Idempotency) Release(ctx context.Context, key coord.KeyedRequest, attem
 }
 
 // Retract implements coord.Idempotency.
-func (c *Idempotency) Retract(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID, version coord.Head) error {
+func (c *Idempotency) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
 	id := idempotency.Hash(&key)
 	_, err := c.step(ctx, "retract", func(b *pgx.Batch) {
 		b.Queue("DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND version = $3 AND state = 2", id[:], attempt[:], versionID(&version))

@@ -61,7 +61,7 @@ func TestIdempotencyConformance(t *testing.T) {
 }
 
 var (
-	someKey = coord.KeyedRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}
+	someKey = coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}
 	someTry = coord.AttemptID{1}
 )
 
@@ -85,7 +85,7 @@ func TestRecordsExpireByTheServersClock(t *testing.T) {
 		t.Errorf("a lease of %v ended after %v", lease, took)
 	}
 	began = time.Now()
-	if record := must(c.Mint(t.Context(), someKey, other, head(7), nil))(t); record.State != coord.RecordMinted {
+	if record := must(c.AssignVersion(t.Context(), someKey, other, head(7), nil))(t); record.State != coord.RecordAssigned {
 		t.Fatalf("minted, got %+v", record)
 	}
 	eventually(t, "the minted record's end", func() bool {
@@ -101,7 +101,7 @@ func TestRecordsAreSwept(t *testing.T) {
 	c := must(s.Idempotency(IdempotencyOptions{}))(t)
 	t.Cleanup(func() { closed(t, c) })
 	for i := range 5 {
-		key := coord.KeyedRequest{Tenant: "t", Key: "k", IdempotencyKey: fmt.Sprint(i)}
+		key := coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: fmt.Sprint(i)}
 		must(c.Reserve(t.Context(), key, coord.Fingerprint{}, someTry, time.Hour))(t)
 	}
 	must(s.db.pool.Exec(t.Context(), "UPDATE idempotency_records SET ends = ends - interval '2 hours' WHERE id IN (SELECT id FROM idempotency_records LIMIT 3)"))(t)
@@ -121,7 +121,7 @@ func TestRecordsThatAreRefused(t *testing.T) {
 	for what, version := range map[string]coord.Head{
 		"none": {}, "before 1970": head(-1), "no writer": {Timestamp: 1}, "long writer": {Timestamp: 1, Writer: coord.Writer{ID: strings.Repeat("c", 257)}},
 	} {
-		if _, err := c.Mint(t.Context(), someKey, someTry, version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+		if _, err := c.AssignVersion(t.Context(), someKey, someTry, version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 			t.Errorf("mint of version %s: got %v, want ErrInvalidRequest", what, err)
 		}
 	}
@@ -141,7 +141,7 @@ func TestRecordsThatAreRefused(t *testing.T) {
 func TestCorruptRecord(t *testing.T) {
 	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
 	must(c.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
-	must(c.Mint(t.Context(), someKey, someTry, head(1), nil))(t)
+	must(c.AssignVersion(t.Context(), someKey, someTry, head(1), nil))(t)
 	for _, damage := range []string{"minted = NULL", `minted = '\x00'`, "state = 9", "level = 9", `attempt = '\x01'`} {
 		tx := must(c.db.pool.Begin(t.Context()))(t)
 		must(tx.Exec(t.Context(), "CREATE TABLE IF NOT EXISTS whole AS SELECT * FROM idempotency_records"))(t)
@@ -162,7 +162,7 @@ func TestIdempotencyAfterClose(t *testing.T) {
 	closed(t, c)
 	ctx := context.Background()
 	_, reserve := c.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Minute)
-	_, mint := c.Mint(ctx, someKey, someTry, head(1), nil)
+	_, mint := c.AssignVersion(ctx, someKey, someTry, head(1), nil)
 	for what, err := range map[string]error{
 		"reserve": reserve, "mint": mint, "complete": c.Complete(ctx, someKey, head(1), coord.One),
 		"release": c.Release(ctx, someKey, someTry), "ping": c.Ping(ctx),
@@ -181,11 +181,11 @@ func BenchmarkKeyedRequest(b *testing.B) {
 	}
 	defer c.Close()
 	for i := 0; b.Loop(); i++ {
-		key := coord.KeyedRequest{Tenant: "t", Key: "k", IdempotencyKey: fmt.Sprint(i)}
+		key := coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: fmt.Sprint(i)}
 		if _, err := c.Reserve(b.Context(), key, coord.Fingerprint{}, someTry, time.Minute); err != nil {
 			b.Fatal(err)
 		}
-		if _, err := c.Mint(b.Context(), key, someTry, head(int64(i+1)), nil); err != nil {
+		if _, err := c.AssignVersion(b.Context(), key, someTry, head(int64(i+1)), nil); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -131,7 +131,7 @@ func TestSchemasAreApart(t *testing.T) {
 	must(stores[0].CreateTenant(t.Context(), "first", 3, 0))(t)
 	must(stores[1].CreateTenant(t.Context(), "second", 3, 0))(t)
 	// The change in the other schema would have been reported first.
-	wantChange(t, changes, coord.Change{Tenant: "second"})
+	wantChange(t, changes, coord.MetadataEvent{Tenant: "second"})
 }
 
 func TestOpenRefusesWhatCannotBeUsed(t *testing.T) {

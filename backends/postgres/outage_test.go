@@ -20,12 +20,12 @@ import (
 
 // listen watches until the test ends and returns the changes after the initial Lost.
 // Changes made shortly before the call may be among them.
-func listen(t *testing.T, s *Store) <-chan coord.Change {
+func listen(t *testing.T, s *Store) <-chan coord.MetadataEvent {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	changes := make(chan coord.Change, 100)
+	changes := make(chan coord.MetadataEvent, 100)
 	var group sync.WaitGroup
-	group.Go(func() { s.Watch(ctx, func(c coord.Change) { changes <- c }) })
+	group.Go(func() { s.Watch(ctx, func(c coord.MetadataEvent) { changes <- c }) })
 	t.Cleanup(func() {
 		stop()
 		group.Wait()
@@ -36,7 +36,7 @@ func listen(t *testing.T, s *Store) <-chan coord.Change {
 	return changes
 }
 
-func wantChange(t *testing.T, changes <-chan coord.Change, want coord.Change) {
+func wantChange(t *testing.T, changes <-chan coord.MetadataEvent, want coord.MetadataEvent) {
 	t.Helper()
 	select {
 	case c := <-changes:
@@ -67,9 +67,9 @@ func TestServerRestarts(t *testing.T) {
 	ctx := t.Context()
 	changes := listen(t, s)
 	must(s.CreateTenant(ctx, "shop", 3, 0))(t)
-	wantChange(t, changes, coord.Change{Tenant: "shop"})
+	wantChange(t, changes, coord.MetadataEvent{Tenant: "shop"})
 	must(records.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
-	minted := must(records.Mint(ctx, someKey, someTry, head(7), nil))(t)
+	minted := must(records.AssignVersion(ctx, someKey, someTry, head(7), nil))(t)
 	held := must(s.AcquireIdentity(ctx, "c1"))(t)
 	given := must(s.AcquireIdentity(ctx, "c2"))(t)
 	version := uint64(0)
@@ -108,19 +108,19 @@ func TestServerRestarts(t *testing.T) {
 			given.Release = nil
 		}
 		server.Start(t)
-		wantChange(t, changes, coord.Change{Lost: true})
+		wantChange(t, changes, coord.MetadataEvent{Lost: true})
 		must(s.Tenant(ctx, "shop"))(t)
 		if record := must(records.Reserve(ctx, someKey, coord.Fingerprint{}, coord.AttemptID{9}, time.Minute))(t); record.State != minted.State || record.Attempt != minted.Attempt {
 			t.Errorf("after the server was %s the record is %+v, want %+v", what, record, minted)
 		}
 		other := opened(t, Options{URL: address})
 		must(other.CreateTenant(ctx, what, 3, 0))(t)
-		wantChange(t, changes, coord.Change{Tenant: what})
+		wantChange(t, changes, coord.MetadataEvent{Tenant: what})
 		version++
 		if err := other.SetTopology(ctx, coord.TopologyStep{Next: coord.Topology{Version: version, Epoch: version}}); err != nil {
 			t.Error(err)
 		}
-		wantChange(t, changes, coord.Change{Topology: true})
+		wantChange(t, changes, coord.MetadataEvent{Topology: true})
 		// The id is still the first one's, with its incarnation; the other, that
 		// was released meanwhile, is free.
 		conformance.WantTaken(t, other, "c1")
@@ -183,7 +183,7 @@ func TestIdentityTakenMeanwhile(t *testing.T) {
 				t.Error("lost before it could be known")
 			}
 			server.Administer(t, admin, "ALTER DATABASE "+name+" ALLOW_CONNECTIONS true")
-			wantChange(t, changes, coord.Change{Lost: true})
+			wantChange(t, changes, coord.MetadataEvent{Lost: true})
 			select {
 			case <-held.Lost:
 			case <-time.After(5 * time.Second):
@@ -305,18 +305,18 @@ func TestConnectionCut(t *testing.T) {
 	s := opened(t, Options{URL: changed(t, address, func(u *url.URL) { u.Host = w.listener.Addr().String() })})
 	changes := listen(t, s)
 	must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
-	wantChange(t, changes, coord.Change{Tenant: "shop"})
+	wantChange(t, changes, coord.MetadataEvent{Tenant: "shop"})
 	held := must(s.AcquireIdentity(t.Context(), "c1"))(t)
 	w.cut()
 	must(s.Tenant(t.Context(), "shop"))(t)
-	wantChange(t, changes, coord.Change{Lost: true})
+	wantChange(t, changes, coord.MetadataEvent{Lost: true})
 	if isLost(held) {
 		t.Error("the id is lost, though only its former holder's connection was in the way")
 	}
 	other := opened(t, Options{URL: address})
 	conformance.WantTaken(t, other, "c1")
 	must(s.CreateTenant(t.Context(), "again", 3, 0))(t)
-	wantChange(t, changes, coord.Change{Tenant: "again"})
+	wantChange(t, changes, coord.MetadataEvent{Tenant: "again"})
 }
 
 // The caller gives up while its attempt is on the way, and then the id becomes free.
@@ -376,10 +376,10 @@ func TestSlowWatcher(t *testing.T) {
 	s := opened(t, Options{URL: postgrestest.Shared(t).Database(t)})
 	ctx, stop := context.WithCancel(t.Context())
 	entered, leave := make(chan struct{}), make(chan struct{})
-	var told []coord.Change
+	var told []coord.MetadataEvent
 	var group sync.WaitGroup
 	group.Go(func() {
-		s.Watch(ctx, func(c coord.Change) {
+		s.Watch(ctx, func(c coord.MetadataEvent) {
 			if told = append(told, c); len(told) == 1 {
 				close(entered)
 				<-leave

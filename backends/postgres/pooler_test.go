@@ -54,12 +54,12 @@ func TestPoolerForQueries(t *testing.T) {
 		group.Go(func() {
 			for n := range 20 {
 				attempt := coord.AttemptID{byte(i), byte(n)}
-				key := coord.KeyedRequest{Tenant: string(rune('a' + i)), IdempotencyKey: string(rune('a' + n))}
+				key := coord.IdempotentRequest{Tenant: string(rune('a' + i)), IdempotencyKey: string(rune('a' + n))}
 				record, err := records.Reserve(t.Context(), key, coord.Fingerprint{}, attempt, time.Minute)
 				if err == nil && record.Attempt == attempt {
-					record, err = records.Mint(t.Context(), key, attempt, head(int64(n+1)), nil)
+					record, err = records.AssignVersion(t.Context(), key, attempt, head(int64(n+1)), nil)
 				}
-				if err != nil || record.State != coord.RecordMinted {
+				if err != nil || record.State != coord.RecordAssigned {
 					t.Errorf("record %+v, %v", record, err)
 					return
 				}
@@ -86,7 +86,7 @@ func TestPoolerForQueries(t *testing.T) {
 	if topology := must(stores[1].Topology(t.Context()))(t); topology.Version != 60 || len(topology.Nodes) != 60 {
 		t.Errorf("after 60 nodes were added: version %d, %d nodes", topology.Version, len(topology.Nodes))
 	}
-	debts := must(stores[2].Debts(t.Context()))(t)
+	debts := must(stores[2].Backlogs(t.Context()))(t)
 	if len(debts) != 3 || debts[0].Hints != 100 {
 		t.Errorf("after 300 hints: %+v", debts)
 	}

@@ -317,7 +317,7 @@ func (s *session) sameStore(ctx context.Context, conn *pgx.Conn) error {
 
 // announce reports a notification to all watchers.
 func (s *session) announce(n *pgconn.Notification) {
-	var change coord.Change
+	var change coord.MetadataEvent
 	if tenant, ok := strings.CutPrefix(n.Payload, "tenant:"); ok && tenant != "" {
 		change.Tenant = tenant
 	} else if n.Payload == "topology" {
@@ -337,6 +337,6 @@ func (s *session) lost() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for w := range s.watchers {
-		w.report(coord.Change{Lost: true})
+		w.report(coord.MetadataEvent{Lost: true})
 	}
 }

@@ -12,12 +12,12 @@ const maxPending = 256
 
 // watcher is a call of Watch in progress.
 type watcher struct {
-	changes chan coord.Change
+	changes chan coord.MetadataEvent
 	lost    chan struct{} // of capacity 1
 }
 
 // report passes a change to the watcher without waiting.
-func (w *watcher) report(c coord.Change) {
+func (w *watcher) report(c coord.MetadataEvent) {
 	if !c.Lost {
 		select {
 		case w.changes <- c:
@@ -33,8 +33,8 @@ func (w *watcher) report(c coord.Change) {
 
 // Watch implements coord.Watcher. The first change is a Lost, which stands for all
 // changes before the call.
-func (s *Store) Watch(ctx context.Context, changed func(coord.Change)) {
-	w := &watcher{changes: make(chan coord.Change, maxPending), lost: make(chan struct{}, 1)}
+func (s *Store) Watch(ctx context.Context, changed func(coord.MetadataEvent)) {
+	w := &watcher{changes: make(chan coord.MetadataEvent, maxPending), lost: make(chan struct{}, 1)}
 	s.session.mu.Lock()
 	s.session.watchers[w] = struct{}{}
 	s.session.mu.Unlock()
@@ -43,13 +43,13 @@ func (s *Store) Watch(ctx context.Context, changed func(coord.Change)) {
 		delete(s.session.watchers, w)
 		s.session.mu.Unlock()
 	}()
-	w.report(coord.Change{Lost: true})
+	w.report(coord.MetadataEvent{Lost: true})
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-w.lost:
 			w.drain()
-			changed(coord.Change{Lost: true})
+			changed(coord.MetadataEvent{Lost: true})
 		case c := <-w.changes:
 			changed(c)
 		}

@@ -79,7 +79,7 @@ func TestServerRestarts(t *testing.T) {
 	recovers(t, hasty, 2)
 	must(t, s.Ping(t.Context()))
 	record, err := s.reserve(t.Context(), 1)
-	if must(t, err); record.State != coord.RecordMinted {
+	if must(t, err); record.State != coord.RecordAssigned {
 		t.Errorf("the record of before the crash is in state %d, want minted", record.State)
 	}
 }
@@ -231,7 +231,7 @@ func TestMintWaitsForReplicas(t *testing.T) {
 
 	must(t, replica.Pause())
 	refused(t, func() error {
-		_, err := s.Mint(t.Context(), keyedRequest(2), attempt(2), head(2), nil)
+		_, err := s.AssignVersion(t.Context(), keyedRequest(2), attempt(2), head(2), nil)
 		if !errors.Is(err, errReplicas) {
 			t.Errorf("mint: %v, want too few replicas", err)
 		}
@@ -242,8 +242,8 @@ func TestMintWaitsForReplicas(t *testing.T) {
 		return err
 	})
 	must(t, replica.Resume())
-	record, err := s.Mint(t.Context(), keyedRequest(2), attempt(2), head(2), nil)
-	if must(t, err); record.State != coord.RecordMinted {
+	record, err := s.AssignVersion(t.Context(), keyedRequest(2), attempt(2), head(2), nil)
+	if must(t, err); record.State != coord.RecordAssigned {
 		t.Errorf("the record is in state %d, want minted", record.State)
 	}
 	must(t, primary.Kill())
@@ -253,7 +253,7 @@ func TestMintWaitsForReplicas(t *testing.T) {
 	opts.Addresses, opts.WaitReplicas = []string{replica.Addr()}, 0
 	after := open(t, opts)
 	record, err = after.Reserve(t.Context(), keyedRequest(2), fingerprint(2), attempt(4), time.Minute)
-	if must(t, err); record.State != coord.RecordMinted || record.Attempt != attempt(2) {
+	if must(t, err); record.State != coord.RecordAssigned || record.Attempt != attempt(2) {
 		t.Errorf("after the failover the record is in state %d of attempt %x", record.State, record.Attempt)
 	}
 }
@@ -367,7 +367,7 @@ func TestClusterSlotsMove(t *testing.T) {
 	find := func(when string) {
 		t.Helper()
 		record, err := s.Reserve(t.Context(), keyedRequest(1), fingerprint(9), attempt(9), time.Minute)
-		if must(t, err); record.State != coord.RecordMinted {
+		if must(t, err); record.State != coord.RecordAssigned {
 			t.Errorf("%s the record is in state %d, want minted", when, record.State)
 		}
 	}

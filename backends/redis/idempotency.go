@@ -10,7 +10,7 @@ import (
 )
 
 // Reserve implements coord.Idempotency.
-func (s *Store) Reserve(ctx context.Context, key coord.KeyedRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (s *Store) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
 	reserved := coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
 	reply, err := s.do(ctx, reserveScript, &key, idempotency.Append(nil, &reserved), milliseconds(lease), s.waits())
 	if err != nil {
@@ -22,8 +22,8 @@ func (s *Store) Reserve(ctx context.Context, key coord.KeyedRequest, fp coord.Fi
 	return s.decode(reserveScript, reply)
 }
 
-// Mint implements coord.Idempotency.
-func (s *Store) Mint(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
+// AssignVersion implements coord.Idempotency.
+func (s *Store) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
 	minted, err := idempotency.EncodeMinted(&version, answer)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
@@ -36,7 +36,7 @@ func (s *Store) Mint(ctx context.Context, key coord.KeyedRequest, attempt coord.
 }
 
 // Complete implements coord.Idempotency.
-func (s *Store) Complete(ctx context.Context, key coord.KeyedRequest, version coord.Head, level coord.Level) error {
+func (s *Store) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
@@ -45,13 +45,13 @@ func (s *Store) Complete(ctx context.Context, key coord.KeyedRequest, version co
 }
 
 // Release implements coord.Idempotency.
-func (s *Store) Release(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID) error {
+func (s *Store) Release(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID) error {
 	_, err := s.do(ctx, releaseScript, &key, attempt[:])
 	return err
 }
 
 // Retract implements coord.Idempotency.
-func (s *Store) Retract(ctx context.Context, key coord.KeyedRequest, attempt coord.AttemptID, version coord.Head) error {
+func (s *Store) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
 	_, err := s.do(ctx, retractScript, &key, attempt[:], versionPrefix(&version))
 	return err
 }

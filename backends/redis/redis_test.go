@@ -47,8 +47,8 @@ func must(t testing.TB, err error) {
 func attempt(n int) coord.AttemptID       { return coord.AttemptID{byte(n), byte(n >> 8), 1} }
 func fingerprint(n int) coord.Fingerprint { return coord.Fingerprint{byte(n), byte(n >> 8), 2} }
 
-func keyedRequest(n int) coord.KeyedRequest {
-	return coord.KeyedRequest{Tenant: "default", Key: fmt.Sprintf("cart-%06d", n), IdempotencyKey: fmt.Sprintf("b3c1f0aa-%d", n)}
+func keyedRequest(n int) coord.IdempotentRequest {
+	return coord.IdempotentRequest{Tenant: "default", Key: fmt.Sprintf("cart-%06d", n), IdempotencyKey: fmt.Sprintf("b3c1f0aa-%d", n)}
 }
 
 func head(n int) coord.Head {
@@ -66,8 +66,8 @@ func (s *Store) mint(ctx context.Context, n int) error {
 	if _, err := s.reserve(ctx, n); err != nil {
 		return err
 	}
-	record, err := s.Mint(ctx, keyedRequest(n), attempt(n), head(n), nil)
-	if err == nil && (record.State != coord.RecordMinted || record.Attempt != attempt(n)) {
+	record, err := s.AssignVersion(ctx, keyedRequest(n), attempt(n), head(n), nil)
+	if err == nil && (record.State != coord.RecordAssigned || record.Attempt != attempt(n)) {
 		err = fmt.Errorf("record %d is in state %d of attempt %x", n, record.State, record.Attempt)
 	}
 	return err
@@ -169,7 +169,7 @@ func TestOpenReportsEveryFault(t *testing.T) {
 
 func TestInvalidArgumentsAreRefused(t *testing.T) {
 	s := open(t, Options{Addresses: []string{"127.0.0.1:1"}})
-	if _, err := s.Mint(t.Context(), keyedRequest(1), attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+	if _, err := s.AssignVersion(t.Context(), keyedRequest(1), attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("mint of no version: %v", err)
 	}
 	if err := s.Complete(t.Context(), keyedRequest(1), head(1), coord.LevelDefault); !errors.Is(err, coord.ErrInvalidRequest) {

@@ -55,7 +55,7 @@ type step struct {
 }
 
 // do runs a script for a record and returns the server's answer.
-func (s *Store) do(ctx context.Context, script *script, key *coord.KeyedRequest, args ...any) (any, error) {
+func (s *Store) do(ctx context.Context, script *script, key *coord.IdempotentRequest, args ...any) (any, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.opts.Timeout, errTimeout)
 	defer cancel()
 	name := redisKey(s.opts.KeyPrefix, key)

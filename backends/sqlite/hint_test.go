@@ -26,7 +26,7 @@ func hintGroup(node string, group, n int, value []byte) []coord.Hint {
 	for i := range hints {
 		key := fmt.Sprintf("customer-%d/order-%d", group, i)
 		hints[i] = coord.Hint{
-			Node: node, Tenant: "shop", Key: key, Token: ring.KeyToken("shop", key),
+			Node: node, Keyspace: "shop", Key: key, Token: ring.KeyToken("shop", key),
 			Version: coord.Version{
 				Head: coord.Head{
 					Timestamp: int64(group + 1), Writer: coord.Writer{ID: "coordinator-1", Incarnation: 1},
@@ -82,10 +82,10 @@ func TestHintsThatAreRefused(t *testing.T) {
 	if err := s.PutHints(t.Context(), "c1", hints); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
 		t.Errorf("a hint without a version: got %v, want a plain error", err)
 	}
-	if err := s.Owe(t.Context(), "n1", []uint16{1, 1 << coord.OwedRangeBits}); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
+	if err := s.MarkDirty(t.Context(), "n1", []uint16{1, 1 << coord.RangeBits}); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
 		t.Errorf("a range that does not exist: got %v, want a plain error", err)
 	}
-	if debts, err := s.Debts(t.Context()); len(debts) != 0 || err != nil {
+	if debts, err := s.Backlogs(t.Context()); len(debts) != 0 || err != nil {
 		t.Errorf("after what was refused: %+v, %v", debts, err)
 	}
 }

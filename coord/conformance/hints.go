@@ -111,7 +111,7 @@ func (h *hintTest) drop(t *testing.T, s coord.Hints, hints ...coord.Hint) {
 
 func (h *hintTest) owe(t *testing.T, s coord.Hints, node string, ranges ...uint16) {
 	t.Helper()
-	if err := s.Owe(h.ctx, node, ranges); err != nil {
+	if err := s.MarkDirty(h.ctx, node, ranges); err != nil {
 		t.Fatalf("owe %d ranges to %q: %v", len(ranges), node, err)
 	}
 }
@@ -134,16 +134,16 @@ func (h *hintTest) wantHints(t *testing.T, what, node string, want []coord.Hint,
 }
 
 // wantDebts checks what every handle returns.
-func (h *hintTest) wantDebts(t *testing.T, what string, want []coord.Debt, stores ...coord.Hints) {
+func (h *hintTest) wantDebts(t *testing.T, what string, want []coord.HintBacklog, stores ...coord.Hints) {
 	t.Helper()
 	for i, s := range stores {
-		got, err := s.Debts(h.ctx)
+		got, err := s.Backlogs(h.ctx)
 		if err != nil {
 			t.Fatalf("%s: debts: %v", what, err)
 		}
-		same := func(a, b coord.Debt) bool {
+		same := func(a, b coord.HintBacklog) bool {
 			return a.Oldest.Equal(b.Oldest) && a.Oldest.IsZero() == b.Oldest.IsZero() &&
-				a.Node == b.Node && a.Hints == b.Hints && a.Bytes == b.Bytes && a.OwedRanges == b.OwedRanges
+				a.Node == b.Node && a.Hints == b.Hints && a.Bytes == b.Bytes && a.DirtyRanges == b.DirtyRanges
 		}
 		if !slices.EqualFunc(got, want, same) {
 			t.Errorf("%s: handle %d tells the debts %+v, want %+v", what, i, got, want)
@@ -153,8 +153,8 @@ func (h *hintTest) wantDebts(t *testing.T, what string, want []coord.Debt, store
 
 // debtOf returns the debt of a node with these hints, and a number of owed
 // ranges.
-func debtOf(ranges int, hints ...coord.Hint) coord.Debt {
-	d := coord.Debt{OwedRanges: ranges}
+func debtOf(ranges int, hints ...coord.Hint) coord.HintBacklog {
+	d := coord.HintBacklog{DirtyRanges: ranges}
 	for i := range hints {
 		h := &hints[i]
 		d.Node = h.Node
@@ -175,7 +175,7 @@ func sameHints(t *testing.T, what string, got, want []coord.Hint) {
 	}
 	for i := range want {
 		g, w := &got[i], &want[i]
-		if g.Node != w.Node || g.Tenant != w.Tenant || g.Key != w.Key || g.Token != w.Token || g.Committed != w.Committed || !g.Since.Equal(w.Since) ||
+		if g.Node != w.Node || g.Keyspace != w.Keyspace || g.Key != w.Key || g.Token != w.Token || g.Committed != w.Committed || !g.Since.Equal(w.Since) ||
 			g.Version.Compare(&w.Version.Head) != 0 || g.Version.Tombstone != w.Version.Tombstone ||
 			!slices.Equal(g.Version.Clock, w.Version.Clock) || !bytes.Equal(g.Version.Value, w.Version.Value) {
 			t.Errorf("%s: hint %d is %s, want %s", what, i, nameHint(g), nameHint(w))
@@ -184,7 +184,7 @@ func sameHints(t *testing.T, what string, got, want []coord.Hint) {
 }
 
 func nameHint(h *coord.Hint) string {
-	return fmt.Sprintf("%.40q %016x/%.40q/%.40q %v (%d bytes) since %v", h.Node, uint64(h.Token), h.Tenant, h.Key,
+	return fmt.Sprintf("%.40q %016x/%.40q/%.40q %v (%d bytes) since %v", h.Node, uint64(h.Token), h.Keyspace, h.Key,
 		&h.Version.Head, len(h.Version.Value), h.Since.UTC())
 }
 
@@ -205,7 +205,7 @@ func since(n int) time.Time { return time.UnixMilli(1_700_000_000_000 + int64(n)
 // missed returns a hint for a key of tenant "shop".
 func missed(node, key string, timestamp int64, value string) coord.Hint {
 	return coord.Hint{
-		Node: node, Tenant: "shop", Key: key, Token: ring.KeyToken("shop", key), Since: since(int(timestamp)),
+		Node: node, Keyspace: "shop", Key: key, Token: ring.KeyToken("shop", key), Since: since(int(timestamp)),
 		Committed: timestamp%2 == 0,
 		Version: coord.Version{
 			Head: coord.Head{
@@ -228,7 +228,7 @@ func missedMany(node string, n int, timestamp int64, value string) []coord.Hint 
 }
 
 func positionOf(h *coord.Hint) coord.Position {
-	return coord.Position{Token: h.Token, Tenant: h.Tenant, Key: h.Key}
+	return coord.Position{Token: h.Token, Keyspace: h.Keyspace, Key: h.Key}
 }
 
 func sortHints(hints []coord.Hint) {
@@ -240,7 +240,7 @@ func sortHints(hints []coord.Hint) {
 func rangesOf(hints []coord.Hint) int {
 	ranges := map[uint16]bool{}
 	for i := range hints {
-		ranges[coord.OwedRange(hints[i].Token)] = true
+		ranges[coord.RangeOf(hints[i].Token)] = true
 	}
 	return len(ranges)
 }
@@ -267,11 +267,11 @@ func everyHintCall(ctx context.Context, s coord.Hints, call func(name string, er
 	call("DropHints", s.DropHints(ctx, []coord.Hint{missed("n1", "k", 1, "v")}))
 	_, err = s.ExpireHints(ctx, inAnHour(), 10)
 	call("ExpireHints", err)
-	call("Owe", s.Owe(ctx, "n1", []uint16{1}))
-	_, err = s.Owed(ctx, "n2")
+	call("Owe", s.MarkDirty(ctx, "n1", []uint16{1}))
+	_, err = s.DirtyRanges(ctx, "n2")
 	call("Owed", err)
-	call("Settle", s.Settle(ctx, "n2", []uint16{5}))
-	_, err = s.Debts(ctx)
+	call("Settle", s.MarkClean(ctx, "n2", []uint16{5}))
+	_, err = s.Backlogs(ctx)
 	call("Debts", err)
 }
 
@@ -291,7 +291,7 @@ func hintsEndedContext(t *testing.T, h *hintTest) {
 	}
 	// The cancelled calls had no effect, and the handle still works.
 	h.wantHints(t, "after cancelled calls", "n1", []coord.Hint{hint}, s)
-	h.wantDebts(t, "after cancelled calls", []coord.Debt{debtOf(0, hint), {Node: "n2", OwedRanges: 1}}, s)
+	h.wantDebts(t, "after cancelled calls", []coord.HintBacklog{debtOf(0, hint), {Node: "n2", DirtyRanges: 1}}, s)
 }
 
 func hintsClosed(t *testing.T, h *hintTest) {
@@ -319,7 +319,7 @@ func hintsReopen(t *testing.T, h *hintTest) {
 	hints = slices.Delete(hints, 3, 4)
 	s = h.open(t)
 	h.wantHints(t, "after a restart", "n1", hints, s)
-	h.wantDebts(t, "after a restart", []coord.Debt{debtOf(0, hints...), {Node: "n2", OwedRanges: 2}}, s)
+	h.wantDebts(t, "after a restart", []coord.HintBacklog{debtOf(0, hints...), {Node: "n2", DirtyRanges: 2}}, s)
 	h.wantOwed(t, "after a restart", "n2", []uint16{1, 2}, s)
 	own, err := s.Hints(h.ctx, "n1", "c1", anHourAgo(), nil, 100, math.MaxInt64)
 	if err != nil {

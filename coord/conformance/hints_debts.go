@@ -10,41 +10,41 @@ import (
 
 func oweRanges(t *testing.T, h *hintTest) {
 	a, b := h.open(t), h.open(t)
-	const all = 1 << coord.OwedRangeBits
+	const all = 1 << coord.RangeBits
 	h.owe(t, a, "n1", 0, 7, all-1, 7)
-	h.wantDebts(t, "three ranges", []coord.Debt{{Node: "n1", OwedRanges: 3}}, a, b)
+	h.wantDebts(t, "three ranges", []coord.HintBacklog{{Node: "n1", DirtyRanges: 3}}, a, b)
 	h.owe(t, b, "n1", 7, 0, all-1)
-	h.wantDebts(t, "the same ranges again", []coord.Debt{{Node: "n1", OwedRanges: 3}}, a, b)
+	h.wantDebts(t, "the same ranges again", []coord.HintBacklog{{Node: "n1", DirtyRanges: 3}}, a, b)
 	hint := missed("n2", "k", 1, "v")
 	h.put(t, a, "c1", hint)
-	h.owe(t, b, "n2", coord.OwedRange(hint.Token))
+	h.owe(t, b, "n2", coord.RangeOf(hint.Token))
 	h.owe(t, b, "n1", 8)
-	h.wantDebts(t, "of two nodes", []coord.Debt{{Node: "n1", OwedRanges: 4}, debtOf(1, hint)}, a, b)
+	h.wantDebts(t, "of two nodes", []coord.HintBacklog{{Node: "n1", DirtyRanges: 4}, debtOf(1, hint)}, a, b)
 	h.drop(t, a, hint)
-	h.wantDebts(t, "dropping hints pays no ranges", []coord.Debt{{Node: "n1", OwedRanges: 4}, {Node: "n2", OwedRanges: 1}}, a, b)
+	h.wantDebts(t, "dropping hints pays no ranges", []coord.HintBacklog{{Node: "n1", DirtyRanges: 4}, {Node: "n2", DirtyRanges: 1}}, a, b)
 	every := make([]uint16, all)
 	for i := range every {
 		every[i] = uint16(i)
 	}
 	for range 2 {
 		h.owe(t, a, "n1", every...)
-		h.wantDebts(t, "every range", []coord.Debt{{Node: "n1", OwedRanges: all}, {Node: "n2", OwedRanges: 1}}, a, b)
+		h.wantDebts(t, "every range", []coord.HintBacklog{{Node: "n1", DirtyRanges: all}, {Node: "n2", DirtyRanges: 1}}, a, b)
 	}
 	// Concurrent callers do not lose hints.
 	stores := []coord.Hints{a, b}
 	for _, err := range concurrently(8, func(i int) error {
-		return stores[i%2].Owe(h.ctx, "n3", []uint16{uint16(2 * i), uint16(2*i + 1)})
+		return stores[i%2].MarkDirty(h.ctx, "n3", []uint16{uint16(2 * i), uint16(2*i + 1)})
 	}) {
 		if err != nil {
 			t.Error(err)
 		}
 	}
-	h.wantDebts(t, "by eight callers", []coord.Debt{{Node: "n1", OwedRanges: all}, {Node: "n2", OwedRanges: 1}, {Node: "n3", OwedRanges: 16}}, a, b)
+	h.wantDebts(t, "by eight callers", []coord.HintBacklog{{Node: "n1", DirtyRanges: all}, {Node: "n2", DirtyRanges: 1}, {Node: "n3", DirtyRanges: 16}}, a, b)
 }
 
 func (h *hintTest) settle(t *testing.T, s coord.Hints, node string, ranges ...uint16) {
 	t.Helper()
-	if err := s.Settle(h.ctx, node, ranges); err != nil {
+	if err := s.MarkClean(h.ctx, node, ranges); err != nil {
 		t.Fatalf("settle %d ranges of %q: %v", len(ranges), node, err)
 	}
 }
@@ -53,7 +53,7 @@ func (h *hintTest) settle(t *testing.T, s coord.Hints, node string, ranges ...ui
 func (h *hintTest) wantOwed(t *testing.T, what, node string, want []uint16, stores ...coord.Hints) {
 	t.Helper()
 	for i, s := range stores {
-		if got, err := s.Owed(h.ctx, node); err != nil || !slices.Equal(got, want) {
+		if got, err := s.DirtyRanges(h.ctx, node); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: handle %d lists the ranges %d as owed to %q, %v; want %d", what, i, got, node, err, want)
 		}
 	}
@@ -61,7 +61,7 @@ func (h *hintTest) wantOwed(t *testing.T, what, node string, want []uint16, stor
 
 func settleRanges(t *testing.T, h *hintTest) {
 	a, b := h.open(t), h.open(t)
-	const last = 1<<coord.OwedRangeBits - 1
+	const last = 1<<coord.RangeBits - 1
 	h.wantOwed(t, "nothing was owed", "n1", nil, a, b)
 	h.settle(t, a, "n1", 0, 1, last)
 	h.wantDebts(t, "what was not owed is settled", nil, a, b)
@@ -74,16 +74,16 @@ func settleRanges(t *testing.T, h *hintTest) {
 	h.wantOwed(t, "settled, one of them never owed", "n1", []uint16{0, 7, 9, 255, 256}, a, b)
 	h.wantOwed(t, "those of another node stay", "n2", []uint16{8, 9}, a, b)
 	h.settle(t, a, "n1")
-	h.wantDebts(t, "none settled", []coord.Debt{{Node: "n1", OwedRanges: 5}, {Node: "n2", OwedRanges: 2}}, a, b)
+	h.wantDebts(t, "none settled", []coord.HintBacklog{{Node: "n1", DirtyRanges: 5}, {Node: "n2", DirtyRanges: 2}}, a, b)
 	h.settle(t, a, "n1", 0, 7, 9, 255, 256)
-	h.wantDebts(t, "a node that is owed nothing is left out", []coord.Debt{{Node: "n2", OwedRanges: 2}}, a, b)
+	h.wantDebts(t, "a node that is owed nothing is left out", []coord.HintBacklog{{Node: "n2", DirtyRanges: 2}}, a, b)
 	h.owe(t, a, "n1", 8)
 	h.wantOwed(t, "owed again", "n1", []uint16{8}, a, b)
 	// Settling a range does not drop its hints.
 	hint := missed("n2", "k", 1, "v")
 	h.put(t, a, "c1", hint)
-	h.settle(t, b, "n2", 8, 9, coord.OwedRange(hint.Token))
-	h.wantDebts(t, "a hint is left", []coord.Debt{{Node: "n1", OwedRanges: 1}, debtOf(0, hint)}, a, b)
+	h.settle(t, b, "n2", 8, 9, coord.RangeOf(hint.Token))
+	h.wantDebts(t, "a hint is left", []coord.HintBacklog{{Node: "n1", DirtyRanges: 1}, debtOf(0, hint)}, a, b)
 	h.wantHints(t, "a hint is left", "n2", []coord.Hint{hint}, a, b)
 	h.wantOwed(t, "a hint is left", "n2", nil, a, b)
 	every := make([]uint16, last+1)
@@ -94,7 +94,7 @@ func settleRanges(t *testing.T, h *hintTest) {
 	h.wantOwed(t, "every range", "n3", every, a, b)
 	h.settle(t, b, "n3", every...)
 	h.wantOwed(t, "every range settled", "n3", nil, a, b)
-	for _, err := range []error{a.Settle(h.ctx, "n1", []uint16{8, last + 1}), a.Owe(h.ctx, "n1", []uint16{9, last + 1})} {
+	for _, err := range []error{a.MarkClean(h.ctx, "n1", []uint16{8, last + 1}), a.MarkDirty(h.ctx, "n1", []uint16{9, last + 1})} {
 		if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
 			t.Errorf("a range that does not exist: got %v, want a plain error", err)
 		}
@@ -111,9 +111,9 @@ func settleConcurrently(t *testing.T, h *hintTest) {
 	}
 	for _, err := range concurrently(16, func(i int) error {
 		if i < 8 {
-			return stores[i%2].Settle(h.ctx, "n1", []uint16{uint16(i)})
+			return stores[i%2].MarkClean(h.ctx, "n1", []uint16{uint16(i)})
 		}
-		return stores[i%2].Owe(h.ctx, "n1", []uint16{uint16(i)})
+		return stores[i%2].MarkDirty(h.ctx, "n1", []uint16{uint16(i)})
 	}) {
 		if err != nil {
 			t.Error(err)
@@ -130,8 +130,8 @@ func hintDebts(t *testing.T, h *hintTest) {
 	h.put(t, s, "c1", zero...)
 	h.owe(t, s, "n5", 1, 2)
 	h.owe(t, s, "n9", 3)
-	five := coord.Debt{Node: "n5", OwedRanges: 2}
-	h.wantDebts(t, "by node", []coord.Debt{debtOf(0, zero...), debtOf(0, ten...), five, debtOf(1, nine...)}, s, other)
+	five := coord.HintBacklog{Node: "n5", DirtyRanges: 2}
+	h.wantDebts(t, "by node", []coord.HintBacklog{debtOf(0, zero...), debtOf(0, ten...), five, debtOf(1, nine...)}, s, other)
 	// When the oldest hint is dropped, the next oldest must be found. It may
 	// have been stored later.
 	oldest := slices.IndexFunc(ten, func(x coord.Hint) bool { return x.Since.Equal(debtOf(0, ten...).Oldest) })
@@ -139,11 +139,11 @@ func hintDebts(t *testing.T, h *hintTest) {
 	ten = slices.Delete(ten, oldest, oldest+1)
 	older := missed("n9", "came later", 39, "v")
 	h.put(t, s, "c3", older)
-	h.wantDebts(t, "the oldest changed", []coord.Debt{
+	h.wantDebts(t, "the oldest changed", []coord.HintBacklog{
 		debtOf(0, zero...), debtOf(0, ten...), five, debtOf(1, append(nine, older)...),
 	}, s, other)
 	h.drop(t, s, zero...)
 	h.drop(t, s, nine...)
 	h.drop(t, s, older)
-	h.wantDebts(t, "without hints", []coord.Debt{debtOf(0, ten...), five, {Node: "n9", OwedRanges: 1}}, s, other)
+	h.wantDebts(t, "without hints", []coord.HintBacklog{debtOf(0, ten...), five, {Node: "n9", DirtyRanges: 1}}, s, other)
 }

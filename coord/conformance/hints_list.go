@@ -21,7 +21,7 @@ func listHintPages(t *testing.T, h *hintTest) {
 		for _, tenant := range []string{"a", "a b", "aB", "\u00e9"} {
 			for _, key := range []string{"", "k", "k\x01", "kk", "\U0001f600"} {
 				hint := missed("n1", key, int64(i+1), tenant+key)
-				hint.Tenant, hint.Token = tenant, ring.Token(token)
+				hint.Keyspace, hint.Token = tenant, ring.Token(token)
 				all = append(all, hint)
 			}
 		}
@@ -57,8 +57,8 @@ func listHintPages(t *testing.T, h *hintTest) {
 	}
 	// A position need not exist. Positions of other nodes do not matter.
 	for _, after := range []coord.Position{
-		{}, {Token: 1, Tenant: "a b"}, {Token: 5, Tenant: "zzz", Key: "k"}, {Token: 1<<63 - 1, Tenant: "\uffff"},
-		{Token: 1 << 63, Tenant: "aB", Key: "kj"}, {Token: math.MaxUint64, Tenant: "\uffff", Key: ""},
+		{}, {Token: 1, Keyspace: "a b"}, {Token: 5, Keyspace: "zzz", Key: "k"}, {Token: 1<<63 - 1, Keyspace: "\uffff"},
+		{Token: 1 << 63, Keyspace: "aB", Key: "kj"}, {Token: math.MaxUint64, Keyspace: "\uffff", Key: ""},
 	} {
 		want := slices.DeleteFunc(slices.Clone(all), func(x coord.Hint) bool { return positionOf(&x).Compare(after) <= 0 })
 		got, err := s.Hints(h.ctx, "n1", "c1", anHourAgo(), &after, math.MaxInt32, math.MaxInt64)
@@ -208,7 +208,7 @@ func dropHints(t *testing.T, h *hintTest) {
 	for range 2 { // repeating it, or dropping a hint that never existed, changes nothing
 		h.wantHints(t, "after a drop", "n1", left, a, b)
 		h.wantHints(t, "after a drop", "n2", others, a, b)
-		h.wantDebts(t, "after a drop", []coord.Debt{debtOf(0, left...), debtOf(0, others...)}, a, b)
+		h.wantDebts(t, "after a drop", []coord.HintBacklog{debtOf(0, left...), debtOf(0, others...)}, a, b)
 		h.drop(t, a, hints[1], hints[4], hints[4], missed("n1", "never", 1, "v"), missed("n3", hints[0].Key, 1, "v"))
 	}
 	// The value and the age of a dropped hint do not matter.
@@ -263,25 +263,25 @@ func expireHints(t *testing.T, h *hintTest) {
 	}
 	expire("before the first", since(0), 100, 0)
 	expire("with a limit of none", since(100), 0, 0)
-	h.wantDebts(t, "nothing expired", []coord.Debt{debtOf(0, one...), debtOf(0, two...)}, s, other)
+	h.wantDebts(t, "nothing expired", []coord.HintBacklog{debtOf(0, one...), debtOf(0, two...)}, s, other)
 	expire("the first five", since(5), 100, 5) // a hint exactly at the time is kept
-	h.wantDebts(t, "five expired", []coord.Debt{debtOf(rangesOf(one[:5]), one[5:]...), debtOf(0, two...)}, s, other)
+	h.wantDebts(t, "five expired", []coord.HintBacklog{debtOf(rangesOf(one[:5]), one[5:]...), debtOf(0, two...)}, s, other)
 	expire("at most four of the next ten", since(15), 4, 4)
 	expire("the others of the next ten", since(15), 6, 6)
 	expire("no more of them", since(15), 6, 0)
 	left := slices.Clone(one[15:])
-	h.wantDebts(t, "fifteen expired", []coord.Debt{debtOf(rangesOf(one[:15]), left...), debtOf(0, two...)}, s, other)
+	h.wantDebts(t, "fifteen expired", []coord.HintBacklog{debtOf(rangesOf(one[:15]), left...), debtOf(0, two...)}, s, other)
 	sortHints(left)
 	h.wantHints(t, "fifteen expired", "n1", left, s, other)
 	expire("more than there are", since(1000), 20, 20)
 	expire("all that are left", since(1000), 20, 5)
-	h.wantDebts(t, "all expired", []coord.Debt{
-		{Node: "n1", OwedRanges: rangesOf(one)}, {Node: "n2", OwedRanges: rangesOf(two)},
+	h.wantDebts(t, "all expired", []coord.HintBacklog{
+		{Node: "n1", DirtyRanges: rangesOf(one)}, {Node: "n2", DirtyRanges: rangesOf(two)},
 	}, s, other)
 	h.wantHints(t, "all expired", "n1", nil, s, other)
 	// Replaying a hint that has expired in the meantime changes nothing.
 	h.drop(t, s, one...)
-	h.wantDebts(t, "all expired, then dropped", []coord.Debt{
-		{Node: "n1", OwedRanges: rangesOf(one)}, {Node: "n2", OwedRanges: rangesOf(two)},
+	h.wantDebts(t, "all expired, then dropped", []coord.HintBacklog{
+		{Node: "n1", DirtyRanges: rangesOf(one)}, {Node: "n2", DirtyRanges: rangesOf(two)},
 	}, s, other)
 }

@@ -44,7 +44,7 @@ func putHints(t *testing.T, h *hintTest) {
 	h.put(t, a, "c1", want...)
 	sortHints(want)
 	h.wantHints(t, "as they were put", "n1", want, a, b)
-	h.wantDebts(t, "as they were put", []coord.Debt{debtOf(0, want...)}, a, b)
+	h.wantDebts(t, "as they were put", []coord.HintBacklog{debtOf(0, want...)}, a, b)
 	h.wantHints(t, "of another node", "n2", nil, a, b)
 }
 
@@ -54,7 +54,7 @@ func putLargeHint(t *testing.T, h *hintTest) {
 	large := missed("n1", "large", 1, value)
 	h.put(t, a, "c1", large)
 	h.wantHints(t, "a value of 10 MiB", "n1", []coord.Hint{large}, b)
-	h.wantDebts(t, "a value of 10 MiB", []coord.Debt{debtOf(0, large)}, b)
+	h.wantDebts(t, "a value of 10 MiB", []coord.HintBacklog{debtOf(0, large)}, b)
 	h.drop(t, b, large)
 	h.wantDebts(t, "dropped", nil, a, b)
 }
@@ -65,23 +65,23 @@ func putOddHints(t *testing.T, h *hintTest) {
 	byNode := map[string][]coord.Hint{}
 	for i, id := range sortedOddIDs(t) {
 		for _, odd := range []coord.Hint{
-			{Node: id, Tenant: "shop", Key: "k"}, {Node: "n1", Tenant: id, Key: "k"}, {Node: "n1", Tenant: "shop", Key: id},
-			{Node: "n1", Tenant: "cafe", Key: id + strings.Repeat("=", 1024-len(id))},
+			{Node: id, Keyspace: "shop", Key: "k"}, {Node: "n1", Keyspace: id, Key: "k"}, {Node: "n1", Keyspace: "shop", Key: id},
+			{Node: "n1", Keyspace: "cafe", Key: id + strings.Repeat("=", 1024-len(id))},
 		} {
 			hint := missed(odd.Node, odd.Key, int64(i+1), odd.Key)
-			hint.Tenant, hint.Token = odd.Tenant, ring.KeyToken(odd.Tenant, odd.Key)
+			hint.Keyspace, hint.Token = odd.Keyspace, ring.KeyToken(odd.Keyspace, odd.Key)
 			all = append(all, hint)
 			byNode[hint.Node] = append(byNode[hint.Node], hint)
 		}
 	}
 	h.put(t, s, "c1", all...)
-	var debts []coord.Debt
+	var debts []coord.HintBacklog
 	for node, hints := range byNode {
 		sortHints(hints)
 		h.wantHints(t, fmt.Sprintf("of node %q", node), node, hints, s, other)
 		debts = append(debts, debtOf(0, hints...))
 	}
-	slices.SortFunc(debts, func(a, b coord.Debt) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(debts, func(a, b coord.HintBacklog) int { return cmp.Compare(a.Node, b.Node) })
 	h.wantDebts(t, "by node", debts, s, other)
 	h.drop(t, other, all...)
 	h.wantDebts(t, "dropped", nil, s, other)
@@ -122,7 +122,7 @@ func putNewestHint(t *testing.T, h *hintTest) {
 		h.put(t, a, "c1", greatest, greatest)
 		h.wantHints(t, node+", then the same again", node, []coord.Hint{greatest}, a, b)
 	}
-	var debts []coord.Debt
+	var debts []coord.HintBacklog
 	for _, node := range []string{"falling", "one group", "one group falling", "rising"} {
 		debts = append(debts, debtOf(0, versionsOfOneKey(node, "k")[4]))
 	}
@@ -149,11 +149,11 @@ func putReplacesWhole(t *testing.T, h *hintTest) {
 	old, current := missed("n1", "k", 10, strings.Repeat("x", 5000)), missed("n1", "k", 20, "short")
 	other := missed("n1", "other", 15, "stays")
 	h.put(t, s, "c1", old, other)
-	h.wantDebts(t, "before", []coord.Debt{debtOf(0, old, other)}, s)
+	h.wantDebts(t, "before", []coord.HintBacklog{debtOf(0, old, other)}, s)
 	h.put(t, s, "c2", current)
-	h.wantDebts(t, "replaced by a smaller one", []coord.Debt{debtOf(0, current, other)}, s)
+	h.wantDebts(t, "replaced by a smaller one", []coord.HintBacklog{debtOf(0, current, other)}, s)
 	h.put(t, s, "c1", old)
-	h.wantDebts(t, "then the old one again", []coord.Debt{debtOf(0, current, other)}, s)
+	h.wantDebts(t, "then the old one again", []coord.HintBacklog{debtOf(0, current, other)}, s)
 	for coordinator, want := range map[string][]coord.Hint{"c1": {other}, "c2": {current}, "c3": nil} {
 		got, err := s.Hints(h.ctx, "n1", coordinator, anHourAgo(), nil, 10, math.MaxInt64)
 		if err != nil {
@@ -163,7 +163,7 @@ func putReplacesWhole(t *testing.T, h *hintTest) {
 	}
 	larger := missed("n1", "k", 30, strings.Repeat("y", 9000))
 	h.put(t, s, "c1", larger)
-	h.wantDebts(t, "replaced by a larger one", []coord.Debt{debtOf(0, larger, other)}, s)
+	h.wantDebts(t, "replaced by a larger one", []coord.HintBacklog{debtOf(0, larger, other)}, s)
 }
 
 // putAllOrNone interrupts PutHints at random times. A group must be stored
@@ -192,7 +192,7 @@ func putAllOrNone(t *testing.T, h *hintTest) {
 			whole++
 		}
 	}
-	debts, err := reader.Debts(h.ctx)
+	debts, err := reader.Backlogs(h.ctx)
 	if err != nil || len(debts) != whole {
 		t.Errorf("%d nodes are owed hints, %v; want %d", len(debts), err, whole)
 	}
@@ -210,7 +210,7 @@ func putHintsConcurrently(t *testing.T, h *hintTest) {
 	var reader sync.WaitGroup
 	reader.Go(func() { // hints of a group appear at the same time
 		for {
-			debts, err := stores[0].Debts(h.ctx)
+			debts, err := stores[0].Backlogs(h.ctx)
 			if err != nil {
 				t.Errorf("debts: %v", err)
 				return
@@ -273,7 +273,7 @@ func boundHintCount(t *testing.T, h *hintTest) {
 		t.Fatalf("with room for one hint %d were stored: %s", len(kept), nameHints(kept))
 	}
 	lost := slices.DeleteFunc(slices.Clone(third), func(x coord.Hint) bool { return x.Key == kept[0].Key })
-	full := []coord.Debt{debtOf(0, first...), debtOf(0, second...), debtOf(rangesOf(lost), kept...)}
+	full := []coord.HintBacklog{debtOf(0, first...), debtOf(0, second...), debtOf(rangesOf(lost), kept...)}
 	h.wantDebts(t, "full", full, s, other)
 	// A repeated or older version does not exceed the limit.
 	h.put(t, s, "c1", first[2], missed("n1", first[3].Key, 1, "older"))
@@ -289,7 +289,7 @@ func boundHintCount(t *testing.T, h *hintTest) {
 	// Dropping hints makes room.
 	h.drop(t, s, first[0])
 	h.put(t, other, "c1", lost[0])
-	h.wantDebts(t, "one dropped and one put", []coord.Debt{
+	h.wantDebts(t, "one dropped and one put", []coord.HintBacklog{
 		debtOf(0, first[1:]...), full[1], debtOf(rangesOf(lost), kept[0], lost[0]),
 	}, s, other)
 }
@@ -307,16 +307,16 @@ func boundHintBytes(t *testing.T, h *hintTest) {
 	}
 	a, b := at("n1", "a", 1, 6000), at("n2", "b", 1, 4000) // exactly the limit
 	h.put(t, s, "c1", a, b)
-	h.wantDebts(t, "at the bound", []coord.Debt{debtOf(0, a), debtOf(0, b)}, s)
+	h.wantDebts(t, "at the bound", []coord.HintBacklog{debtOf(0, a), debtOf(0, b)}, s)
 	none := missed("n3", "c", 1, "")
 	h.put(t, s, "c1", none)
-	owed := coord.Debt{Node: "n3", OwedRanges: 1}
-	h.wantDebts(t, "one beyond the bound", []coord.Debt{debtOf(0, a), debtOf(0, b), owed}, s)
+	owed := coord.HintBacklog{Node: "n3", DirtyRanges: 1}
+	h.wantDebts(t, "one beyond the bound", []coord.HintBacklog{debtOf(0, a), debtOf(0, b), owed}, s)
 	// If a hint grows beyond the limit, its previous version may be kept or
 	// dropped, but the range must be owed to the node.
 	h.put(t, s, "c1", at("n1", "a", 2, 6001))
-	debts, err := s.Debts(h.ctx)
-	if err != nil || len(debts) != 3 || debts[0].OwedRanges != 1 || debts[0].Bytes+debts[1].Bytes > 10_000 {
+	debts, err := s.Backlogs(h.ctx)
+	if err != nil || len(debts) != 3 || debts[0].DirtyRanges != 1 || debts[0].Bytes+debts[1].Bytes > 10_000 {
 		t.Errorf("a hint that grew beyond the bound: debts %+v, %v; want its range owed to n1 and the bound kept", debts, err)
 	}
 	for _, hint := range h.list(t, s, "n1") {
@@ -346,15 +346,15 @@ func boundHintsConcurrently(t *testing.T, h *hintTest) {
 			t.Fatal(err)
 		}
 	}
-	debts, err := stores[0].Debts(h.ctx)
+	debts, err := stores[0].Backlogs(h.ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	stored := int64(0)
 	for _, d := range debts {
 		stored += d.Hints
-		if lost := 20 - d.Hints; lost > 0 && d.OwedRanges == 0 || int64(d.OwedRanges) > lost {
-			t.Errorf("%s has %d of 20 hints and is owed %d ranges", d.Node, d.Hints, d.OwedRanges)
+		if lost := 20 - d.Hints; lost > 0 && d.DirtyRanges == 0 || int64(d.DirtyRanges) > lost {
+			t.Errorf("%s has %d of 20 hints and is owed %d ranges", d.Node, d.Hints, d.DirtyRanges)
 		}
 	}
 	if stored != 50 || len(debts) != 6 {

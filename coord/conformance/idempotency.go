@@ -86,7 +86,7 @@ type recordCase struct {
 	advance func(time.Duration)
 }
 
-var recorded = coord.KeyedRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}
+var recorded = coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}
 
 func attemptID(n int) coord.AttemptID     { return coord.AttemptID{byte(n), byte(n >> 8), 0xa} }
 func fingerprint(n int) coord.Fingerprint { return coord.Fingerprint{byte(n), byte(n >> 8), 0xf} }
@@ -97,7 +97,7 @@ func minted(n int) coord.Head {
 	return v.Head
 }
 
-func (c *recordCase) reserveKey(key coord.KeyedRequest, attempt int) coord.IdempotencyRecord {
+func (c *recordCase) reserveKey(key coord.IdempotentRequest, attempt int) coord.IdempotencyRecord {
 	c.t.Helper()
 	record, err := c.store.Reserve(c.ctx, key, fingerprint(attempt), attemptID(attempt), recordLease)
 	if err != nil {
@@ -113,7 +113,7 @@ func (c *recordCase) reserve(attempt int) coord.IdempotencyRecord {
 
 func (c *recordCase) mint(attempt int, version coord.Head) coord.IdempotencyRecord {
 	c.t.Helper()
-	record, err := c.store.Mint(c.ctx, recorded, attemptID(attempt), version, answerOf(&version))
+	record, err := c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, answerOf(&version))
 	if err != nil {
 		c.t.Fatalf("mint: %v", err)
 	}
@@ -125,7 +125,7 @@ func answerOf(version *coord.Head) []byte {
 	if !version.Exists() {
 		return nil
 	}
-	return bytes.Repeat([]byte{0, 0xff, 'a'}, []int{0, 1, coord.MaxAnswerBytes / 3}[version.Timestamp%3])
+	return bytes.Repeat([]byte{0, 0xff, 'a'}, []int{0, 1, coord.MaxResponseBytes / 3}[version.Timestamp%3])
 }
 
 func (c *recordCase) complete(version coord.Head, level coord.Level) {
@@ -145,14 +145,14 @@ func (c *recordCase) release(attempt int) {
 func (c *recordCase) want(got, want coord.IdempotencyRecord) {
 	c.t.Helper()
 	if got.State != want.State || got.Fingerprint != want.Fingerprint || got.Attempt != want.Attempt ||
-		got.Level != want.Level || !sameHead(got.Minted, want.Minted) || !bytes.Equal(got.Answer, answerOf(&got.Minted)) {
+		got.Level != want.Level || !sameHead(got.Version, want.Version) || !bytes.Equal(got.Response, answerOf(&got.Version)) {
 		c.t.Errorf("got record %s, want %s", recordText(got), recordText(want))
 	}
 }
 
 func recordText(c coord.IdempotencyRecord) string {
 	return fmt.Sprintf("{state %d, fingerprint %x, attempt %x, level %s, minted %s}",
-		c.State, c.Fingerprint[:3], c.Attempt[:3], c.Level, &c.Minted)
+		c.State, c.Fingerprint[:3], c.Attempt[:3], c.Level, &c.Version)
 }
 
 // stands checks the current idempotency record by making another attempt.
@@ -178,7 +178,7 @@ func reservedRecord(attempt int) coord.IdempotencyRecord {
 
 func mintedRecord(attempt int, version coord.Head) coord.IdempotencyRecord {
 	record := reserved(attempt)
-	record.State, record.Minted = coord.RecordMinted, version
+	record.State, record.Version = coord.RecordAssigned, version
 	return record
 }
 
@@ -385,7 +385,7 @@ func retractOfAnother(c *recordCase) {
 }
 
 func recordsApart(c *recordCase) {
-	keys := []coord.KeyedRequest{
+	keys := []coord.IdempotentRequest{
 		{Tenant: "a", Key: "b", IdempotencyKey: "c"},
 		{Tenant: "ab", Key: "", IdempotencyKey: "c"},
 		{Tenant: "a", Key: "bc", IdempotencyKey: ""},
@@ -452,14 +452,14 @@ func concurrentMints(c *recordCase) {
 			attempt = n // this attempt has not reserved
 		}
 		version := minted(n)
-		return c.store.Mint(c.ctx, recorded, attemptID(attempt), version, answerOf(&version))
+		return c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, answerOf(&version))
 	})
 	final := c.reserve(999)
-	if final.State != coord.RecordMinted || final.Attempt != attemptID(1) {
+	if final.State != coord.RecordAssigned || final.Attempt != attemptID(1) {
 		c.t.Fatalf("got record %s, want one that attempt 1 has minted", recordText(final))
 	}
 	for _, record := range records {
-		if record.State == coord.RecordMinted {
+		if record.State == coord.RecordAssigned {
 			c.want(record, final)
 		} else {
 			c.want(record, reserved(1)) // the reservation of another attempt, before the mint

@@ -106,7 +106,7 @@ func (c *replicaCase) do(call *coord.Call) *coord.Call {
 	if call.Deadline.IsZero() {
 		call.Deadline = time.Now().Add(answerTimeout)
 	}
-	call.Token = ring.KeyToken(call.Tenant, call.Key)
+	call.Token = ring.KeyToken(call.Keyspace, call.Key)
 	c.r.Do(call)
 	select {
 	case <-done:
@@ -118,7 +118,7 @@ func (c *replicaCase) do(call *coord.Call) *coord.Call {
 
 func (c *replicaCase) apply(tenant, key string, v coord.Version) coord.Head {
 	c.t.Helper()
-	call := c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: tenant, Key: key, Version: v})
+	call := c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: tenant, Key: key, Version: v})
 	if call.Err != nil {
 		c.t.Fatalf("apply %s to key %.40q: %v", &v.Head, key, call.Err)
 	}
@@ -130,7 +130,7 @@ func (c *replicaCase) apply(tenant, key string, v coord.Version) coord.Head {
 
 func (c *replicaCase) head(tenant, key string) coord.Head {
 	c.t.Helper()
-	call := c.do(&coord.Call{Kind: coord.CallHead, Tenant: tenant, Key: key})
+	call := c.do(&coord.Call{Kind: coord.CallHead, Keyspace: tenant, Key: key})
 	if call.Err != nil {
 		c.t.Fatalf("head of key %.40q: %v", key, call.Err)
 	}
@@ -142,7 +142,7 @@ func (c *replicaCase) head(tenant, key string) coord.Head {
 
 func (c *replicaCase) read(tenant, key string) coord.Version {
 	c.t.Helper()
-	call := c.do(&coord.Call{Kind: coord.CallRead, Tenant: tenant, Key: key})
+	call := c.do(&coord.Call{Kind: coord.CallRead, Keyspace: tenant, Key: key})
 	if call.Err != nil {
 		c.t.Fatalf("read of key %.40q: %v", key, call.Err)
 	}
@@ -195,7 +195,7 @@ func (c *replicaCase) wantHeld(got coord.Head, want coord.Version) {
 
 func (c *replicaCase) refused(call *coord.Call) {
 	c.t.Helper()
-	if !errors.Is(call.Err, coord.ErrReplicaRefused) {
+	if !errors.Is(call.Err, coord.ErrReplicaRejected) {
 		c.t.Errorf("got error %v, want one that wraps ErrReplicaRefused", call.Err)
 	}
 }
@@ -203,7 +203,7 @@ func (c *replicaCase) refused(call *coord.Call) {
 func farAheadRefused(c *replicaCase) {
 	c.open()
 	far := version(now()+int64(c.suite.MaxClockOffset+time.Hour), "c1", "far")
-	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "k", Version: far}))
+	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: far}))
 	c.holds("t", "k", coord.Version{})
 	near := version(now()+int64(c.suite.MaxClockOffset/2), "c1", "near")
 	c.wantHeld(c.apply("t", "k", near), near)
@@ -211,7 +211,7 @@ func farAheadRefused(c *replicaCase) {
 
 func (c *replicaCase) repair(key string, v coord.Version) {
 	c.t.Helper()
-	call := c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Tenant: "t", Key: key, Version: v})
+	call := c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: key, Version: v})
 	if call.Err != nil {
 		c.t.Fatalf("repair: %v", call.Err)
 	}
@@ -233,7 +233,7 @@ func justAboveAccepted(c *replicaCase) {
 	c.wantHeld(c.apply("t", "k", above), above)
 	c.holds("t", "k", above)
 	tooFar := version(far+int64(time.Minute), "c2", "far above")
-	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "k", Version: tooFar}))
+	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
 	c.holds("t", "k", above)
 }
 
@@ -250,7 +250,7 @@ func malformedRefused(c *replicaCase) {
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)
-		c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Tenant: "t", Key: "k", Version: v}))
+		c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
 		c.holds("t", "k", held)
 	}
 }
@@ -260,14 +260,14 @@ func deadlinePassed(c *replicaCase) {
 	past := time.Now().Add(-time.Second)
 	for _, kind := range []coord.CallKind{coord.CallRead, coord.CallApply} {
 		call := c.do(&coord.Call{
-			Kind: kind, Intent: coord.IntentWrite, Tenant: "t", Key: "k", Version: version(now(), "c1", "late"), Deadline: past,
+			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: version(now(), "c1", "late"), Deadline: past,
 		})
 		if call.Err == nil {
 			c.t.Errorf("%s: answered after its deadline", kind)
-		} else if !errors.Is(call.Err, coord.ErrReplicaRefused) && !errors.Is(call.Err, coord.ErrReplicaUnavailable) {
+		} else if !errors.Is(call.Err, coord.ErrReplicaRejected) && !errors.Is(call.Err, coord.ErrReplicaUnavailable) {
 			c.t.Errorf("%s: got error %v, want ErrReplicaRefused or ErrReplicaUnavailable", kind, call.Err)
 		}
-		if errors.Is(call.Err, coord.ErrReplicaRefused) {
+		if errors.Is(call.Err, coord.ErrReplicaRejected) {
 			c.holds("t", "k", coord.Version{})
 		}
 	}
@@ -286,10 +286,10 @@ func fullQueue(c *replicaCase) {
 		token := ring.KeyToken("t", key)
 		deadline := time.Now().Add(answerTimeout)
 		c.r.Do(&coord.Call{
-			Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: key, Token: token,
+			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: token,
 			Deadline: deadline, Version: version(at, "c1", key), Caller: done,
 		})
-		c.r.Do(&coord.Call{Kind: coord.CallRead, Tenant: "t", Key: key, Token: token, Deadline: deadline, Caller: done})
+		c.r.Do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: token, Deadline: deadline, Caller: done})
 	}
 	refused := map[coord.CallKind][]string{}
 	answered := map[coord.CallKind]int{}
@@ -297,7 +297,7 @@ func fullQueue(c *replicaCase) {
 		switch call := <-done; {
 		case call.Err == nil:
 			answered[call.Kind]++
-		case errors.Is(call.Err, coord.ErrReplicaRefused):
+		case errors.Is(call.Err, coord.ErrReplicaRejected):
 			refused[call.Kind] = append(refused[call.Kind], call.Key)
 		default:
 			c.t.Fatalf("%s: got error %v, want ErrReplicaRefused", call.Kind, call.Err)

@@ -50,7 +50,7 @@ func generationRises(c *replicaCase) {
 	c.apply("t", "k", version(at, "c1", "v"))
 	c.advance(1, 0, 2)
 	c.advance(2, 0, 2)
-	if call := c.do(&coord.Call{Kind: coord.CallDrop, Tenant: "t", Key: "k", Version: version(at, "c1", "")}); call.Err != nil {
+	if call := c.do(&coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: version(at, "c1", "")}); call.Err != nil {
 		c.t.Fatal(call.Err)
 	}
 	c.advance(2, 0, 3)
@@ -85,7 +85,7 @@ func olderDisk(c *replicaCase) {
 	if _, err := c.r.Scan(context.Background(), coord.ScanRequest{Generation: 4, Span: ring.Everything(), Limit: 1}); err == nil {
 		c.t.Error("a scan was answered")
 	}
-	if _, err := c.r.Floors(context.Background(), 0, 4, []coord.RangeFloor{{Range: 1, Timestamp: 1}}); err == nil {
+	if _, err := c.r.LowWaterMarks(context.Background(), 0, 4, []coord.LowWaterMark{{Range: 1, Timestamp: 1}}); err == nil {
 		c.t.Error("a floor was raised")
 	}
 	if _, err := c.r.Advance(context.Background(), 4, 9); err == nil {
@@ -104,7 +104,7 @@ func clearOlder(c *replicaCase) {
 	for _, key := range held {
 		c.apply("t", key, version(at, "c1", "v"))
 	}
-	c.floors([]coord.RangeFloor{{Range: 5, Timestamp: 5}}, coord.RangeFloor{Range: 5, Timestamp: 5})
+	c.floors([]coord.LowWaterMark{{Range: 5, Timestamp: 5}}, coord.LowWaterMark{Range: 5, Timestamp: 5})
 	c.adopt(4, []byte("four"))
 	c.advance(0, 3, 3)
 	before := c.describe()
@@ -127,7 +127,7 @@ func clearOlder(c *replicaCase) {
 			c.t.Errorf("after a clear: got %+v", d)
 		}
 		c.floors(nil)
-		sums, err := c.r.Sums(context.Background(), coord.SumRequest{Spans: []ring.Span{ring.Everything()}})
+		sums, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil || len(sums) != 1 || len(sums[0]) != 0 {
 			c.t.Errorf("after a clear: got sums %v, error %v", sums, err)
 		}

@@ -12,7 +12,7 @@ import (
 
 func (c *replicaCase) drop(tenant, key string, h coord.Head) *coord.Call {
 	c.t.Helper()
-	call := c.do(&coord.Call{Kind: coord.CallDrop, Tenant: tenant, Key: key, Version: coord.Version{Head: h}})
+	call := c.do(&coord.Call{Kind: coord.CallDrop, Keyspace: tenant, Key: key, Version: coord.Version{Head: h}})
 	if call.Err != nil {
 		c.t.Fatalf("drop %s of key %.40q: %v", &h, key, call.Err)
 	}
@@ -23,9 +23,9 @@ func (c *replicaCase) drop(tenant, key string, h coord.Head) *coord.Call {
 func (c *replicaCase) floorOf(tenant, key string, want int64) {
 	c.t.Helper()
 	for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
-		call := c.do(&coord.Call{Kind: kind, Tenant: tenant, Key: key})
-		if call.Err != nil || call.Floor != want {
-			c.t.Errorf("%s of key %q: floor %d and error %v, want %d", kind, key, call.Floor, call.Err, want)
+		call := c.do(&coord.Call{Kind: kind, Keyspace: tenant, Key: key})
+		if call.Err != nil || call.LowWaterMark != want {
+			c.t.Errorf("%s of key %q: floor %d and error %v, want %d", kind, key, call.LowWaterMark, call.Err, want)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func dropFloor(c *replicaCase) {
 	// A key in another range has no floor.
 	for i := 0; ; i++ {
 		key := fmt.Sprint("other", i)
-		if coord.OwedRange(ring.KeyToken("t", key)) != coord.OwedRange(ring.KeyToken("t", "k")) {
+		if coord.RangeOf(ring.KeyToken("t", key)) != coord.RangeOf(ring.KeyToken("t", "k")) {
 			c.floorOf("t", key, 0)
 			return
 		}
@@ -134,7 +134,7 @@ func aboveFloor(c *replicaCase) {
 	c.repair("k", gone)
 	c.drop("t", "k", gone.Head)
 	tooFar := version(gone.Timestamp+int64(time.Minute), "c2", "far above")
-	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "k", Version: tooFar}))
+	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
 	c.holds("t", "k", coord.Version{})
 	above := version(gone.Timestamp+1, "c2", "just above")
 	c.wantHeld(c.apply("t", "k", above), above)
@@ -159,19 +159,19 @@ func floorKept(c *replicaCase) {
 }
 
 // floors checks all floors after raising some.
-func (c *replicaCase) floors(raise []coord.RangeFloor, want ...coord.RangeFloor) {
+func (c *replicaCase) floors(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
 	c.t.Helper()
-	got, err := c.r.Floors(context.Background(), 0, 0, raise)
+	got, err := c.r.LowWaterMarks(context.Background(), 0, 0, raise)
 	if err != nil {
 		c.t.Fatalf("raise floors %v: %v", raise, err)
 	}
-	slices.SortFunc(want, func(f, g coord.RangeFloor) int { return int(f.Range) - int(g.Range) })
+	slices.SortFunc(want, func(f, g coord.LowWaterMark) int { return int(f.Range) - int(g.Range) })
 	if !slices.Equal(got, want) {
 		c.t.Errorf("after raising %v the floors are %v, want %v", raise, got, want)
 	}
 }
 
-func floorRange(key string) uint16 { return coord.OwedRange(ring.KeyToken("t", key)) }
+func floorRange(key string) uint16 { return coord.RangeOf(ring.KeyToken("t", key)) }
 
 func floorsRaised(c *replicaCase) {
 	c.open()
@@ -179,18 +179,18 @@ func floorsRaised(c *replicaCase) {
 	gone := deletion(now(), "c1")
 	c.apply("t", "k", gone)
 	c.drop("t", "k", gone.Head)
-	own := coord.RangeFloor{Range: floorRange("k"), Timestamp: gone.Timestamp}
+	own := coord.LowWaterMark{Range: floorRange("k"), Timestamp: gone.Timestamp}
 	c.floors(nil, own)
-	other := coord.RangeFloor{Range: own.Range ^ 1, Timestamp: 7}
-	c.floors([]coord.RangeFloor{{Range: own.Range, Timestamp: own.Timestamp - 1}, other}, own, other)
+	other := coord.LowWaterMark{Range: own.Range ^ 1, Timestamp: 7}
+	c.floors([]coord.LowWaterMark{{Range: own.Range, Timestamp: own.Timestamp - 1}, other}, own, other)
 	c.floorOf("t", "k", own.Timestamp)
 	own.Timestamp, other.Timestamp = own.Timestamp+5, 8
-	c.floors([]coord.RangeFloor{own, other}, own, other)
+	c.floors([]coord.LowWaterMark{own, other}, own, other)
 	c.floorOf("t", "k", own.Timestamp)
 	// Raise the floors of all ranges.
-	all := make([]coord.RangeFloor, 1<<coord.OwedRangeBits)
+	all := make([]coord.LowWaterMark, 1<<coord.RangeBits)
 	for i := range all {
-		all[i] = coord.RangeFloor{Range: uint16(i), Timestamp: own.Timestamp + int64(i)}
+		all[i] = coord.LowWaterMark{Range: uint16(i), Timestamp: own.Timestamp + int64(i)}
 	}
 	c.floors(all, all...)
 	c.floors(nil, all...)
@@ -202,7 +202,7 @@ func raisedKept(c *replicaCase) {
 		c.t.Fatal("the suite needs Reopen")
 	}
 	c.open()
-	raise := []coord.RangeFloor{{Range: floorRange("k"), Timestamp: now()}}
+	raise := []coord.LowWaterMark{{Range: floorRange("k"), Timestamp: now()}}
 	c.floors(raise, raise...)
 	c.r = c.suite.Reopen(c.t, c.r)
 	c.floors(nil, raise...)
@@ -211,8 +211,8 @@ func raisedKept(c *replicaCase) {
 
 func floorsMalformed(c *replicaCase) {
 	c.open()
-	for _, f := range []coord.RangeFloor{{Range: 1 << coord.OwedRangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1}} {
-		if _, err := c.r.Floors(context.Background(), 0, 0, []coord.RangeFloor{{Range: 3, Timestamp: 3}, f}); err == nil {
+	for _, f := range []coord.LowWaterMark{{Range: 1 << coord.RangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1}} {
+		if _, err := c.r.LowWaterMarks(context.Background(), 0, 0, []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f}); err == nil {
 			c.t.Errorf("floor %d of range %d was accepted", f.Timestamp, f.Range)
 		}
 	}
@@ -243,7 +243,7 @@ func expiryMalformed(c *replicaCase) {
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)
-		c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Tenant: "t", Key: "k", Version: v}))
+		c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
 		c.holds("t", "k", coord.Version{})
 	}
 }

@@ -33,7 +33,7 @@ var promiseCases = []struct {
 
 func (c *replicaCase) prepare(key string, timestamp int64, writer string, hold time.Duration) *coord.Call {
 	c.t.Helper()
-	return c.do(&coord.Call{Kind: coord.CallPrepare, Tenant: "t", Key: key, Version: version(timestamp, writer, ""), Hold: hold})
+	return c.do(&coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: key, Version: version(timestamp, writer, ""), Hold: hold})
 }
 
 func (c *replicaCase) promised(key string, timestamp int64, writer string) coord.Version {
@@ -45,10 +45,10 @@ func (c *replicaCase) promised(key string, timestamp int64, writer string) coord
 	return call.Held
 }
 
-func (c *replicaCase) outbid(call *coord.Call) *coord.OutbidError {
+func (c *replicaCase) outbid(call *coord.Call) *coord.PreemptedError {
 	c.t.Helper()
-	refusal := (*coord.OutbidError)(nil)
-	if !errors.As(call.Err, &refusal) || !errors.Is(call.Err, coord.ErrReplicaRefused) {
+	refusal := (*coord.PreemptedError)(nil)
+	if !errors.As(call.Err, &refusal) || !errors.Is(call.Err, coord.ErrReplicaRejected) {
 		c.t.Fatalf("%s of %s: error %v, want an outbid one", call.Kind, &call.Version.Head, call.Err)
 	}
 	return refusal
@@ -56,7 +56,7 @@ func (c *replicaCase) outbid(call *coord.Call) *coord.OutbidError {
 
 func (c *replicaCase) send(intent coord.Intent, key string, v coord.Version) *coord.Call {
 	c.t.Helper()
-	return c.do(&coord.Call{Kind: coord.CallApply, Intent: intent, Tenant: "t", Key: key, Version: v})
+	return c.do(&coord.Call{Kind: coord.CallApply, Intent: intent, Keyspace: "t", Key: key, Version: v})
 }
 
 // changed returns a conditional version that replaces v.
@@ -99,8 +99,8 @@ func prepareSeesApplies(c *replicaCase) {
 		v := version(now(), "c1", "value")
 		applied, prepared := make(answers, 1), make(answers, 1)
 		deadline := time.Now().Add(answerTimeout)
-		c.r.Do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "k", Version: v, Deadline: deadline, Caller: applied})
-		c.r.Do(&coord.Call{Kind: coord.CallPrepare, Tenant: "t", Key: "k", Version: version(now(), "c2", ""), Deadline: deadline, Caller: prepared})
+		c.r.Do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v, Deadline: deadline, Caller: applied})
+		c.r.Do(&coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: "k", Version: version(now(), "c2", ""), Deadline: deadline, Caller: prepared})
 		first, second := <-applied, <-prepared
 		if first.Err != nil || second.Err != nil {
 			c.t.Fatal(first.Err, second.Err)
@@ -173,8 +173,8 @@ func floorIncludesPromise(c *replicaCase) {
 	c.apply("t", "k", version(at-10, "c1", "value"))
 	c.promised("k", at, "c2")
 	for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
-		if call := c.do(&coord.Call{Kind: kind, Tenant: "t", Key: "k"}); call.Err != nil || call.Floor < at {
-			c.t.Errorf("%s: floor %d, error %v, want at least %d", kind, call.Floor, call.Err, at)
+		if call := c.do(&coord.Call{Kind: kind, Keyspace: "t", Key: "k"}); call.Err != nil || call.LowWaterMark < at {
+			c.t.Errorf("%s: floor %d, error %v, want at least %d", kind, call.LowWaterMark, call.Err, at)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func busyUntilReleased(c *replicaCase) {
 		}
 	}
 	c.apply("t", "k", version(at+1, "c2", "plain")) // plain writes are not held up
-	c.do(&coord.Call{Kind: coord.CallRelease, Tenant: "t", Key: "k", Version: version(at, "c1", "")})
+	c.do(&coord.Call{Kind: coord.CallRelease, Keyspace: "t", Key: "k", Version: version(at, "c1", "")})
 	c.promised("k", at+2, "c2")
 
 	if call := c.prepare("k", at+3, "c1", time.Hour); call.Err != nil {
@@ -248,11 +248,11 @@ func repairKeepsPromise(c *replicaCase) {
 func promiseFarAhead(c *replicaCase) {
 	c.open()
 	far := now() + int64(c.suite.MaxClockOffset+time.Hour)
-	if call := c.prepare("k", far, "c2", 0); !errors.Is(call.Err, coord.ErrReplicaRefused) {
+	if call := c.prepare("k", far, "c2", 0); !errors.Is(call.Err, coord.ErrReplicaRejected) {
 		c.t.Fatalf("a ballot from a broken clock: %v", call.Err)
 	}
 	for _, key := range []string{"k", "changed"} {
-		if call := c.do(&coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Tenant: "t", Key: key, Version: version(far, "c2", "")}); call.Err != nil {
+		if call := c.do(&coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: "t", Key: key, Version: version(far, "c2", "")}); call.Err != nil {
 			c.t.Fatal(call.Err)
 		}
 	}
@@ -283,7 +283,7 @@ func promisesMove(c *replicaCase) {
 	if err := c.r.Adopt(context.Background(), 2, nil); err != nil { // a change of the ring begins
 		c.t.Fatal(err)
 	}
-	floors, err := c.r.Floors(context.Background(), 2, 0, nil)
+	floors, err := c.r.LowWaterMarks(context.Background(), 2, 0, nil)
 	if err != nil || len(floors) == 0 {
 		c.t.Fatalf("floors %v, error %v", floors, err)
 	}
@@ -293,7 +293,7 @@ func promisesMove(c *replicaCase) {
 		}
 	}
 	c.open() // a node that has promised nothing
-	if _, err := c.r.Floors(context.Background(), 0, 0, floors); err != nil {
+	if _, err := c.r.LowWaterMarks(context.Background(), 0, 0, floors); err != nil {
 		c.t.Fatal(err)
 	}
 	c.outbid(c.prepare("k", at-1, "c1", 0))
@@ -304,7 +304,7 @@ func promisesMove(c *replicaCase) {
 func historyKept(c *replicaCase) {
 	c.open()
 	v := version(now(), "c1", "value")
-	for i := range coord.MaxEdits + 2 {
+	for i := range coord.MaxUpdates + 2 {
 		v = changed(v, now(), "c2", "value")
 		if i%2 == 0 {
 			v.Expires = time.Now().Add(time.Hour).UnixNano()
@@ -315,7 +315,7 @@ func historyKept(c *replicaCase) {
 	}
 	for range 2 {
 		got := c.read("t", "k")
-		if got.History == nil || got.Change() != v.Change() || got.Fate(&v.Head) != coord.FateApplied || len(got.History.Edits) != coord.MaxEdits ||
+		if got.History == nil || got.Change() != v.Change() || got.Fate(&v.Head) != coord.FateApplied || len(got.History.Updates) != coord.MaxUpdates ||
 			got.History.Plain != v.History.Plain || got.Expires != v.Expires {
 			c.t.Errorf("got %+v, want %+v", got.History, v.History)
 		}

@@ -24,9 +24,9 @@ func (c *replicaCase) fill(tenant, prefix string, n int) []coord.Position {
 		if i%3 == 0 {
 			v = deletion(at+int64(i), "c1")
 		}
-		positions[i] = coord.Position{Token: ring.KeyToken(tenant, key), Tenant: tenant, Key: key}
+		positions[i] = coord.Position{Token: ring.KeyToken(tenant, key), Keyspace: tenant, Key: key}
 		c.r.Do(&coord.Call{
-			Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: tenant, Key: key,
+			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: tenant, Key: key,
 			Token: positions[i].Token, Deadline: time.Now().Add(answerTimeout), Version: v, Caller: done,
 		})
 	}
@@ -43,7 +43,7 @@ func (c *replicaCase) fill(tenant, prefix string, n int) []coord.Position {
 func (c *replicaCase) scan(tenant, prefix string, limit int) []coord.Position {
 	c.t.Helper()
 	var positions []coord.Position
-	req := coord.ScanRequest{Span: ring.Everything(), Tenant: tenant, Prefix: prefix, Limit: limit}
+	req := coord.ScanRequest{Span: ring.Everything(), Keyspace: tenant, Prefix: prefix, Limit: limit}
 	for {
 		page, err := c.r.Scan(context.Background(), req)
 		if err != nil {
@@ -54,7 +54,7 @@ func (c *replicaCase) scan(tenant, prefix string, limit int) []coord.Position {
 		}
 		for _, item := range page.Items {
 			positions = append(positions, item.Position)
-			if held := c.head(item.Position.Tenant, item.Position.Key); !sameHead(held, item.Head) {
+			if held := c.head(item.Position.Keyspace, item.Position.Key); !sameHead(held, item.Head) {
 				c.t.Errorf("scan: key %q has %s, its head is %s", item.Position.Key, &item.Head, &held)
 			}
 		}
@@ -106,7 +106,7 @@ func scanCancelled(c *replicaCase) {
 	c.fill("t", "key", 1000)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if page, err := c.r.Scan(ctx, coord.ScanRequest{Span: ring.Everything(), Tenant: "t", Limit: 1000}); err == nil && len(page.Items) == 0 {
+	if page, err := c.r.Scan(ctx, coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1000}); err == nil && len(page.Items) == 0 {
 		c.t.Error("a cancelled scan returned an empty page and no error")
 	}
 }
@@ -120,7 +120,7 @@ func scanSince(c *replicaCase) {
 	}
 	scan := func(since coord.Moment, unchanged bool) (found map[string]bool, end coord.Moment) {
 		c.t.Helper()
-		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Tenant: "t", Since: since, Unchanged: unchanged, Limit: 100})
+		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Since: since, Unchanged: unchanged, Limit: 100})
 		if err != nil || page.Next != nil {
 			c.t.Fatalf("scan: %+v, error %v", page, err)
 		}

@@ -23,11 +23,11 @@ func scanSpan(c *replicaCase) {
 		for _, tenant := range []string{"", "u"} {
 			var want, got []coord.Position
 			for _, p := range all {
-				if span.Contains(p.Token) && (tenant == "" || p.Tenant == tenant) {
+				if span.Contains(p.Token) && (tenant == "" || p.Keyspace == tenant) {
 					want = append(want, p)
 				}
 			}
-			for req := (coord.ScanRequest{Span: span, Tenant: tenant, Limit: 9}); ; {
+			for req := (coord.ScanRequest{Span: span, Keyspace: tenant, Limit: 9}); ; {
 				page, err := c.r.Scan(context.Background(), req)
 				if err != nil {
 					c.t.Fatal(err)
@@ -95,9 +95,9 @@ func scanDead(c *replicaCase) {
 // wantSums compares the checksums of spans with the result of a scan.
 func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
 	c.t.Helper()
-	var got []coord.SpanSums
+	var got []coord.SpanChecksums
 	for len(got) < len(spans) {
-		some, err := c.r.Sums(context.Background(), coord.SumRequest{Spans: spans[len(got):], Keyspace: keyspace})
+		some, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: spans[len(got):], Keyspace: keyspace})
 		if err != nil || len(some) == 0 {
 			c.t.Fatalf("got sums of %d spans, error %v", len(some), err)
 		}
@@ -111,11 +111,11 @@ func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
 		c.t.Fatalf("scan: error %v, next %v", err, page.Next)
 	}
 	for i, span := range spans {
-		want := map[string]coord.KeyspaceSum{}
+		want := map[string]coord.KeyspaceChecksum{}
 		for _, item := range page.Items {
-			if p := item.Position; span.Contains(p.Token) && (keyspace == "" || p.Tenant == keyspace) {
-				s := want[p.Tenant]
-				want[p.Tenant] = coord.KeyspaceSum{Keyspace: p.Tenant, Keys: s.Keys + 1, Sum: s.Sum ^ coord.VersionSum(p.Key, &item.Head)}
+			if p := item.Position; span.Contains(p.Token) && (keyspace == "" || p.Keyspace == keyspace) {
+				s := want[p.Keyspace]
+				want[p.Keyspace] = coord.KeyspaceChecksum{Keyspace: p.Keyspace, Keys: s.Keys + 1, Checksum: s.Checksum ^ coord.VersionChecksum(p.Key, &item.Head)}
 			}
 		}
 		for _, s := range got[i] {
@@ -123,7 +123,7 @@ func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
 				c.t.Errorf("span %x, keyspace %q: got %+v, want %+v", span, s.Keyspace, s, want[s.Keyspace])
 			}
 		}
-		if !slices.IsSortedFunc(got[i], func(a, b coord.KeyspaceSum) int { return strings.Compare(a.Keyspace, b.Keyspace) }) {
+		if !slices.IsSortedFunc(got[i], func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) }) {
 			c.t.Errorf("span %x: the sums are not sorted by keyspace", span)
 		}
 		if len(got[i]) != len(want) {
@@ -143,7 +143,7 @@ func sumsOfManyKeyspaces(c *replicaCase) {
 	for i := range 40 {
 		c.fill(strconv.Itoa(i), "key", 1)
 	}
-	c.wantSums(slices.Repeat([]ring.Span{ring.Everything()}, coord.MaxSumSpans/2), "")
+	c.wantSums(slices.Repeat([]ring.Span{ring.Everything()}, coord.MaxChecksumSpans/2), "")
 }
 
 func sumsOfHeld(c *replicaCase) {
@@ -155,21 +155,21 @@ func sumsOfHeld(c *replicaCase) {
 	c.wantSums(spans, "t")
 	c.wantSums(spans, "nobody")
 	for i, p := range positions[:40] {
-		held := c.head(p.Tenant, p.Key)
+		held := c.head(p.Keyspace, p.Key)
 		if i%2 == 0 {
-			c.drop(p.Tenant, p.Key, held)
+			c.drop(p.Keyspace, p.Key, held)
 		} else {
-			c.apply(p.Tenant, p.Key, version(held.Timestamp+1000, "c2", "changed"))
+			c.apply(p.Keyspace, p.Key, version(held.Timestamp+1000, "c2", "changed"))
 		}
 	}
 	c.wantSums(spans, "")
-	if _, err := c.r.Sums(context.Background(), coord.SumRequest{Spans: make([]ring.Span, coord.MaxSumSpans+1)}); err == nil {
-		c.t.Errorf("more than %d spans were accepted", coord.MaxSumSpans)
+	if _, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: make([]ring.Span, coord.MaxChecksumSpans+1)}); err == nil {
+		c.t.Errorf("more than %d spans were accepted", coord.MaxChecksumSpans)
 	}
 }
 
 func sumsEqual(c *replicaCase) {
-	sums := func(forwards bool) coord.SpanSums {
+	sums := func(forwards bool) coord.SpanChecksums {
 		c.open()
 		for i := range 50 {
 			if !forwards {
@@ -181,7 +181,7 @@ func sumsEqual(c *replicaCase) {
 			}
 			c.apply("t", key, version(at, "c1", "value"))
 		}
-		got, err := c.r.Sums(context.Background(), coord.SumRequest{Spans: []ring.Span{ring.Everything()}})
+		got, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -192,7 +192,7 @@ func sumsEqual(c *replicaCase) {
 		c.t.Errorf("got %+v and %+v, want the same of 50 keys", one, other)
 	}
 	c.apply("t", "k7", version(1_700_000_000_000_001_000, "c1", "value"))
-	got, err := c.r.Sums(context.Background(), coord.SumRequest{Spans: []ring.Span{ring.Everything()}})
+	got, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 	if err != nil || slices.Equal(got[0], one) {
 		c.t.Errorf("after another write: %+v and error %v, want another sum", got, err)
 	}

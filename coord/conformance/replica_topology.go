@@ -53,7 +53,7 @@ func (c *replicaCase) wantStale(err error, epoch uint64) {
 	if !errors.As(err, &stale) || stale.Epoch != epoch {
 		c.t.Errorf("got error %v, want that the replica knows epoch %d", err, epoch)
 	}
-	if !errors.Is(err, coord.ErrReplicaRefused) {
+	if !errors.Is(err, coord.ErrReplicaRejected) {
 		c.t.Errorf("got error %v, want one that wraps ErrReplicaRefused", err)
 	}
 }
@@ -78,11 +78,11 @@ func (c *replicaCase) describe() coord.NodeDescription {
 func callsAt(epoch uint64) []*coord.Call {
 	key := fmt.Sprint("at", epoch)
 	return []*coord.Call{
-		{Kind: coord.CallHead, Tenant: "t", Key: key, Epoch: epoch},
-		{Kind: coord.CallRead, Tenant: "t", Key: key, Epoch: epoch},
-		{Kind: coord.CallDrop, Tenant: "t", Key: key, Epoch: epoch, Version: version(now(), "c1", "")},
-		{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: key + "w", Epoch: epoch, Version: version(now(), "c1", "v")},
-		{Kind: coord.CallApply, Intent: coord.IntentRepair, Tenant: "t", Key: key + "r", Epoch: epoch, Version: version(now(), "c1", "v")},
+		{Kind: coord.CallHead, Keyspace: "t", Key: key, Epoch: epoch},
+		{Kind: coord.CallRead, Keyspace: "t", Key: key, Epoch: epoch},
+		{Kind: coord.CallDrop, Keyspace: "t", Key: key, Epoch: epoch, Version: version(now(), "c1", "")},
+		{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key + "w", Epoch: epoch, Version: version(now(), "c1", "v")},
+		{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: key + "r", Epoch: epoch, Version: version(now(), "c1", "v")},
 	}
 }
 
@@ -108,7 +108,7 @@ func epochOfCalls(c *replicaCase) {
 			c.wantStale(call.Err, at)
 			c.holds("t", call.Key, coord.Version{})
 		}
-		lower := c.do(&coord.Call{Kind: coord.CallHead, Tenant: "t", Key: "cached", Epoch: at - 1})
+		lower := c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: "cached", Epoch: at - 1})
 		c.wantStale(lower.Err, at)
 	}
 }
@@ -132,7 +132,7 @@ func epochKept(c *replicaCase) {
 	want(3, "three")
 	c.r = c.suite.Reopen(c.t, c.r)
 	want(3, "three")
-	if call := c.do(&coord.Call{Kind: coord.CallHead, Tenant: "t", Key: "k", Epoch: 5}); call.Err != nil {
+	if call := c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: "k", Epoch: 5}); call.Err != nil {
 		c.t.Fatal(call.Err)
 	}
 	want(5, "three")
@@ -173,7 +173,7 @@ func epochFence(c *replicaCase) {
 		done := make(answers, writers)
 		for w := range writers {
 			c.r.Do(&coord.Call{
-				Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: key, Token: ring.KeyToken("t", key),
+				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
 				Epoch: round, Deadline: time.Now().Add(answerTimeout), Version: version(at+int64(w), "c1", "v"), Caller: done,
 			})
 		}
@@ -181,7 +181,7 @@ func epochFence(c *replicaCase) {
 		if round%2 == 0 {
 			kind = coord.CallRead
 		}
-		fence := c.do(&coord.Call{Kind: kind, Tenant: "t", Key: key, Epoch: round + 1})
+		fence := c.do(&coord.Call{Kind: kind, Keyspace: "t", Key: key, Epoch: round + 1})
 		if fence.Err != nil {
 			c.t.Fatalf("%s at epoch %d: %v", kind, round+1, fence.Err)
 		}
@@ -207,7 +207,7 @@ func epochFence(c *replicaCase) {
 func (c *replicaCase) heard() (incarnation uint64, clock time.Duration) {
 	c.t.Helper()
 	for deadline := time.Now().Add(answerTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
-		if heard := c.r.Heard(); heard.Incarnation != 0 {
+		if heard := c.r.Heartbeat(); heard.Incarnation != 0 {
 			return heard.Incarnation, heard.Clock
 		}
 	}
@@ -225,9 +225,9 @@ func otherIncarnation(c *replicaCase) {
 	incarnation, clock := c.heard()
 	mutations := func() []*coord.Call {
 		return []*coord.Call{
-			{Kind: coord.CallApply, Intent: coord.IntentRepair, Tenant: "t", Key: "k", Version: v, Incarnation: incarnation, Heard: clock},
-			{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "k", Version: v, Incarnation: incarnation, Heard: clock},
-			{Kind: coord.CallDrop, Tenant: "t", Key: "held", Version: v, Incarnation: incarnation, Heard: clock},
+			{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v, Incarnation: incarnation, NodeClock: clock},
+			{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v, Incarnation: incarnation, NodeClock: clock},
+			{Kind: coord.CallDrop, Keyspace: "t", Key: "held", Version: v, Incarnation: incarnation, NodeClock: clock},
 		}
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
@@ -275,15 +275,15 @@ func epochOfScans(c *replicaCase) {
 		return err
 	}
 	sum := func(epoch uint64) error {
-		_, err := c.r.Sums(context.Background(), coord.SumRequest{Epoch: epoch, Spans: []ring.Span{ring.Everything()}})
+		_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Epoch: epoch, Spans: []ring.Span{ring.Everything()}})
 		return err
 	}
 	floors := func(epoch uint64) error {
-		_, err := c.r.Floors(context.Background(), epoch, 0, nil)
+		_, err := c.r.LowWaterMarks(context.Background(), epoch, 0, nil)
 		return err
 	}
 	raise := func(epoch uint64) error {
-		_, err := c.r.Floors(context.Background(), epoch, 0, []coord.RangeFloor{{Range: 1, Timestamp: int64(epoch) + 1}})
+		_, err := c.r.LowWaterMarks(context.Background(), epoch, 0, []coord.LowWaterMark{{Range: 1, Timestamp: int64(epoch) + 1}})
 		return err
 	}
 	at := uint64(1)

@@ -208,7 +208,7 @@ func concurrentApplies(c *replicaCase) {
 			for i := range writes {
 				v := version(at+int64(i*writers+w), fmt.Sprint("c", w), fmt.Sprint(i, "/", w))
 				c.r.Do(&coord.Call{
-					Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: "k",
+					Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",
 					Token: ring.KeyToken("t", "k"), Deadline: time.Now().Add(answerTimeout), Version: v, Caller: done,
 				})
 			}
@@ -252,7 +252,7 @@ func readsNeverFall(c *replicaCase) {
 				}
 				key := fmt.Sprint("k", k)
 				c.r.Do(&coord.Call{
-					Kind: kind, Tenant: "t", Key: key, Token: ring.KeyToken("t", key),
+					Kind: kind, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
 					Deadline: time.Now().Add(answerTimeout), Caller: done,
 				})
 				call := <-done

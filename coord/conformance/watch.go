@@ -12,7 +12,7 @@ import (
 
 // watching is a running Watch.
 type watching struct {
-	changes chan coord.Change // without those that only report Lost
+	changes chan coord.MetadataEvent // without those that only report Lost
 	stop    context.CancelFunc
 	ended   chan struct{}
 }
@@ -26,11 +26,11 @@ func watch(t *testing.T, m *metadataTest, h coord.Metadata) *watching {
 		return nil
 	}
 	ctx, stop := context.WithCancel(m.ctx)
-	w := &watching{changes: make(chan coord.Change, 1000), stop: stop, ended: make(chan struct{})}
+	w := &watching{changes: make(chan coord.MetadataEvent, 1000), stop: stop, ended: make(chan struct{})}
 	var inside atomic.Int32
 	go func() {
 		defer close(w.ended)
-		watcher.Watch(ctx, func(c coord.Change) {
+		watcher.Watch(ctx, func(c coord.MetadataEvent) {
 			if inside.Add(1) != 1 {
 				t.Error("two changes are told at once")
 			}
@@ -63,7 +63,7 @@ func watch(t *testing.T, m *metadataTest, h coord.Metadata) *watching {
 }
 
 // want waits for changes, in any order.
-func (w *watching) want(t *testing.T, what string, want ...coord.Change) {
+func (w *watching) want(t *testing.T, what string, want ...coord.MetadataEvent) {
 	t.Helper()
 	late := time.NewTimer(patience)
 	defer late.Stop()
@@ -88,10 +88,10 @@ func watchChanges(t *testing.T, m *metadataTest) {
 	if own == nil {
 		return
 	}
-	tenant, topology := []coord.Change{{Tenant: "shop"}}, []coord.Change{{Topology: true}}
+	tenant, topology := []coord.MetadataEvent{{Tenant: "shop"}}, []coord.MetadataEvent{{Topology: true}}
 	type action struct {
 		what string
-		want []coord.Change
+		want []coord.MetadataEvent
 		do   func() error
 	}
 	version := uint64(0)
@@ -107,12 +107,12 @@ func watchChanges(t *testing.T, m *metadataTest) {
 		{"create a tenant", tenant, func() error { _, err := a.CreateTenant(m.ctx, "shop", 3, 0); return err }},
 		{"add a node", topology, set(func(s *coord.TopologyStep) { s.Next.Nodes = []coord.StorageNode{member("x")} })},
 		{"change nothing but the version", topology, set(func(s *coord.TopologyStep) { s.Next.Epoch-- })},
-		{"resize the tenant", []coord.Change{topology[0], tenant[0]}, set(func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: "shop", ReplicationFactor: 5} })},
+		{"resize the tenant", []coord.MetadataEvent{topology[0], tenant[0]}, set(func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: "shop", ReplicationFactor: 5} })},
 		{"delete it", tenant, func() error { return a.DeleteTenant(m.ctx, "shop") }},
 		{"resize it when it is gone", topology, set(func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: "shop", ReplicationFactor: 3} })},
 	}
 	for _, id := range sortedOddIDs(t) {
-		steps = append(steps, action{"create tenant " + id, []coord.Change{{Tenant: id}}, func() error { _, err := a.CreateTenant(m.ctx, id, 3, 0); return err }})
+		steps = append(steps, action{"create tenant " + id, []coord.MetadataEvent{{Tenant: id}}, func() error { _, err := a.CreateTenant(m.ctx, id, 3, 0); return err }})
 	}
 	for _, step := range steps {
 		if err := step.do(); err != nil {
@@ -130,12 +130,12 @@ func watchSeveral(t *testing.T, m *metadataTest) {
 		return
 	}
 	mustCreate(t, m, b, "both", 3)
-	first.want(t, "one watcher", coord.Change{Tenant: "both"})
-	second.want(t, "another watcher", coord.Change{Tenant: "both"})
+	first.want(t, "one watcher", coord.MetadataEvent{Tenant: "both"})
+	second.want(t, "another watcher", coord.MetadataEvent{Tenant: "both"})
 	first.stop()
 	<-first.ended
 	mustCreate(t, m, b, "one", 3)
-	second.want(t, "the watcher that is left", coord.Change{Tenant: "one"})
+	second.want(t, "the watcher that is left", coord.MetadataEvent{Tenant: "one"})
 }
 
 // watchEnds checks that Watch returns soon after its context has ended.
@@ -153,5 +153,5 @@ func watchEnds(t *testing.T, m *metadataTest) {
 	}
 	ended, cancel := context.WithCancel(m.ctx)
 	cancel()
-	h.(coord.Watcher).Watch(ended, func(coord.Change) {})
+	h.(coord.Watcher).Watch(ended, func(coord.MetadataEvent) {})
 }

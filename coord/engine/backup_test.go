@@ -167,8 +167,8 @@ func TestImportAfterAPromise(t *testing.T) {
 	source, target := newCluster(t, 3).start(t, "c1", nil), newCluster(t, 3).start(t, "d7", nil)
 	put(t, source, "k", "v", coord.All)
 	old := exported(t, source)
-	refuse := func(coord.State, time.Time) (coord.Update, any) { return coord.Update{}, nil }
-	if _, err := target.Edit(t.Context(), coord.EditRequest{Tenant: "shop", Key: "k", Edit: refuse}); err != nil {
+	refuse := func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
+	if _, err := target.Update(t.Context(), coord.UpdateRequest{Tenant: "shop", Key: "k", Update: refuse}); err != nil {
 		t.Fatal(err)
 	}
 	if r := imported(t, target, old); r != (coord.ImportResult{Written: 1}) {

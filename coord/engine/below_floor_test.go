@@ -12,9 +12,9 @@ import (
 // raiseFloor makes all nodes refuse proposals for a key up to the present time.
 func (c *cluster) raiseFloor(t *testing.T, key string) {
 	t.Helper()
-	floor := coord.RangeFloor{Range: coord.OwedRange(ring.KeyToken("shop", key)), Timestamp: time.Now().UnixNano()}
+	floor := coord.LowWaterMark{Range: coord.RangeOf(ring.KeyToken("shop", key)), Timestamp: time.Now().UnixNano()}
 	for _, g := range c.nodes {
-		if _, err := g.Replica.Floors(t.Context(), 0, 0, []coord.RangeFloor{floor}); err != nil {
+		if _, err := g.Replica.LowWaterMarks(t.Context(), 0, 0, []coord.LowWaterMark{floor}); err != nil {
 			t.Fatal(err)
 		}
 	}

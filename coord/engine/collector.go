@@ -64,7 +64,7 @@ func (k *collector) stretch(ctx context.Context, v *view, s *stretch) error {
 		drops := map[*peer][]coord.ScanItem{}
 		for i := range found {
 			key := &found[i]
-			tenant, err := c.tenantOf(ctx, v, key.Tenant)
+			tenant, err := c.tenantOf(ctx, v, key.Keyspace)
 			if err != nil {
 				return err
 			}

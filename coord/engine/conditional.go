@@ -392,7 +392,7 @@ func (c *conditional) propose(next coord.Version, now instant, fx *effects) {
 		return
 	}
 	c.version, c.waiting = next, 0
-	if c.changes && len(next.History.Edits) > 0 {
+	if c.changes && len(next.History.Updates) > 0 {
 		c.attempts = append(c.attempts, next.Head)
 	}
 	c.stage = conditionalProposing

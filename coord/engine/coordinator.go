@@ -108,7 +108,7 @@ func New(ctx context.Context, options Options) (*Coordinator, error) {
 	c.background.Go(func() { c.identity.run(running) })
 	c.background.Go(func() { c.introduce(running) })
 	if watcher, ok := options.Metadata.(coord.Watcher); ok {
-		c.background.Go(func() { watcher.Watch(running, func(change coord.Change) { c.noteChange(running, change) }) })
+		c.background.Go(func() { watcher.Watch(running, func(change coord.MetadataEvent) { c.noteChange(running, change) }) })
 	}
 	return c, nil
 }

@@ -44,8 +44,8 @@ type gate struct {
 	mu      sync.Mutex
 	holding bool
 	held    []*coord.Call
-	scan    func(context.Context, coord.ScanRequest) (coord.ScanPage, error)  // replaces the node's, if set
-	sums    func(context.Context, coord.SumRequest) ([]coord.SpanSums, error) // replaces the node's, if set
+	scan    func(context.Context, coord.ScanRequest) (coord.ScanPage, error)            // replaces the node's, if set
+	sums    func(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error) // replaces the node's, if set
 
 	hangs     atomic.Bool   // calls of Advance end with their context
 	silent    atomic.Bool   // it does not answer calls of Changes
@@ -81,11 +81,11 @@ func (g *gate) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, e
 	return g.Replica.Scan(ctx, r)
 }
 
-func (g *gate) Sums(ctx context.Context, r coord.SumRequest) ([]coord.SpanSums, error) {
+func (g *gate) Checksums(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if g.sums != nil {
 		return g.sums(ctx, r)
 	}
-	return g.Replica.Sums(ctx, r)
+	return g.Replica.Checksums(ctx, r)
 }
 
 func (g *gate) Unavailable() error {
@@ -224,7 +224,7 @@ func get(t testing.TB, c *engine.Coordinator, key string, level coord.Level) (st
 // held returns what a node holds for a key.
 func held(t testing.TB, g *gate, key string) coord.Head {
 	t.Helper()
-	page, err := g.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Tenant: "shop", Prefix: key, Limit: coord.MaxScanPage})
+	page, err := g.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "shop", Prefix: key, Limit: coord.MaxScanPage})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -737,7 +737,7 @@ func TestKeysOfATenantThatFollows(t *testing.T) {
 			if page.Next == nil {
 				break
 			}
-			if key := page.Next.Key; key != "" && (page.Next.Tenant != "shop" || !want[key]) {
+			if key := page.Next.Key; key != "" && (page.Next.Keyspace != "shop" || !want[key]) {
 				t.Fatalf("limit %d: the page ends at %+v", limit, *page.Next)
 			}
 			after = page.Next
@@ -757,7 +757,7 @@ func TestPositionsOfOthers(t *testing.T) {
 	var ends []coord.Position
 	for _, tenant := range []string{"a", "shop", "shop\x012", "shopping"} {
 		for _, key := range []string{"", "secret"} {
-			ends = append(ends, coord.Position{Token: 5, Tenant: tenant, Key: key})
+			ends = append(ends, coord.Position{Token: 5, Keyspace: tenant, Key: key})
 		}
 	}
 	for i := range ends {
@@ -773,13 +773,13 @@ func TestPositionsOfOthers(t *testing.T) {
 		}
 		next := *page.Next
 		switch {
-		case end.Tenant == "shop":
+		case end.Keyspace == "shop":
 			if next != *end {
 				t.Errorf("its own %+v is told as %+v", *end, next)
 			}
-		case next.Key != "" || next.Token != end.Token || next.Tenant != "" && next.Tenant != "shop\x00":
+		case next.Key != "" || next.Token != end.Token || next.Keyspace != "" && next.Keyspace != "shop\x00":
 			t.Errorf("%+v is told as %+v", *end, next)
-		case next.Compare(coord.Position{Token: 5, Tenant: "shop"}) != end.Compare(coord.Position{Token: 5, Tenant: "shop"}):
+		case next.Compare(coord.Position{Token: 5, Keyspace: "shop"}) != end.Compare(coord.Position{Token: 5, Keyspace: "shop"}):
 			t.Errorf("%+v is told as %+v, on the other side of the tenant", *end, next)
 		}
 	}
@@ -830,17 +830,17 @@ func (m *memory) Describe(context.Context) (coord.NodeDescription, error) {
 func (*memory) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
 	return coord.ScanPage{}, nil
 }
-func (*memory) Heard() coord.Heard {
-	return coord.Heard{Incarnation: 1, Wall: time.Now(), At: time.Now()}
+func (*memory) Heartbeat() coord.Heartbeat {
+	return coord.Heartbeat{Incarnation: 1, Wall: time.Now(), At: time.Now()}
 }
 func (*memory) Adopt(context.Context, uint64, []byte) error             { return nil }
 func (*memory) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*memory) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
-func (*memory) Floors(context.Context, uint64, uint64, []coord.RangeFloor) ([]coord.RangeFloor, error) {
+func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }
-func (*memory) Sums(_ context.Context, req coord.SumRequest) ([]coord.SpanSums, error) {
-	return make([]coord.SpanSums, len(req.Spans)), nil
+func (*memory) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	return make([]coord.SpanChecksums, len(req.Spans)), nil
 }
 func (*memory) Sizes(_ context.Context, keyspaces []string) ([]int64, error) {
 	return make([]int64, len(keyspaces)), nil

@@ -63,7 +63,7 @@ func (cp *copying) run(ctx context.Context) error {
 			// The remaining keys of the span come after this position.
 			cp.After = after
 			if !more {
-				cp.After = &coord.Position{Token: s.Last, Tenant: lastTenant}
+				cp.After = &coord.Position{Token: s.Last, Keyspace: lastTenant}
 			}
 			cp.Part = share(shifts, cp.After) / whole
 			if err := cp.checkpoint(ctx, i == len(shifts)-1 && !more); err != nil {
@@ -108,7 +108,7 @@ func (cp *copying) prepare(ctx context.Context) (err error) {
 // copy continues, or nil at the end of the span.
 func (cp *copying) page(ctx context.Context, s *shift, after *coord.Position) (*coord.Position, error) {
 	c := cp.c
-	req := coord.ScanRequest{Epoch: cp.v.topology.Epoch, Span: s.Span, Tenant: cp.keyspace, After: after, Limit: copyPage}
+	req := coord.ScanRequest{Epoch: cp.v.topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: copyPage}
 	answers, failure := scanAll(ctx, s.asked(cp.m), req)
 	answered := func(p *peer) bool {
 		return slices.ContainsFunc(answers, func(a scanAnswer) bool { return a.peer == p })
@@ -120,7 +120,7 @@ func (cp *copying) page(ctx context.Context, s *shift, after *coord.Position) (*
 	var keys []errandKey
 	for i := range found {
 		k := &found[i]
-		tenant, err := c.tenantOf(ctx, cp.v, k.Tenant)
+		tenant, err := c.tenantOf(ctx, cp.v, k.Keyspace)
 		if err != nil {
 			return nil, err
 		}

@@ -14,8 +14,8 @@ type edit struct {
 	subject
 	conditional conditional
 	turns       []*turn
-	results     []coord.EditResult   // by turn, of the last round
-	sent        [][]coord.EditResult // by attempt of conditional
+	results     []coord.UpdateResult   // by turn, of the last round
+	sent        [][]coord.UpdateResult // by attempt of conditional
 	done        bool
 	keyed       *keyedEdit // nil without an idempotency key
 }
@@ -92,15 +92,15 @@ func (e *edit) choose(found *coord.Version, ballot coord.Ballot) (next coord.Ver
 	}
 	own := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
 	id, last := own.Change(), uint32(0)
-	e.results = make([]coord.EditResult, len(e.turns))
+	e.results = make([]coord.UpdateResult, len(e.turns))
 	for i, t := range e.turns {
 		if !t.take() {
 			continue
 		}
-		update, answer := t.request.Edit(state, wall)
-		if update.Kind != coord.UpdateNone {
+		update, answer := t.request.Update(state, wall)
+		if update.Kind != coord.MutationNone {
 			changed, last = true, id.Part
-			state = coord.State{Exists: update.Kind == coord.UpdateSet, Change: id}
+			state = coord.State{Exists: update.Kind == coord.MutationSet, Change: id}
 			if state.Exists {
 				state.Value, state.Expires = update.Value, update.Expires
 			}
@@ -108,7 +108,7 @@ func (e *edit) choose(found *coord.Version, ballot coord.Ballot) (next coord.Ver
 				id.Part++
 			}
 		}
-		e.results[i] = coord.EditResult{Answer: answer, Change: state.Change}
+		e.results[i] = coord.UpdateResult{Response: answer, Change: state.Change}
 	}
 	if !changed {
 		return coord.Version{}, false

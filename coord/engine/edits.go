@@ -8,16 +8,16 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Edit changes a key depending on its value. It returns once the consistency level has
+// Update changes a key depending on its value. It returns once the consistency level has
 // accepted the change, or a quorum holds the value that made the EditFunc change nothing.
 // Every error is a *coord.WriteError with the outcome.
-func (c *Coordinator) Edit(ctx context.Context, req coord.EditRequest) (coord.EditResult, error) {
+func (c *Coordinator) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
 	type outcome struct {
-		result coord.EditResult
+		result coord.UpdateResult
 		err    error
 	}
 	done := make(chan outcome, 1)
-	t := c.startTurn(req, func(r coord.EditResult, err error) { done <- outcome{r, err} })
+	t := c.startTurn(req, func(r coord.UpdateResult, err error) { done <- outcome{r, err} })
 	select {
 	case o := <-done:
 		return o.result, o.err
@@ -28,14 +28,14 @@ func (c *Coordinator) Edit(ctx context.Context, req coord.EditRequest) (coord.Ed
 	}
 }
 
-// StartEdit starts a conditional operation and returns at once. Tell receives the answer, at
+// StartUpdate starts a conditional operation and returns at once. Tell receives the answer, at
 // the latest when the request's deadline has passed. It must not block, and may be called
 // before StartEdit has returned.
-func (c *Coordinator) StartEdit(req coord.EditRequest, tell func(coord.EditResult, error)) {
+func (c *Coordinator) StartUpdate(req coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
 	c.startTurn(req, tell)
 }
 
-func (c *Coordinator) startTurn(req coord.EditRequest, tell func(coord.EditResult, error)) *turn {
+func (c *Coordinator) startTurn(req coord.UpdateRequest, tell func(coord.UpdateResult, error)) *turn {
 	if req.Lease {
 		req.Key = coord.LeaseKey(req.Key)
 	}
@@ -44,14 +44,14 @@ func (c *Coordinator) startTurn(req coord.EditRequest, tell func(coord.EditResul
 		t.leave(err)
 		return t
 	}
-	t.tell = func(r coord.EditResult, err error) {
+	t.tell = func(r coord.UpdateResult, err error) {
 		c.ended()
 		tell(r, err)
 	}
 	if !req.Deadline.IsZero() {
 		timer := time.AfterFunc(time.Until(req.Deadline), func() { t.leave(coord.ErrDeadlineExceeded) })
 		ended := t.tell
-		t.tell = func(r coord.EditResult, err error) {
+		t.tell = func(r coord.UpdateResult, err error) {
 			timer.Stop()
 			ended(r, err)
 		}
@@ -107,7 +107,7 @@ func (c *Coordinator) runEdit(v *view, t *coord.Tenant, turns []*turn) {
 	if req := &turns[0].request; turns[0].alone() {
 		o.edit.keyed = &keyedEdit{print: req.Fingerprint, retryAt: never}
 		rand.Read(o.edit.keyed.attempt[:])
-		o.keyedRequest = coord.KeyedRequest{Tenant: o.edit.tenant, Key: req.Key, IdempotencyKey: req.IdempotencyKey}
+		o.keyedRequest = coord.IdempotentRequest{Tenant: o.edit.tenant, Key: req.Key, IdempotencyKey: req.IdempotencyKey}
 	}
 	o.start()
 }

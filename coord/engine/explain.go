@@ -30,7 +30,7 @@ func (c *Coordinator) Explain(ctx context.Context, tenant, key string, level coo
 	now := c.now()
 	down := make([]error, len(peers))
 	rank(peers, now, level, down)
-	var ledger map[string]coord.Debt
+	var ledger map[string]coord.HintBacklog
 	if c.handoff != nil {
 		ledger = c.handoff.ledger()
 	}

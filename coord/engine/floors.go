@@ -11,7 +11,7 @@ import (
 )
 
 // floorTable contains a node's floors by range. A range without a floor has 0.
-type floorTable [1 << coord.OwedRangeBits]int64
+type floorTable [1 << coord.RangeBits]int64
 
 // Floors protect new versions from deleted ones. A write reads the floors from
 // a quorum, and issues a version above everything that was collected. When a
@@ -25,13 +25,13 @@ type floorTable [1 << coord.OwedRangeBits]int64
 // floorAnswer contains the floors that a node returned.
 type floorAnswer struct {
 	peer   *peer
-	floors []coord.RangeFloor
+	floors []coord.LowWaterMark
 }
 
 // floorRaise contains the floors that a new replica must have at least.
 type floorRaise struct {
 	peer   *peer
-	floors []coord.RangeFloor // sorted by range
+	floors []coord.LowWaterMark // sorted by range
 }
 
 // movedFloors returns the floors that the new replicas of spans must adopt,
@@ -47,7 +47,7 @@ func movedFloors(shifts []shift, m *coord.Migration, answers []floorAnswer) (rai
 	for i := range shifts {
 		s := &shifts[i]
 		asked := s.asked(m)
-		for r := coord.OwedRange(s.First); ; r++ {
+		for r := coord.RangeOf(s.First); ; r++ {
 			highest := int64(0)
 			for _, p := range asked {
 				if t := held[p]; t != nil {
@@ -64,7 +64,7 @@ func movedFloors(shifts []shift, m *coord.Migration, answers []floorAnswer) (rai
 				}
 				wanted[p][r] = max(wanted[p][r], highest)
 			}
-			if r == coord.OwedRange(s.Last) {
+			if r == coord.RangeOf(s.Last) {
 				break
 			}
 		}
@@ -73,7 +73,7 @@ func movedFloors(shifts []shift, m *coord.Migration, answers []floorAnswer) (rai
 		raise := floorRaise{peer: p}
 		for r, timestamp := range wanted[p] {
 			if timestamp != 0 {
-				raise.floors = append(raise.floors, coord.RangeFloor{Range: uint16(r), Timestamp: timestamp})
+				raise.floors = append(raise.floors, coord.LowWaterMark{Range: uint16(r), Timestamp: timestamp})
 			}
 		}
 		raises = append(raises, raise)
@@ -81,7 +81,7 @@ func movedFloors(shifts []shift, m *coord.Migration, answers []floorAnswer) (rai
 	return raises
 }
 
-func tableOf(floors []coord.RangeFloor) *floorTable {
+func tableOf(floors []coord.LowWaterMark) *floorTable {
 	t := new(floorTable)
 	for _, f := range floors {
 		if int(f.Range) < len(t) {
@@ -176,12 +176,12 @@ func raiseFloors(ctx context.Context, epoch uint64, raises []floorRaise) (answer
 	ctx, cancel := context.WithTimeout(ctx, migrationTimeout)
 	defer cancel()
 	peers := make([]*peer, len(raises))
-	raise := make(map[*peer][]coord.RangeFloor, len(raises))
+	raise := make(map[*peer][]coord.LowWaterMark, len(raises))
 	for i, r := range raises {
 		peers[i], raise[r.peer] = r.peer, r.floors
 	}
-	floors, errs := askEach(peers, func(p *peer) ([]coord.RangeFloor, error) {
-		return p.replica.Floors(ctx, epoch, p.disk.generation(), raise[p])
+	floors, errs := askEach(peers, func(p *peer) ([]coord.LowWaterMark, error) {
+		return p.replica.LowWaterMarks(ctx, epoch, p.disk.generation(), raise[p])
 	})
 	for i, r := range raises {
 		if errs[i] == nil {

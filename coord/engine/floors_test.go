@@ -16,7 +16,7 @@ import (
 func ask(t testing.TB, g *gate, call coord.Call) coord.Call {
 	t.Helper()
 	done := make(finishedCall, 1)
-	call.Tenant, call.Token = "shop", ring.KeyToken("shop", call.Key)
+	call.Keyspace, call.Token = "shop", ring.KeyToken("shop", call.Key)
 	call.Deadline, call.Caller = time.Now().Add(10*time.Second), done
 	g.Replica.Do(&call)
 	return *<-done
@@ -57,7 +57,7 @@ func (c *cluster) wantFloors(t *testing.T, what string, collected map[string]int
 	missed := 0
 	for key, timestamp := range collected {
 		for _, id := range nodes {
-			if call := ask(t, c.nodes[id], coord.Call{Kind: coord.CallHead, Key: key}); call.Err != nil || call.Floor < timestamp {
+			if call := ask(t, c.nodes[id], coord.Call{Kind: coord.CallHead, Key: key}); call.Err != nil || call.LowWaterMark < timestamp {
 				missed++
 			}
 		}

@@ -28,12 +28,12 @@ type handoff struct {
 
 	mu      sync.Mutex
 	pending map[hintKey]coord.Hint
-	taken   map[hintKey]coord.Hint                            // pending when the current flush began
-	bytes   int64                                             // of pending and taken
-	waits   map[string]*coord.Debt                            // pending and taken, by node
-	storing []coord.Hint                                      // the group that is being stored
-	owed    map[string]*[1 << coord.OwedRangeBits / 64]uint64 // by node; not stored yet
-	debts   []coord.Debt                                      // what is stored, as last read
+	taken   map[hintKey]coord.Hint                        // pending when the current flush began
+	bytes   int64                                         // of pending and taken
+	waits   map[string]*coord.HintBacklog                 // pending and taken, by node
+	storing []coord.Hint                                  // the group that is being stored
+	owed    map[string]*[1 << coord.RangeBits / 64]uint64 // by node; not stored yet
+	debts   []coord.HintBacklog                           // what is stored, as last read
 
 	replaying sync.Map // node id -> struct{}
 	replayed  atomic.Uint64
@@ -77,7 +77,7 @@ const (
 
 func newHandoff(c *Coordinator, store coord.Hints) *handoff {
 	return &handoff{c: c, store: store, wake: make(chan struct{}, 1),
-		pending: map[hintKey]coord.Hint{}, waits: map[string]*coord.Debt{}, owed: map[string]*[1 << coord.OwedRangeBits / 64]uint64{}}
+		pending: map[hintKey]coord.Hint{}, waits: map[string]*coord.HintBacklog{}, owed: map[string]*[1 << coord.RangeBits / 64]uint64{}}
 }
 
 // add accepts a hint. It does not wait for the store.
@@ -119,7 +119,7 @@ func restAfter(took time.Duration) time.Duration {
 
 // admit keeps the newest hint for its node and key. mu is held.
 func (h *handoff) admit(hint coord.Hint) {
-	k := hintKey{hint.Node, hint.Tenant, hint.Key}
+	k := hintKey{hint.Node, hint.Keyspace, hint.Key}
 	old, replaces := h.pending[k]
 	if replaces && old.Version.Compare(&hint.Version.Head) >= 0 {
 		return
@@ -129,14 +129,14 @@ func (h *handoff) admit(hint coord.Hint) {
 		h.discount(&old)
 	}
 	if len(h.pending)+len(h.taken) >= maxPendingHints || h.bytes+hint.Size() > maxPendingHintBytes {
-		h.owe(hint.Node, coord.OwedRange(hint.Token))
+		h.owe(hint.Node, coord.RangeOf(hint.Token))
 		h.lost.Add(1)
 		return
 	}
 	h.pending[k] = hint
 	h.bytes += hint.Size()
 	if h.waits[hint.Node] == nil {
-		h.waits[hint.Node] = &coord.Debt{Node: hint.Node}
+		h.waits[hint.Node] = &coord.HintBacklog{Node: hint.Node}
 	}
 	countHint(h.waits[hint.Node], &hint)
 }
@@ -152,7 +152,7 @@ func (h *handoff) discount(hint *coord.Hint) {
 	}
 }
 
-func countHint(d *coord.Debt, hint *coord.Hint) {
+func countHint(d *coord.HintBacklog, hint *coord.Hint) {
 	d.Hints++
 	d.Bytes += hint.Size()
 	if d.Oldest.IsZero() || hint.Since.Before(d.Oldest) {
@@ -162,7 +162,7 @@ func countHint(d *coord.Debt, hint *coord.Hint) {
 
 func (h *handoff) owe(node string, r uint16) {
 	if h.owed[node] == nil {
-		h.owed[node] = new([1 << coord.OwedRangeBits / 64]uint64)
+		h.owed[node] = new([1 << coord.RangeBits / 64]uint64)
 	}
 	h.owed[node][r/64] |= 1 << (r % 64)
 }
@@ -263,7 +263,7 @@ func (h *handoff) restore() {
 // refresh reads what nodes are owed. This includes the hints that were just
 // stored, so the ledger always counts them.
 func (h *handoff) refresh(ctx context.Context) error {
-	debts, err := h.store.Debts(ctx)
+	debts, err := h.store.Backlogs(ctx)
 	if err != nil {
 		return fmt.Errorf("read the hints and ranges owed to storage nodes: %w", err)
 	}
@@ -271,7 +271,7 @@ func (h *handoff) refresh(ctx context.Context) error {
 	h.storing, h.debts = nil, debts
 	h.mu.Unlock()
 	for id, p := range h.c.view.Load().peers {
-		p.indebted.Store(slices.ContainsFunc(debts, func(d coord.Debt) bool { return d.Node == id }))
+		p.indebted.Store(slices.ContainsFunc(debts, func(d coord.HintBacklog) bool { return d.Node == id }))
 	}
 	return nil
 }
@@ -297,7 +297,7 @@ func (h *handoff) takeGroup() []coord.Hint {
 func (h *handoff) flushOwed(ctx context.Context) error {
 	h.mu.Lock()
 	owed := h.owed
-	h.owed = map[string]*[1 << coord.OwedRangeBits / 64]uint64{}
+	h.owed = map[string]*[1 << coord.RangeBits / 64]uint64{}
 	h.mu.Unlock()
 	if len(owed) == 0 {
 		return nil
@@ -305,13 +305,13 @@ func (h *handoff) flushOwed(ctx context.Context) error {
 	var errs []error
 	for node, words := range owed {
 		var ranges []uint16
-		for r := range uint16(1 << coord.OwedRangeBits) {
+		for r := range uint16(1 << coord.RangeBits) {
 			if words[r/64]&(1<<(r%64)) != 0 {
 				ranges = append(ranges, r)
 			}
 		}
 		bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-		err := h.store.Owe(bounded, node, ranges)
+		err := h.store.MarkDirty(bounded, node, ranges)
 		cancel()
 		if err != nil {
 			errs = append(errs, err)
@@ -333,8 +333,8 @@ func (h *handoff) flushOwed(ctx context.Context) error {
 // ledger returns what every node is owed, including hints and ranges that are
 // still in memory. A hint that is both stored and in memory may be counted
 // twice for a moment, but is never missed.
-func (h *handoff) ledger() map[string]coord.Debt {
-	ledger := map[string]coord.Debt{}
+func (h *handoff) ledger() map[string]coord.HintBacklog {
+	ledger := map[string]coord.HintBacklog{}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, d := range h.debts {
@@ -363,7 +363,7 @@ func (h *handoff) ledger() map[string]coord.Debt {
 		}
 		d := ledger[node]
 		d.Node = node
-		d.OwedRanges = max(d.OwedRanges, unstored) // it is unknown which of them are also stored
+		d.DirtyRanges = max(d.DirtyRanges, unstored) // it is unknown which of them are also stored
 		ledger[node] = d
 	}
 	return ledger
@@ -377,7 +377,7 @@ func (o *operation) noteMissed(fx *effects) {
 	sub := o.machine.common()
 	for missed := fx.missed; missed != 0; missed = missed.without(missed.first()) {
 		o.c.handoff.add(coord.Hint{
-			Node: sub.targets[missed.first()].node, Tenant: sub.tenant, Key: sub.key, Token: sub.token,
+			Node: sub.targets[missed.first()].node, Keyspace: sub.tenant, Key: sub.key, Token: sub.token,
 			Version: *fx.version, Committed: fx.committed, Since: o.began,
 		})
 	}

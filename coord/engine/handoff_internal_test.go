@@ -46,15 +46,15 @@ func (s *groupStore) stored() (groups, hints int) {
 	return len(s.groups), hints
 }
 
-func (s *groupStore) Owe(_ context.Context, node string, ranges []uint16) error {
+func (s *groupStore) MarkDirty(_ context.Context, node string, ranges []uint16) error {
 	if s.err == nil {
 		s.owed[node] = append(s.owed[node], ranges...)
 	}
 	return s.err
 }
 
-func (s *groupStore) Debts(context.Context) ([]coord.Debt, error) {
-	debts := map[string]coord.Debt{}
+func (s *groupStore) Backlogs(context.Context) ([]coord.HintBacklog, error) {
+	debts := map[string]coord.HintBacklog{}
 	for _, group := range s.groups {
 		for i := range group {
 			d := debts[group[i].Node]
@@ -64,7 +64,7 @@ func (s *groupStore) Debts(context.Context) ([]coord.Debt, error) {
 			debts[d.Node] = d
 		}
 	}
-	var list []coord.Debt
+	var list []coord.HintBacklog
 	for _, d := range debts {
 		list = append(list, d)
 	}
@@ -74,10 +74,10 @@ func (s *groupStore) Debts(context.Context) ([]coord.Debt, error) {
 func (s *groupStore) Hints(context.Context, string, string, time.Time, *coord.Position, int, int64) ([]coord.Hint, error) {
 	return nil, s.err
 }
-func (s *groupStore) Owed(_ context.Context, node string) ([]uint16, error) {
+func (s *groupStore) DirtyRanges(_ context.Context, node string) ([]uint16, error) {
 	return slices.Sorted(slices.Values(s.owed[node])), s.err
 }
-func (s *groupStore) Settle(_ context.Context, node string, ranges []uint16) error {
+func (s *groupStore) MarkClean(_ context.Context, node string, ranges []uint16) error {
 	s.owed[node] = slices.DeleteFunc(s.owed[node], func(r uint16) bool { return slices.Contains(ranges, r) })
 	return s.err
 }
@@ -94,7 +94,7 @@ func newTestHandoff() (*handoff, *groupStore) {
 }
 
 func testHint(node, key string, timestamp int64, value []byte) coord.Hint {
-	return coord.Hint{Node: node, Tenant: "shop", Key: key, Token: ring.KeyToken("shop", key),
+	return coord.Hint{Node: node, Keyspace: "shop", Key: key, Token: ring.KeyToken("shop", key),
 		Version: coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "c1", Incarnation: 1}}, Value: value}}
 }
 
@@ -108,7 +108,7 @@ func (h *handoff) checkBytes(t *testing.T) {
 		}
 	}
 	pending := len(h.pending) + len(h.taken)
-	var waits coord.Debt
+	var waits coord.HintBacklog
 	for _, d := range h.waits {
 		waits.Hints += d.Hints
 		waits.Bytes += d.Bytes
@@ -128,7 +128,7 @@ func TestPendingHintsAreBoundedInNumber(t *testing.T) {
 		hint := testHint("n1", fmt.Sprint(i), 1, nil)
 		h.add(hint)
 		if i >= maxPendingHints {
-			lost[coord.OwedRange(hint.Token)] = true
+			lost[coord.RangeOf(hint.Token)] = true
 		}
 	}
 	h.checkBytes(t)
@@ -136,7 +136,7 @@ func TestPendingHintsAreBoundedInNumber(t *testing.T) {
 	h.add(testHint("n1", "7", 2, []byte("newer")))
 	h.add(testHint("n1", "7", 1, []byte("older")))
 	h.checkBytes(t)
-	if d := h.ledger()["n1"]; d.Hints != maxPendingHints || d.OwedRanges != len(lost) || h.lost.Load() != 100 {
+	if d := h.ledger()["n1"]; d.Hints != maxPendingHints || d.DirtyRanges != len(lost) || h.lost.Load() != 100 {
 		t.Errorf("the ledger says %+v, %d lost; want %d hints and the ranges of 100", d, h.lost.Load(), maxPendingHints)
 	}
 	if err := h.flush(t.Context()); err != nil {
@@ -174,7 +174,7 @@ func TestPendingHintsAreBoundedInBytes(t *testing.T) {
 		h.add(testHint("n1", fmt.Sprint(i), 1, value))
 	}
 	h.checkBytes(t)
-	if d := h.ledger()["n1"]; d.Hints != 7 || d.OwedRanges != 2 {
+	if d := h.ledger()["n1"]; d.Hints != 7 || d.DirtyRanges != 2 {
 		t.Errorf("the ledger says %+v, want 7 hints and 2 ranges", d)
 	}
 	// If a version grows beyond the limit, its previous version is dropped
@@ -182,7 +182,7 @@ func TestPendingHintsAreBoundedInBytes(t *testing.T) {
 	h.add(testHint("n2", "small", 1, nil))
 	h.add(testHint("n2", "small", 2, value))
 	h.checkBytes(t)
-	if d := h.ledger()["n2"]; d.Hints != 0 || d.OwedRanges != 1 {
+	if d := h.ledger()["n2"]; d.Hints != 0 || d.DirtyRanges != 1 {
 		t.Errorf("the ledger says %+v of a hint that grew too large, want its range", d)
 	}
 	if err := h.flush(t.Context()); err != nil {
@@ -216,14 +216,14 @@ func TestHintsThatWereNotStored(t *testing.T) {
 		t.Errorf("the newer version was replaced by %v", &newest.Version.Head)
 	}
 	ledger := h.ledger()
-	if n := h.lost.Load(); n != hintGroup-1 || ledger["n1"].Hints != 1 || ledger["n1"].OwedRanges == 0 || ledger["n2"].OwedRanges != 1 {
+	if n := h.lost.Load(); n != hintGroup-1 || ledger["n1"].Hints != 1 || ledger["n1"].DirtyRanges == 0 || ledger["n2"].DirtyRanges != 1 {
 		t.Errorf("%d hints were lost, and the ledger says %+v", n, ledger)
 	}
 	store.err, store.during = nil, nil
 	if err := h.flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(store.owed["n2"], []uint16{5}) || len(store.owed["n1"]) != ledger["n1"].OwedRanges {
+	if !slices.Equal(store.owed["n2"], []uint16{5}) || len(store.owed["n1"]) != ledger["n1"].DirtyRanges {
 		t.Errorf("stored as owed: %v", store.owed)
 	}
 }

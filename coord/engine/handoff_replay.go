@@ -44,7 +44,7 @@ func (h *handoff) look(ctx context.Context) {
 func (h *handoff) expire(ctx context.Context) error {
 	before := h.c.wall().Add(-h.c.options.HintLifetime)
 	// Only this goroutine changes the ledger.
-	if !slices.ContainsFunc(h.debts, func(d coord.Debt) bool { return d.Hints > 0 && d.Oldest.Before(before) }) {
+	if !slices.ContainsFunc(h.debts, func(d coord.HintBacklog) bool { return d.Hints > 0 && d.Oldest.Before(before) }) {
 		return nil
 	}
 	for began := time.Now(); time.Since(began) < expireFor; {
@@ -95,7 +95,7 @@ func (h *handoff) replay(ctx context.Context, node string) error {
 				window = min(2*window, maxReplayWindow)
 			}
 			last := page[n-1]
-			after = &coord.Position{Token: last.Token, Tenant: last.Tenant, Key: last.Key}
+			after = &coord.Position{Token: last.Token, Keyspace: last.Keyspace, Key: last.Key}
 			page = page[n:]
 		}
 	}
@@ -120,9 +120,9 @@ func (h *handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 	owners := make([][]*coord.Call, len(hints))
 	for i := range hints {
 		hint := &hints[i]
-		id := coord.TenantOfKeyspace(hint.Tenant)
+		id := coord.TenantOfKeyspace(hint.Keyspace)
 		tenant, err := h.c.tenants.get(ctx, id, v.topology.TenantsEpoch)
-		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && tenant.Keyspace != hint.Tenant {
+		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && tenant.Keyspace != hint.Keyspace {
 			continue // its data was deleted with the tenant
 		}
 		if err == nil && !v.serves(tenant) {
@@ -151,11 +151,11 @@ func (h *handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			}
 			call := &coord.Call{
 				Kind: coord.CallApply, Intent: intent,
-				Tenant: hint.Tenant, Key: hint.Key, Token: hint.Token, Epoch: v.topology.Epoch,
+				Keyspace: hint.Keyspace, Key: hint.Key, Token: hint.Token, Epoch: v.topology.Epoch,
 				Version: hint.Version, Deadline: deadline,
 			}
 			heard := p.heard()
-			call.Incarnation, call.Heard, call.Generation = heard.incarnation, heard.clock, p.disk.generation()
+			call.Incarnation, call.NodeClock, call.Generation = heard.incarnation, heard.clock, p.disk.generation()
 			owners[i] = append(owners[i], call)
 			// This process may have been paused since it read the hint. By
 			// now, the tombstone that replaced its version may have been
@@ -172,7 +172,7 @@ func (h *handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 	for i, calls := range owners {
 		kept := false
 		for _, call := range calls {
-			if outbid := (*coord.OutbidError)(nil); errors.As(call.Err, &outbid) {
+			if outbid := (*coord.PreemptedError)(nil); errors.As(call.Err, &outbid) {
 				continue // a later change has decided the fate of the version
 			}
 			if call.Err != nil {

@@ -44,14 +44,14 @@ func eventually(t testing.TB, what string, done func() bool) {
 	}
 }
 
-func debtOf(t testing.TB, c *engine.Coordinator, node string) coord.Debt {
+func debtOf(t testing.TB, c *engine.Coordinator, node string) coord.HintBacklog {
 	t.Helper()
 	for _, n := range c.Status(t.Context()).Nodes {
 		if n.ID == node {
-			return n.Debt
+			return n.Backlog
 		}
 	}
-	return coord.Debt{}
+	return coord.HintBacklog{}
 }
 
 // stored returns the hints that are stored for a node, by key.
@@ -80,12 +80,12 @@ func remove(t testing.TB, c *engine.Coordinator, key string, level coord.Level) 
 func (c *cluster) paid(t testing.TB, engines ...*engine.Coordinator) {
 	t.Helper()
 	eventually(t, "no hints left", func() bool {
-		debts, err := c.metadata.Debts(t.Context())
+		debts, err := c.metadata.Backlogs(t.Context())
 		return err == nil && len(debts) == 0
 	})
 	for _, e := range engines {
 		for id := range c.nodes {
-			eventually(t, "no hints left for "+id+" in Status", func() bool { return debtOf(t, e, id) == coord.Debt{} })
+			eventually(t, "no hints left for "+id+" in Status", func() bool { return debtOf(t, e, id) == coord.HintBacklog{} })
 		}
 	}
 }
@@ -136,13 +136,13 @@ func TestMissedWritesAreReplayed(t *testing.T) {
 	})
 	eventually(t, "bytes and age in Status", func() bool {
 		d := debtOf(t, c, "storage-2")
-		return d.Bytes == size && d.Oldest.Equal(oldest) && d.OwedRanges == 0
+		return d.Bytes == size && d.Oldest.Equal(oldest) && d.DirtyRanges == 0
 	})
 	if oldest.Before(began) || oldest.After(time.Now()) {
 		t.Errorf("the oldest hint is of %v, want a time since %v", oldest, began)
 	}
 	for _, other := range []string{"storage-1", "storage-3"} {
-		if d := debtOf(t, c, other); d != (coord.Debt{}) {
+		if d := debtOf(t, c, other); d != (coord.HintBacklog{}) {
 			t.Errorf("%s is owed %+v", other, d)
 		}
 	}
@@ -179,7 +179,7 @@ type faulty struct {
 func (f *faulty) Do(c *coord.Call) {
 	switch delay := time.Duration(f.delay.Load()); {
 	case c.Kind == coord.CallApply && f.refuse.Load():
-		c.Finish(fmt.Errorf("%w: planted", coord.ErrReplicaRefused))
+		c.Finish(fmt.Errorf("%w: planted", coord.ErrReplicaRejected))
 	case c.Kind == coord.CallApply && delay > 0:
 		f.total.Add(1)
 		out := f.out.Add(1)
@@ -233,7 +233,7 @@ func TestWhatIsNotHinted(t *testing.T) {
 	}
 	write("all refuse", coord.Quorum, coord.NotApplied)
 	for id := range cluster.nodes {
-		if d := debtOf(t, c, id); d != (coord.Debt{}) {
+		if d := debtOf(t, c, id); d != (coord.HintBacklog{}) {
 			t.Errorf("%s is owed %+v", id, d)
 		}
 	}
@@ -319,35 +319,35 @@ func (f *faultyHints) ExpireHints(ctx context.Context, before time.Time, limit i
 	return f.store.ExpireHints(ctx, before, limit)
 }
 
-func (f *faultyHints) Owe(ctx context.Context, node string, ranges []uint16) error {
+func (f *faultyHints) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
 	if err := f.fail(); err != nil {
 		return err
 	}
-	return f.store.Owe(ctx, node, ranges)
+	return f.store.MarkDirty(ctx, node, ranges)
 }
 
-func (f *faultyHints) Owed(ctx context.Context, node string) ([]uint16, error) {
+func (f *faultyHints) DirtyRanges(ctx context.Context, node string) ([]uint16, error) {
 	if err := f.fail(); err != nil {
 		return nil, err
 	}
-	return f.store.Owed(ctx, node)
+	return f.store.DirtyRanges(ctx, node)
 }
 
-func (f *faultyHints) Settle(ctx context.Context, node string, ranges []uint16) error {
+func (f *faultyHints) MarkClean(ctx context.Context, node string, ranges []uint16) error {
 	if err := f.fail(); err != nil {
 		return err
 	}
 	if f.settling != nil {
 		f.settling(node, ranges)
 	}
-	return f.store.Settle(ctx, node, ranges)
+	return f.store.MarkClean(ctx, node, ranges)
 }
 
-func (f *faultyHints) Debts(ctx context.Context) ([]coord.Debt, error) {
+func (f *faultyHints) Backlogs(ctx context.Context) ([]coord.HintBacklog, error) {
 	if err := f.fail(); err != nil {
 		return nil, err
 	}
-	return f.store.Debts(ctx)
+	return f.store.Backlogs(ctx)
 }
 
 func TestHintsWaitForTheirStore(t *testing.T) {
@@ -501,7 +501,7 @@ func TestHintsOfADeletedTenant(t *testing.T) {
 	eventually(t, "the hints stored", func() bool { return len(cluster.stored(t, "storage-2")) == 11 })
 	away.mend()
 	cluster.paid(t, c)
-	page, err := away.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Tenant: "gone", Limit: 100})
+	page, err := away.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "gone", Limit: 100})
 	if err != nil || len(page.Items) != 0 {
 		t.Errorf("the node got %d keys of a tenant that was deleted, %v", len(page.Items), err)
 	}
@@ -652,9 +652,9 @@ func TestExpiredHints(t *testing.T) {
 	}
 	eventually(t, "ranges owed for hints", func() bool {
 		d := debtOf(t, c, "storage-2")
-		return d.Hints == 0 && d.OwedRanges > 0
+		return d.Hints == 0 && d.DirtyRanges > 0
 	})
-	if d := debtOf(t, c, "storage-2"); d.OwedRanges > 20 || d.Bytes != 0 || !d.Oldest.IsZero() {
+	if d := debtOf(t, c, "storage-2"); d.DirtyRanges > 20 || d.Bytes != 0 || !d.Oldest.IsZero() {
 		t.Errorf("owed %+v, want only ranges, no more than keys", d)
 	}
 }
@@ -666,11 +666,11 @@ func TestOwedUntilCompared(t *testing.T) {
 	cluster := newCluster(t, 3)
 	away := cluster.nodes["storage-2"]
 	var refused atomic.Int64
-	away.sums = func(ctx context.Context, r coord.SumRequest) ([]coord.SpanSums, error) {
+	away.sums = func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 		if refused.Add(1) == 1 {
 			return nil, fmt.Errorf("%w: planted", coord.ErrReplicaUnavailable)
 		}
-		return away.Replica.Sums(ctx, r)
+		return away.Replica.Checksums(ctx, r)
 	}
 	away.cut()
 	hints := &faultyHints{store: cluster.metadata}
@@ -679,7 +679,7 @@ func TestOwedUntilCompared(t *testing.T) {
 	hints.settling = func(node string, ranges []uint16) {
 		for i := range keys {
 			key := fmt.Sprint(i)
-			if !slices.Contains(ranges, coord.OwedRange(ring.KeyToken("shop", key))) {
+			if !slices.Contains(ranges, coord.RangeOf(ring.KeyToken("shop", key))) {
 				continue
 			}
 			settled.Add(1)
@@ -694,7 +694,7 @@ func TestOwedUntilCompared(t *testing.T) {
 	}
 	eventually(t, "ranges owed for hints", func() bool {
 		d := debtOf(t, c, "storage-2")
-		return d.Hints == 0 && d.OwedRanges > 0
+		return d.Hints == 0 && d.DirtyRanges > 0
 	})
 	away.mend()
 	cluster.paid(t, c)
@@ -722,7 +722,7 @@ func TestHintsExpireWhileReplayed(t *testing.T) {
 	sent := away.total.Load()
 	eventually(t, "ranges owed for hints", func() bool {
 		d := debtOf(t, c, "storage-2")
-		return d.Hints == 0 && d.OwedRanges > 0
+		return d.Hints == 0 && d.DirtyRanges > 0
 	})
 	eventually(t, "the end of what was sent", func() bool { return away.out.Load() == 0 })
 	if late := away.total.Load() - sent; late > 1 || sent >= keys-1 {

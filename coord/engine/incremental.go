@@ -118,7 +118,7 @@ func (x *export) list(ctx context.Context, v *view, tenant *coord.Tenant) (found
 	}
 	for {
 		answers, err := scanMembers(ctx, v, tenant, coord.ScanRequest{
-			Epoch: v.topology.Epoch, Span: ring.Everything(), Tenant: x.Keyspace, After: x.After, Limit: x.limit, Unchanged: x.partial,
+			Epoch: v.topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit, Unchanged: x.partial,
 		}, since)
 		if err != nil {
 			return nil, nil, err

@@ -65,9 +65,9 @@ func (b *backups) add(t testing.TB, c *engine.Coordinator) []string {
 func (c *cluster) settled(t testing.TB) {
 	t.Helper()
 	eventually(t, "all nodes hold the same", func() bool {
-		var first []coord.SpanSums
+		var first []coord.SpanChecksums
 		for _, n := range c.nodes {
-			sums, err := n.Sums(t.Context(), coord.SumRequest{Spans: []ring.Span{ring.Everything()}})
+			sums, err := n.Checksums(t.Context(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -84,10 +84,10 @@ func (c *cluster) settled(t testing.TB) {
 
 func changeIf(t testing.TB, c *engine.Coordinator, key, value string) {
 	t.Helper()
-	edit := func(coord.State, time.Time) (coord.Update, any) {
-		return coord.Update{Kind: coord.UpdateSet, Value: []byte(value)}, nil
+	edit := func(coord.State, time.Time) (coord.Mutation, any) {
+		return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}, nil
 	}
-	if _, err := c.Edit(t.Context(), coord.EditRequest{Tenant: "shop", Key: key, Edit: edit}); err != nil {
+	if _, err := c.Update(t.Context(), coord.UpdateRequest{Tenant: "shop", Key: key, Update: edit}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -142,7 +142,7 @@ func TestIncrementalExportFindsLateVersions(t *testing.T) {
 		t.Helper()
 		done := make(calls, 1)
 		g.Replica.Do(&coord.Call{
-			Kind: coord.CallApply, Intent: coord.IntentRepair, Tenant: "shop", Key: "k", Token: ring.KeyToken("shop", "k"),
+			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "shop", Key: "k", Token: ring.KeyToken("shop", "k"),
 			Deadline: time.Now().Add(time.Minute), Version: v, Caller: done,
 		})
 		if call := <-done; call.Err != nil {

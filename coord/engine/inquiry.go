@@ -34,7 +34,7 @@ func (q *inquiry) open(targets []target, need groups) {
 func (q *inquiry) refuse(i int, err error) {
 	q.errs[i] = err
 	q.tally.fail(i)
-	if errors.Is(err, coord.ErrReplicaRefused) && errors.Is(err, coord.ErrReplicaUnavailable) {
+	if errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable) {
 		q.absent = q.absent.with(i)
 	}
 }
@@ -68,7 +68,7 @@ func (q *inquiry) welcome(targets []target) set {
 func (q *inquiry) outbid() (outbid, busy bool, above int64) {
 	var wanted [maxTargets]int64
 	for i := range q.errs {
-		if refusal := (*coord.OutbidError)(nil); q.errs[i] != nil && errors.As(q.errs[i], &refusal) {
+		if refusal := (*coord.PreemptedError)(nil); q.errs[i] != nil && errors.As(q.errs[i], &refusal) {
 			outbid, busy, wanted[i] = true, busy || refusal.Busy, refusal.Above
 		}
 	}

@@ -31,7 +31,7 @@ func (c *Coordinator) Inspect(ctx context.Context, tenant, key string) ([]coord.
 		copies[i].Node = p.node.ID
 		call := &calls[i]
 		call.at, call.answers = i, answers
-		call.Call = coord.Call{Kind: coord.CallRead, Tenant: t.Keyspace, Key: key, Token: token, Epoch: v.topology.Epoch, Deadline: deadline, Caller: call}
+		call.Call = coord.Call{Kind: coord.CallRead, Keyspace: t.Keyspace, Key: key, Token: token, Epoch: v.topology.Epoch, Deadline: deadline, Caller: call}
 		call.Generation = p.disk.generation()
 		p.sending(c.now())
 		p.replica.Do(&call.Call)

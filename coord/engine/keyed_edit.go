@@ -29,7 +29,7 @@ const (
 // recordArguments implements recorder.
 func (e *edit) recordArguments() recordArguments {
 	k := e.keyed
-	a := recordArguments{print: k.print, attempt: k.attempt, version: k.record.Minted, answer: k.record.Answer, level: max(e.level, coord.Quorum)}
+	a := recordArguments{print: k.print, attempt: k.attempt, version: k.record.Version, answer: k.record.Response, level: max(e.level, coord.Quorum)}
 	if k.record.State != 0 {
 		a.attempt = k.record.Attempt // of the record to be retracted
 	}
@@ -54,8 +54,8 @@ func (e *edit) followRecord(fx *effects) {
 		} else {
 			decided = coord.Head{Timestamp: c.ballot.Timestamp, Writer: c.ballot.Writer, Clock: c.ballot.Clock}
 		}
-		answer := e.turns[0].request.Encode(e.results[0].Answer)
-		k.record = coord.IdempotencyRecord{Attempt: k.attempt, Minted: decided, Answer: append([]byte{changed}, answer...)}
+		answer := e.turns[0].request.Encode(e.results[0].Response)
+		k.record = coord.IdempotencyRecord{Attempt: k.attempt, Version: decided, Response: append([]byte{changed}, answer...)}
 		k.busy, fx.store = true, stepMint
 	case c.stage == conditionalEnded && c.err == nil && k.record.State != coord.RecordDone:
 		e.answerFrom(&k.record)
@@ -73,7 +73,7 @@ func (e *edit) recorded(step storeStep, record coord.IdempotencyRecord, err erro
 	switch {
 	case err != nil:
 		c.fail(fmt.Errorf("%s idempotency key: %w", step, err))
-	case step == stepMint && record.Attempt == k.attempt && record.Minted.Compare(&k.record.Minted) == 0:
+	case step == stepMint && record.Attempt == k.attempt && record.Version.Compare(&k.record.Version) == 0:
 		k.record = record
 		c.proceed(now, fx)
 	case step == stepReserve:
@@ -95,14 +95,14 @@ func (e *edit) reserved(record coord.IdempotencyRecord, now instant, fx *effects
 	case record.State == coord.RecordReserved && record.Attempt != k.attempt:
 		k.backoff = min(max(2*k.backoff, recordPollMin), recordPollMax)
 		k.retryAt = now.add(k.backoff)
-	case record.State == coord.RecordDone, record.State == coord.RecordMinted && len(record.Answer) > 0 && record.Answer[0] == answerUnchanged:
+	case record.State == coord.RecordDone, record.State == coord.RecordAssigned && len(record.Response) > 0 && record.Response[0] == answerUnchanged:
 		e.answerFrom(&record)
 		record.State = coord.RecordDone
 		k.record, c.stage = record, conditionalEnded
 	default:
 		c.hold, c.cleared, c.attempts = true, false, nil
-		if record.State == coord.RecordMinted {
-			k.record, c.attempts = record, []coord.Head{record.Minted}
+		if record.State == coord.RecordAssigned {
+			k.record, c.attempts = record, []coord.Head{record.Version}
 		}
 		c.begin(now, fx)
 	}
@@ -110,18 +110,18 @@ func (e *edit) reserved(record coord.IdempotencyRecord, now instant, fx *effects
 
 // answerFrom makes the answer in a record that of the edit.
 func (e *edit) answerFrom(record *coord.IdempotencyRecord) {
-	r := coord.EditResult{Change: record.Minted.Change(), Clock: record.Minted.Clock, Duplicate: record.Attempt != e.keyed.attempt}
-	if len(record.Answer) == 0 {
+	r := coord.UpdateResult{Change: record.Version.Change(), Clock: record.Version.Clock, Duplicate: record.Attempt != e.keyed.attempt}
+	if len(record.Response) == 0 {
 		e.conditional.fail(fmt.Errorf("%w: idempotency record without an answer", coord.ErrCorrupt))
 		return
 	}
-	if record.Answer[0] == answerUnchanged {
+	if record.Response[0] == answerUnchanged {
 		r.Change = coord.ChangeID{}
 	}
 	var err error
-	if r.Answer, err = e.turns[0].request.Decode(record.Answer[1:]); err != nil {
+	if r.Response, err = e.turns[0].request.Decode(record.Response[1:]); err != nil {
 		e.conditional.fail(fmt.Errorf("answer in idempotency record: %w", err))
 		return
 	}
-	e.results = []coord.EditResult{r}
+	e.results = []coord.UpdateResult{r}
 }

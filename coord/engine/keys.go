@@ -39,7 +39,7 @@ func (c *Coordinator) Keys(ctx context.Context, req coord.KeysRequest) (coord.Ke
 func (c *Coordinator) keys(ctx context.Context, v *view, tenant *coord.Tenant, req coord.KeysRequest) (page coord.KeysPage, err error) {
 	limit := min(max(req.Limit, 1), coord.MaxScanPage)
 	answers, err := scanMembers(ctx, v, tenant, coord.ScanRequest{
-		Epoch: v.topology.Epoch, Span: ring.Everything(), Tenant: tenant.Keyspace, Prefix: req.Prefix,
+		Epoch: v.topology.Epoch, Span: ring.Everything(), Keyspace: tenant.Keyspace, Prefix: req.Prefix,
 		After: insideKeyspace(tenant, req.After), Limit: limit,
 	}, nil)
 	if err != nil {
@@ -69,12 +69,12 @@ const behindTenant = "\x00"
 // replicas use, which contains the keyspace.
 func insideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 	switch {
-	case p == nil || p.Tenant < t.ID:
+	case p == nil || p.Keyspace < t.ID:
 		return p
-	case p.Tenant == t.ID:
-		return &coord.Position{Token: p.Token, Tenant: t.Keyspace, Key: p.Key}
+	case p.Keyspace == t.ID:
+		return &coord.Position{Token: p.Token, Keyspace: t.Keyspace, Key: p.Key}
 	}
-	return &coord.Position{Token: p.Token, Tenant: t.Keyspace + behindTenant}
+	return &coord.Position{Token: p.Token, Keyspace: t.Keyspace + behindTenant}
 }
 
 // outsideKeyspace converts a replica's position to one that the tenant may see.
@@ -85,10 +85,10 @@ func outsideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 	switch {
 	case p == nil:
 		return nil
-	case p.Tenant == t.Keyspace:
-		return &coord.Position{Token: p.Token, Tenant: t.ID, Key: p.Key}
-	case p.Tenant < t.Keyspace:
+	case p.Keyspace == t.Keyspace:
+		return &coord.Position{Token: p.Token, Keyspace: t.ID, Key: p.Key}
+	case p.Keyspace < t.Keyspace:
 		return &coord.Position{Token: p.Token}
 	}
-	return &coord.Position{Token: p.Token, Tenant: t.ID + behindTenant}
+	return &coord.Position{Token: p.Token, Keyspace: t.ID + behindTenant}
 }

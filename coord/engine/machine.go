@@ -55,5 +55,5 @@ type answer struct {
 }
 
 func answerTo(call *coord.Call) answer {
-	return answer{&call.Held, call.Valued, call.Age, call.Floor, call.Err, call.Version.Ballot()}
+	return answer{&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Err, call.Version.Ballot()}
 }

@@ -34,7 +34,7 @@ type operation struct {
 	alarm   alarm
 	timer   *time.Timer // if the alarms cannot wake it in time; may be nil
 
-	keyedRequest coord.KeyedRequest
+	keyedRequest coord.IdempotentRequest
 	began        time.Time // by the wall clock
 	started      instant
 	deadline     instant
@@ -71,7 +71,7 @@ type heard struct {
 }
 
 func (p *peer) heard() heard {
-	h := p.replica.Heard()
+	h := p.replica.Heartbeat()
 	return heard{h.Incarnation, h.Clock}
 }
 
@@ -281,13 +281,13 @@ func (o *operation) prepare(s send, hold time.Duration, now instant) *outCall {
 	sub := o.machine.common()
 	out.Call = coord.Call{
 		Kind: s.kind, Intent: s.intent,
-		Tenant: sub.tenant, Key: sub.key, Token: sub.token, Epoch: sub.epoch,
+		Keyspace: sub.tenant, Key: sub.key, Token: sub.token, Epoch: sub.epoch,
 		Deadline: o.expires, Caller: out,
 	}
 	out.o, out.attempt, out.peer = o, o.attempt, o.peers[s.target]
 	if s.kind == coord.CallApply || s.kind == coord.CallPrepare || s.kind == coord.CallRelease {
 		heard := &o.heard[s.target]
-		out.Incarnation, out.Heard = heard.incarnation, heard.clock
+		out.Incarnation, out.NodeClock = heard.incarnation, heard.clock
 		out.Version, out.Hold = *o.machine.outgoing(s.phase), hold
 		if s.phase == phaseRepair && o.read.transfer == nil {
 			o.c.noteRepair(o.id, sub.key, out.peer.node.ID)
@@ -353,7 +353,7 @@ func (o *operation) store(step storeStep) {
 	case stepReserve:
 		record, err = o.c.idempotency.Reserve(ctx, o.keyedRequest, a.print, a.attempt, recordLease)
 	case stepMint:
-		record, err = o.c.idempotency.Mint(ctx, o.keyedRequest, a.attempt, a.version, a.answer)
+		record, err = o.c.idempotency.AssignVersion(ctx, o.keyedRequest, a.attempt, a.version, a.answer)
 	case stepComplete:
 		err = o.c.idempotency.Complete(ctx, o.keyedRequest, a.version, a.level)
 	case stepRelease:
@@ -410,7 +410,7 @@ func (o *operation) recycle() {
 		*o.edit = edit{}
 	}
 	trace := o.trace
-	o.kind, o.wakeAt, o.keyedRequest, o.peers, o.trace = opNone, never, coord.KeyedRequest{}, nil, nil
+	o.kind, o.wakeAt, o.keyedRequest, o.peers, o.trace = opNone, never, coord.IdempotentRequest{}, nil, nil
 	o.attempt, o.id = 0, ""
 	o.mu.Unlock()
 	c.pool.Put(o)
@@ -431,7 +431,7 @@ func (o *operation) takeWrite(req *coord.WriteRequest) {
 		w.keyed = true
 		w.print = fingerprint(*req)
 		rand.Read(w.attempt[:])
-		o.keyedRequest = coord.KeyedRequest{Tenant: w.tenant, Key: req.Key, IdempotencyKey: req.IdempotencyKey}
+		o.keyedRequest = coord.IdempotentRequest{Tenant: w.tenant, Key: req.Key, IdempotencyKey: req.IdempotencyKey}
 	}
 }
 
@@ -489,7 +489,7 @@ func (o *operation) leaveEdit() {
 	c.noteFailure("change", err)
 	for i, t := range turns {
 		if err != nil {
-			t.end(coord.EditResult{}, err)
+			t.end(coord.UpdateResult{}, err)
 		} else {
 			t.end(results[i], nil)
 		}

@@ -25,12 +25,14 @@ func (idleReplica) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, err
 func (idleReplica) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
 	return coord.ChangesPage{}, nil
 }
-func (idleReplica) Heard() coord.Heard                                               { return coord.Heard{} }
-func (idleReplica) Adopt(context.Context, uint64, []byte) error                      { return nil }
-func (idleReplica) Sums(context.Context, coord.SumRequest) ([]coord.SpanSums, error) { return nil, nil }
-func (idleReplica) Advance(context.Context, uint64, uint64) (uint64, error)          { return 1, nil }
-func (idleReplica) Clear(context.Context, uint64, string) (bool, error)              { return false, nil }
-func (idleReplica) Floors(context.Context, uint64, uint64, []coord.RangeFloor) ([]coord.RangeFloor, error) {
+func (idleReplica) Heartbeat() coord.Heartbeat                  { return coord.Heartbeat{} }
+func (idleReplica) Adopt(context.Context, uint64, []byte) error { return nil }
+func (idleReplica) Checksums(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	return nil, nil
+}
+func (idleReplica) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (idleReplica) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
+func (idleReplica) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }
 func (idleReplica) Close() error { return nil }

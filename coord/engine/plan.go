@@ -107,7 +107,7 @@ func (p *planning) run(ctx context.Context) error {
 }
 
 // weigh adds the keys that a range holds and moves.
-func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*peer, answered map[*peer]coord.SpanSums) error {
+func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*peer, answered map[*peer]coord.SpanChecksums) error {
 	old, next := p.v.ring.Nodes(), p.after.Nodes()
 	for _, n := range r.Old {
 		p.nodes[old[n].ID].ShareBefore += r.Share() / float64(len(r.Old))

@@ -118,7 +118,7 @@ func (p *purger) purgeNode(ctx context.Context, v *view, peer *peer, keyspace st
 	for after := (*coord.Position)(nil); ; {
 		bounded, cancel := context.WithTimeout(ctx, migrationTimeout)
 		page, err := peer.scan(bounded, coord.ScanRequest{
-			Epoch: v.topology.Epoch, Span: ring.Everything(), Tenant: keyspace, After: after, Limit: sweepPage,
+			Epoch: v.topology.Epoch, Span: ring.Everything(), Keyspace: keyspace, After: after, Limit: sweepPage,
 		})
 		cancel()
 		if err != nil {

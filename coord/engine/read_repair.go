@@ -89,7 +89,7 @@ func (r *read) committed() bool {
 // known to be committed.
 func (r *read) insist(fx *effects) {
 	for i := range r.targets {
-		if outbid := (*coord.OutbidError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &outbid) && r.committed() {
+		if outbid := (*coord.PreemptedError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &outbid) && r.committed() {
 			r.repairs.tally.no, r.repairs.errs[i] = r.repairs.tally.no.without(i), nil
 			r.repair(i, fx)
 		}

@@ -36,7 +36,7 @@ func (r *drivenRead) isOutbid(timestamp int64) {
 	r.finds(1, 1, "")
 	for i := 1; i < 3; i++ {
 		r.fx.reset()
-		r.reply(phaseRepair, i, answer{err: &coord.OutbidError{Above: timestamp + 1}}, r.now, &r.fx)
+		r.reply(phaseRepair, i, answer{err: &coord.PreemptedError{Above: timestamp + 1}}, r.now, &r.fx)
 	}
 }
 

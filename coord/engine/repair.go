@@ -248,7 +248,7 @@ func (p *comparison) dig(ctx context.Context, s stretch, t *coord.Tenant, keys i
 func (p *comparison) reconcile(ctx context.Context, s stretch, t *coord.Tenant) error {
 	c := p.r.c
 	for after := (*coord.Position)(nil); ; {
-		req := coord.ScanRequest{Epoch: p.v.topology.Epoch, Span: s.Span, Tenant: t.Keyspace, After: after, Limit: copyPage}
+		req := coord.ScanRequest{Epoch: p.v.topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: copyPage}
 		answers, failure := scanAll(ctx, s.replicas, req)
 		for _, replica := range s.replicas {
 			if !slices.ContainsFunc(answers, func(a scanAnswer) bool { return a.peer == replica }) {
@@ -294,7 +294,7 @@ func (p *comparison) reconcile(ctx context.Context, s stretch, t *coord.Tenant) 
 
 // owedSpan returns the tokens of an owed range.
 func owedSpan(r uint16) ring.Span {
-	const width = 64 - coord.OwedRangeBits
+	const width = 64 - coord.RangeBits
 	firstToken := ring.Token(r) << width
 	return ring.Span{First: firstToken, Last: firstToken | (1<<width - 1)}
 }
@@ -308,7 +308,7 @@ func (r *repairs) payOwed(ctx context.Context) error {
 	}
 	var failures error
 	for _, d := range c.handoff.ledger() {
-		if d.OwedRanges == 0 {
+		if d.DirtyRanges == 0 {
 			continue
 		}
 		if err := r.payNode(ctx, d.Node); err != nil {
@@ -321,7 +321,7 @@ func (r *repairs) payOwed(ctx context.Context) error {
 func (r *repairs) payNode(ctx context.Context, node string) error {
 	c := r.c
 	bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-	owed, err := c.options.Hints.Owed(bounded, node)
+	owed, err := c.options.Hints.DirtyRanges(bounded, node)
 	cancel()
 	if err != nil || len(owed) == 0 {
 		return err
@@ -351,7 +351,7 @@ func (r *repairs) payNode(ctx context.Context, node string) error {
 			}
 		}
 		bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-		err := c.options.Hints.Settle(bounded, node, owed[:n])
+		err := c.options.Hints.MarkClean(bounded, node, owed[:n])
 		cancel()
 		if err != nil {
 			return err

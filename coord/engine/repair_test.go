@@ -18,8 +18,8 @@ type summed struct {
 	listed *atomic.Int64
 }
 
-func (r summed) Sums(_ context.Context, req coord.SumRequest) ([]coord.SpanSums, error) {
-	return []coord.SpanSums{{{Keyspace: req.Keyspace, Keys: 1, Sum: r.sum}}}, r.silent
+func (r summed) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	return []coord.SpanChecksums{{{Keyspace: req.Keyspace, Keys: 1, Checksum: r.sum}}}, r.silent
 }
 
 func (r summed) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {

@@ -84,10 +84,10 @@ func TestOutbidWriteIsNewerThanTheBackupOfTheEdit(t *testing.T) {
 		written <- err
 	}()
 	<-issued
-	set := func(coord.State, time.Time) (coord.Update, any) {
-		return coord.Update{Kind: coord.UpdateSet, Value: []byte("edited")}, nil
+	set := func(coord.State, time.Time) (coord.Mutation, any) {
+		return coord.Mutation{Kind: coord.MutationSet, Value: []byte("edited")}, nil
 	}
-	if _, err := editor.Edit(t.Context(), coord.EditRequest{Tenant: "shop", Key: "k", Edit: set, Level: coord.All}); err != nil {
+	if _, err := editor.Update(t.Context(), coord.UpdateRequest{Tenant: "shop", Key: "k", Update: set, Level: coord.All}); err != nil {
 		t.Error(err)
 	}
 	before := exported(t, editor)

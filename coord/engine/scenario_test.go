@@ -86,7 +86,7 @@ type runningOp struct {
 func newScenario() *scenario {
 	w := newWorld()
 	return &scenario{
-		world: w, records: &simIdempotency{w, map[coord.KeyedRequest]simRecord{}, coord.DefaultIdempotencyTTL},
+		world: w, records: &simIdempotency{w, map[coord.IdempotentRequest]simRecord{}, coord.DefaultIdempotencyTTL},
 		behaviour: map[string]string{}, rings: make([]scenarioRing, 1), coordinators: map[string]*scenarioCoordinator{},
 	}
 }
@@ -327,7 +327,7 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 	}
 	budget.credit.Store(int64(hedges) * hedgeCost)
 	op := &simOp{world: s.world, down: s.down}
-	keyedRequest := coord.KeyedRequest{Tenant: tenantOfScenarios, Key: key, IdempotencyKey: options["id"]}
+	keyedRequest := coord.IdempotentRequest{Tenant: tenantOfScenarios, Key: key, IdempotencyKey: options["id"]}
 	op.place = func() {
 		c.epoch = s.epoch()
 		s.place(op.subject(), c.epoch)

@@ -98,7 +98,7 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		direct(&s.swarm, s.dice)
 	}
 	w := &s.swarm
-	s.records = simIdempotency{&s.world, map[coord.KeyedRequest]simRecord{}, w.recordLifetime}
+	s.records = simIdempotency{&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime}
 	s.metadata.checkpoints = map[string]coord.MigrationProgress{}
 	t := coord.Topology{Version: 1, Epoch: 1}
 	for i := range w.nodes {
@@ -174,7 +174,7 @@ func (s *sim) addNode(id, uuid string) *simReplica {
 }
 
 func (k *simEntry) position() coord.Position {
-	return coord.Position{Token: k.token, Tenant: k.tenant, Key: k.key}
+	return coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
 }
 
 func (s *sim) newClock() simClock {

@@ -39,7 +39,7 @@ func (c *simCoordinator) collectKey(k *simEntry) {
 		return
 	}
 	req := coord.ScanRequest{
-		Epoch: v.topology.Epoch, Span: ring.Span{First: k.token, Last: k.token}, Tenant: k.tenant, Limit: 10, DeadFor: c.s.swarm.grace,
+		Epoch: v.topology.Epoch, Span: ring.Span{First: k.token, Last: k.token}, Keyspace: k.tenant, Limit: 10, DeadFor: c.s.swarm.grace,
 	}
 	c.scanAll(natural, req, func(answers []scanAnswer) {
 		found, _ := mergeScans(answers)

@@ -161,7 +161,7 @@ type simAttempt struct {
 	slots        uint16
 	open         [simSlots / 64]uint64 // unanswered calls, by slot
 	unanswered   int
-	keyedRequest coord.KeyedRequest
+	keyedRequest coord.IdempotentRequest
 	step         uint32 // counts store steps
 	awaited      uint32 // the store step that the state machine waits for, or 0
 	answered     bool
@@ -222,7 +222,7 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		if req := &op.turns[0].request; op.turns[0].alone() {
 			a.edit.keyed = &keyedEdit{print: req.Fingerprint, retryAt: never}
 			binary.BigEndian.PutUint64(a.edit.keyed.attempt[:], uint64(a.serial))
-			a.keyedRequest = coord.KeyedRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: req.IdempotencyKey}
+			a.keyedRequest = coord.IdempotentRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: req.IdempotencyKey}
 		}
 		a.edit.start(s.now, &a.fx)
 	} else if a.reading {
@@ -244,7 +244,7 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 			w.keyed = true
 			w.print = op.print
 			binary.BigEndian.PutUint64(w.attempt[:], uint64(a.serial))
-			a.keyedRequest = coord.KeyedRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: op.idempotencyKey}
+			a.keyedRequest = coord.IdempotentRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: op.idempotencyKey}
 		} else {
 			a.group = new(effect)
 		}
@@ -391,7 +391,7 @@ func (c *simCoordinator) finish(call *simCall) {
 		a.open[call.slot/64] &^= bit
 	}
 	a.unanswered--
-	if call.err != nil && !s.healed && s.chance(0.2) && !errors.Is(call.err, coord.ErrReplicaRefused) {
+	if call.err != nil && !s.healed && s.chance(0.2) && !errors.Is(call.err, coord.ErrReplicaRejected) {
 		c.links[call.n.index].downUntil = s.now.add(s.spread(2*time.Millisecond, 300*time.Millisecond))
 	}
 	c.peers[call.n.index].answered(s.now, time.Duration(s.now-call.sentAt), call.learn, call.err)

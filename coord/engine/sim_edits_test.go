@@ -26,8 +26,8 @@ type simSeen struct {
 }
 
 // edit is the EditFunc of a request.
-func (r *simRequest) edit(found coord.State, now time.Time) (coord.Update, any) {
-	update := coord.Update{Kind: coord.UpdateSet, Value: r.value}
+func (r *simRequest) edit(found coord.State, now time.Time) (coord.Mutation, any) {
+	update := coord.Mutation{Kind: coord.MutationSet, Value: r.value}
 	if r.ttl != 0 {
 		update.Expires = now.Add(r.ttl).UnixNano()
 	}
@@ -41,10 +41,10 @@ func (r *simRequest) edit(found coord.State, now time.Time) (coord.Update, any) 
 		refuses = found.Change != r.expected
 	case requestRemove:
 		refuses = !found.Exists
-		update = coord.Update{Kind: coord.UpdateDelete}
+		update = coord.Mutation{Kind: coord.MutationDelete}
 	}
 	if refuses {
-		return coord.Update{}, simSeen{found: found}
+		return coord.Mutation{}, simSeen{found: found}
 	}
 	return update, simSeen{found: found, changed: true}
 }
@@ -89,9 +89,9 @@ func (c *simClient) prepareEdit(r *simRequest) {
 // beginEdit adds a request to the queue of its key, as StartEdit does.
 func (c *simCoordinator) beginEdit(r *simRequest) {
 	s, process := c.s, c.process
-	t := &turn{request: coord.EditRequest{Tenant: r.key.tenant, Key: r.key.key, Edit: r.edit, Level: r.level, NeedsValue: r.id%2 == 0 || r.key.leased,
+	t := &turn{request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.edit, Level: r.level, NeedsValue: r.id%2 == 0 || r.key.leased,
 		IdempotencyKey: r.idempotencyKey, Fingerprint: r.print, Encode: encodeSeen, Decode: decodeSeen}}
-	t.tell = func(result coord.EditResult, err error) {
+	t.tell = func(result coord.UpdateResult, err error) {
 		c.turns = slices.DeleteFunc(c.turns, func(other *simTurn) bool { return other.turn == t })
 		r.editEnded(result, err)
 	}
@@ -163,7 +163,7 @@ func (a *simAttempt) finishedEdit() {
 	turns, results := e.turns, e.results
 	for i, t := range turns {
 		if part.err != nil {
-			t.end(coord.EditResult{}, &coord.WriteError{Outcome: part.outcome, Err: part.err})
+			t.end(coord.UpdateResult{}, &coord.WriteError{Outcome: part.outcome, Err: part.err})
 		} else {
 			t.end(results[i], nil)
 		}
@@ -194,7 +194,7 @@ func (a *simAttempt) conditional() *conditional {
 }
 
 // editEnded processes the answer to a conditional request.
-func (r *simRequest) editEnded(result coord.EditResult, err error) {
+func (r *simRequest) editEnded(result coord.UpdateResult, err error) {
 	s, k := r.s, r.key
 	if err != nil {
 		failure := (*coord.WriteError)(nil)
@@ -216,7 +216,7 @@ func (r *simRequest) editEnded(result coord.EditResult, err error) {
 	}
 	s.figures.succeeded++
 	s.figures.edits++
-	seen := result.Answer.(simSeen)
+	seen := result.Response.(simSeen)
 	if result.Change != (coord.ChangeID{}) {
 		k.shown = result.Change
 	}
@@ -260,7 +260,7 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 	if a.edit != nil && a.edit.conditional.changes {
 		for i, t := range a.edit.turns {
 			result := &a.edit.results[i]
-			if seen, ok := result.Answer.(simSeen); ok && seen.changed {
+			if seen, ok := result.Response.(simSeen); ok && seen.changed {
 				request := a.requestOf(t)
 				if request.forbidden {
 					s.violate(k, "outcome", "attempt %d proposes the change of request #%d, which is not applied", a.serial, request.id)

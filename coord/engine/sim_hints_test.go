@@ -131,7 +131,7 @@ func (c *simCoordinator) replay() {
 			call.intent = h.intent
 			call.then = func(call *simCall) {
 				left--
-				if outbid := (*coord.OutbidError)(nil); errors.As(call.err, &outbid) {
+				if outbid := (*coord.PreemptedError)(nil); errors.As(call.err, &outbid) {
 					s.figures.unfinished++
 				} else {
 					failed = failed || call.err != nil

@@ -11,7 +11,7 @@ import (
 // and from it.
 type simIdempotency struct {
 	world   *world
-	records map[coord.KeyedRequest]simRecord
+	records map[coord.IdempotentRequest]simRecord
 	ttl     time.Duration
 }
 
@@ -31,7 +31,7 @@ type recordStep struct {
 	answer  []byte
 }
 
-func (s *simIdempotency) get(k coord.KeyedRequest) coord.IdempotencyRecord {
+func (s *simIdempotency) get(k coord.IdempotentRequest) coord.IdempotencyRecord {
 	c, ok := s.records[k]
 	if !ok || s.world.now >= c.ends {
 		return coord.IdempotencyRecord{}
@@ -39,11 +39,11 @@ func (s *simIdempotency) get(k coord.KeyedRequest) coord.IdempotencyRecord {
 	return c.IdempotencyRecord
 }
 
-func (s *simIdempotency) take(step storeStep, k coord.KeyedRequest, w *write, lease time.Duration) coord.IdempotencyRecord {
+func (s *simIdempotency) take(step storeStep, k coord.IdempotentRequest, w *write, lease time.Duration) coord.IdempotencyRecord {
 	return s.apply(&recordStep{step, w.print, w.attempt, w.version.Head, w.level, nil}, k, lease)
 }
 
-func (s *simIdempotency) apply(m *recordStep, k coord.KeyedRequest, lease time.Duration) coord.IdempotencyRecord {
+func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease time.Duration) coord.IdempotencyRecord {
 	c := s.get(k)
 	switch m.step {
 	case stepReserve:
@@ -53,16 +53,16 @@ func (s *simIdempotency) apply(m *recordStep, k coord.KeyedRequest, lease time.D
 		}
 	case stepMint:
 		if c.State == coord.RecordReserved && (c.Attempt == m.attempt || mutant.Planted == mutant.MintByAnyone) {
-			c.State, c.Minted, c.Answer = coord.RecordMinted, m.version, m.answer
+			c.State, c.Version, c.Response = coord.RecordAssigned, m.version, m.answer
 			s.records[k] = simRecord{c, s.world.now.add(s.ttl)}
 		}
 	case stepComplete:
-		if c.State >= coord.RecordMinted && c.Minted.Compare(&m.version) == 0 && (c.State == coord.RecordMinted || c.Level < m.level) {
+		if c.State >= coord.RecordAssigned && c.Version.Compare(&m.version) == 0 && (c.State == coord.RecordAssigned || c.Level < m.level) {
 			c.State, c.Level = coord.RecordDone, m.level
 			s.records[k] = simRecord{c, s.records[k].ends}
 		}
 	case stepRetract:
-		if c.State == coord.RecordMinted && c.Attempt == m.attempt && c.Minted.Compare(&m.version) == 0 {
+		if c.State == coord.RecordAssigned && c.Attempt == m.attempt && c.Version.Compare(&m.version) == 0 {
 			delete(s.records, k)
 		}
 	case stepRelease:

@@ -224,7 +224,7 @@ func (l *simLeader) page() {
 	}
 	req := coord.ScanRequest{Epoch: v.topology.Epoch, Span: shift.Span, After: after, Limit: 1 + s.IntN(3)}
 	if v.change.Kind == coord.MigrationResize {
-		req.Tenant = v.change.Tenant
+		req.Keyspace = v.change.Tenant
 	}
 	c.scanAll(shift.asked(v.change), req, func(answers []scanAnswer) {
 		if err := shift.fenced(v.change, l.factors, func(p *peer) bool {
@@ -257,7 +257,7 @@ func (l *simLeader) page() {
 			l.Keys += int64(len(found))
 			l.After = next
 			if next == nil {
-				l.After = &coord.Position{Token: shift.Last, Tenant: lastTenant}
+				l.After = &coord.Position{Token: shift.Last, Keyspace: lastTenant}
 				l.at++
 			}
 			l.checkpoint()

@@ -31,13 +31,13 @@ func (c *simClient) prepareLease(r *simRequest) {
 }
 
 // lease runs the EditFunc of leases that clients use.
-func (r *simRequest) lease(found coord.State, now time.Time) (coord.Update, any) {
+func (r *simRequest) lease(found coord.State, now time.Time) (coord.Mutation, any) {
 	edit := coord.ReleaseLease(r.token)
 	if r.kind == requestLease {
 		edit = coord.AcquireLease(strconv.Itoa(r.client.id), simLeaseTTL)
 	}
 	update, answer := edit(found, now)
-	return update, simSeen{found: found, changed: update.Kind != coord.UpdateNone, lease: answer.(coord.LeaseAnswer)}
+	return update, simSeen{found: found, changed: update.Kind != coord.MutationNone, lease: answer.(coord.LeaseAnswer)}
 }
 
 // checkLease checks that no two clients have the lease at the same time, as they count, and

@@ -128,7 +128,7 @@ func (call *simCall) answer() {
 	s := call.s
 	call.stage = callReturns
 	call.told = heard{call.n.incarnation, call.n.elapsed()}
-	if stale := (*coord.StaleRingError)(nil); call.copied && call.err != nil && errors.Is(call.err, coord.ErrReplicaRefused) && !errors.As(call.err, &stale) {
+	if stale := (*coord.StaleRingError)(nil); call.copied && call.err != nil && errors.Is(call.err, coord.ErrReplicaRejected) && !errors.As(call.err, &stale) {
 		// A refusal promises that the call never takes effect. Nobody can
 		// promise this for a duplicated call.
 		call.err = errSimReset
@@ -176,10 +176,10 @@ type simLink struct {
 	wall          int64 // the node's wall clock when it was heard, at instant 0
 }
 
-// Heard returns the latest known reading of the node's own clock.
-func (l *simLink) Heard() coord.Heard {
+// Heartbeat returns the latest known reading of the node's own clock.
+func (l *simLink) Heartbeat() coord.Heartbeat {
 	l.listen()
-	return coord.Heard{Incarnation: l.heard.incarnation, Clock: l.heard.clock}
+	return coord.Heartbeat{Incarnation: l.heard.incarnation, Clock: l.heard.clock}
 }
 
 // hear records a reading of the node's own clock.

@@ -133,7 +133,7 @@ func (n *simReplica) arrive(call *simCall) {
 	switch {
 	case call.kind == coord.CallRead || call.kind == coord.CallHead:
 		if call.err = n.knows(call.epoch); call.err == nil {
-			call.held, call.floor = *held, n.promises.Floor(call.key.place(), n.floor(call.key))
+			call.held, call.floor = *held, n.promises.LowWaterMark(call.key.place(), n.floor(call.key))
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}
@@ -216,8 +216,8 @@ func (n *simReplica) prepare(call *simCall) {
 // cover makes a promise durable.
 func (n *simReplica) cover(k *simEntry, cover coord.Cover) {
 	n.s.agreed = max(n.s.agreed, cover.Stored)
-	if cover.Floor != 0 {
-		n.raise(coord.OwedRange(k.token), cover.Floor)
+	if cover.LowWaterMark != 0 {
+		n.raise(coord.RangeOf(k.token), cover.LowWaterMark)
 	}
 }
 
@@ -228,7 +228,7 @@ func (n *simReplica) promisedAhead() bool {
 
 // place returns the position of a key in replicas.
 func (k *simEntry) place() *coord.Position {
-	return &coord.Position{Token: k.token, Tenant: k.tenant, Key: k.key}
+	return &coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
 }
 
 // keep stores the version of an apply if Admit allows it.
@@ -252,7 +252,7 @@ func (n *simReplica) keep(call *simCall) {
 			}
 			s.dropping(n, call.key, held)
 			if call.version.Tombstone || call.version.Expires != 0 {
-				n.raise(coord.OwedRange(call.key.token), call.version.Timestamp)
+				n.raise(coord.RangeOf(call.key.token), call.version.Timestamp)
 			}
 			n.dropped[call.key.index] = max(n.dropped[call.key.index], call.version.Timestamp)
 			*held = simHeld{}
@@ -298,7 +298,7 @@ func (n *simReplica) keep(call *simCall) {
 }
 
 // floor returns Call.Floor for a key.
-func (n *simReplica) floor(k *simEntry) int64 { return n.floors[coord.OwedRange(k.token)] }
+func (n *simReplica) floor(k *simEntry) int64 { return n.floors[coord.RangeOf(k.token)] }
 
 func (n *simReplica) raise(at uint16, timestamp int64) {
 	n.floors[at] = max(n.floors[at], timestamp)
@@ -325,14 +325,14 @@ type absent string
 
 func (e absent) Error() string { return string(e) }
 
-func (absent) Unwrap() []error { return []error{coord.ErrReplicaRefused, coord.ErrReplicaUnavailable} }
+func (absent) Unwrap() []error { return []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable} }
 
 var (
 	errSimRefused     = absent("replica unavailable: connection refused")
 	errSimReset       = fmt.Errorf("%w: connection reset", coord.ErrReplicaUnavailable)
 	errSimLost        = fmt.Errorf("%w: deadline exceeded", coord.ErrReplicaUnavailable)
 	errSimRestarted   = absent("the message was sent to another incarnation")
-	errSimLate        = fmt.Errorf("%w: the message is too old", coord.ErrReplicaRefused)
+	errSimLate        = fmt.Errorf("%w: the message is too old", coord.ErrReplicaRejected)
 	errSimBusy        = absent("too many calls wait")
 	errSimLinkDown    = fmt.Errorf("%w: the link is down", coord.ErrReplicaUnavailable)
 	errSimStoreFailed = fmt.Errorf("%w: it failed", coord.ErrIdempotencyUnavailable)

@@ -70,7 +70,7 @@ func (n *simReplica) scan(req *coord.ScanRequest) (page coord.ScanPage, err erro
 		held := &n.data[k.index]
 		at := k.position()
 		if !held.version.Exists() || !req.Span.Contains(k.token) || req.After != nil && at.Compare(*req.After) <= 0 ||
-			req.Tenant != "" && req.Tenant != k.tenant || req.Prefix != "" && req.Prefix != k.key {
+			req.Keyspace != "" && req.Keyspace != k.tenant || req.Prefix != "" && req.Prefix != k.key {
 			continue
 		}
 		if req.DeadFor != 0 {
@@ -127,7 +127,7 @@ func (c *simCoordinator) raiseFloors(epoch uint64, raises []floorRaise, then fun
 		for i := range left {
 			peers[i], known[i] = left[i].peer, left[i].peer.disk.generation()
 		}
-		floors := make([][]coord.RangeFloor, len(left))
+		floors := make([][]coord.LowWaterMark, len(left))
 		c.tellAll(peers, func(i int, n *simReplica) (err error) {
 			floors[i], err = n.tellFloors(epoch, known[i], left[i].floors)
 			return err
@@ -142,7 +142,7 @@ func (c *simCoordinator) raiseFloors(epoch uint64, raises []floorRaise, then fun
 }
 
 // tellFloors does what Replica.Floors does.
-func (n *simReplica) tellFloors(epoch, generation uint64, raise []coord.RangeFloor) (floors []coord.RangeFloor, err error) {
+func (n *simReplica) tellFloors(epoch, generation uint64, raise []coord.LowWaterMark) (floors []coord.LowWaterMark, err error) {
 	if err := coord.CheckGeneration(n.generation, generation); err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (n *simReplica) tellFloors(epoch, generation uint64, raise []coord.RangeFlo
 	for at, timestamp := range n.floors {
 		timestamp = max(timestamp, n.promised)
 		if timestamp != 0 {
-			floors = append(floors, coord.RangeFloor{Range: uint16(at), Timestamp: timestamp})
+			floors = append(floors, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}
 	}
 	return floors, nil

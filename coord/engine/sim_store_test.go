@@ -20,7 +20,7 @@ type simStep struct {
 	copy    bool
 	returns bool
 	recordStep
-	keyedRequest coord.KeyedRequest
+	keyedRequest coord.IdempotentRequest
 	deadline     instant
 	record       coord.IdempotencyRecord
 	err          error
@@ -129,8 +129,8 @@ func (s *sim) describeRecord(m *simStep) string {
 		return m.err.Error()
 	}
 	text := recordNames[m.record.State]
-	if m.record.State >= coord.RecordMinted {
-		text += " " + s.name(&m.record.Minted)
+	if m.record.State >= coord.RecordAssigned {
+		text += " " + s.name(&m.record.Version)
 	}
 	return text
 }

@@ -132,7 +132,7 @@ func (n *simNode) handle(c *coord.Call, wall time.Time) (coord.Version, error) {
 		return coord.Version{}, &coord.StaleRingError{Epoch: n.epoch}
 	}
 	n.epoch = c.Epoch
-	k := simKey(c.Tenant, c.Key)
+	k := simKey(c.Keyspace, c.Key)
 	held := n.data[k]
 	switch c.Kind {
 	case coord.CallRead:
@@ -219,7 +219,7 @@ func (o *simOp) carryOut() {
 	}
 	sub := o.subject()
 	for _, s := range fx.sends[:fx.n] {
-		call := &coord.Call{Kind: s.kind, Intent: s.intent, Tenant: sub.tenant, Key: sub.key, Token: sub.token, Epoch: sub.epoch}
+		call := &coord.Call{Kind: s.kind, Intent: s.intent, Keyspace: sub.tenant, Key: sub.key, Token: sub.token, Epoch: sub.epoch}
 		if s.kind == coord.CallApply {
 			call.Version = *o.machine().outgoing(s.phase)
 		}

@@ -19,17 +19,17 @@ func (c *Coordinator) Counters() coord.Counters {
 	return n
 }
 
-func (c *Coordinator) chored() coord.ChoreStats {
+func (c *Coordinator) chored() coord.MaintenanceStats {
 	r := &c.repairs
-	return coord.ChoreStats{
-		Leads:       c.leads.Load(),
+	return coord.MaintenanceStats{
+		LeaseHolder: c.leads.Load(),
 		KeysCopied:  c.migrations.keys.Load(),
 		BytesCopied: c.migrations.bytes.Load(),
 		Repairs: coord.RepairStats{
 			Compared: r.compared.Load(), Differed: r.differed.Load(), Skipped: r.skipped.Load(),
 			Repaired: r.repaired.Load(), Bytes: r.bytes.Load(), Rounds: r.rounds.Load(),
 		},
-		Forgotten: c.collector.collected.Load(),
+		Collected: c.collector.collected.Load(),
 	}
 }
 
@@ -44,7 +44,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		StartedAt:   c.startedAt,
 		InFlight:    int(c.active.Load()),
 		Nodes:       c.states(v),
-		Chores:      c.chored(),
+		Maintenance: c.chored(),
 
 		ClockCorrection: c.clockCorrection(),
 	}
@@ -52,14 +52,14 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 
 func (c *Coordinator) states(v *view) []coord.NodeState {
 	now := c.now()
-	var ledger map[string]coord.Debt
+	var ledger map[string]coord.HintBacklog
 	if c.handoff != nil {
 		ledger = c.handoff.ledger()
 	}
 	states := make([]coord.NodeState, 0, len(v.topology.Nodes))
 	for _, n := range v.topology.Nodes {
 		p := v.peers[n.ID]
-		s := coord.NodeState{StorageNode: n, Unavailable: p.unavailable(), Latency: time.Duration(p.mean.Load()), Debt: ledger[n.ID]}
+		s := coord.NodeState{StorageNode: n, Unavailable: p.unavailable(), Latency: time.Duration(p.mean.Load()), Backlog: ledger[n.ID]}
 		s.ClockOffset, s.ClockKnown = c.clockOffset(p)
 		if who := p.described.Load(); who != nil {
 			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction

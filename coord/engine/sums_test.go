@@ -14,9 +14,9 @@ func TestRepairWithSumsInParts(t *testing.T) {
 	cluster := newCluster(t, 5)
 	for i := range len(cluster.nodes) {
 		g := cluster.nodes[fmt.Sprint("storage-", i+1)]
-		g.sums = func(ctx context.Context, r coord.SumRequest) ([]coord.SpanSums, error) {
+		g.sums = func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 			r.Spans = r.Spans[:min(len(r.Spans), i+1)]
-			return g.Replica.Sums(ctx, r)
+			return g.Replica.Checksums(ctx, r)
 		}
 	}
 	c := cluster.start(t, "c1", nil)
@@ -27,7 +27,7 @@ func TestRepairWithSumsInParts(t *testing.T) {
 		if head := held(t, loser, key); head.Exists() {
 			lost[key] = head
 			done := make(calls, 1)
-			loser.Do(&coord.Call{Kind: coord.CallDrop, Tenant: "shop", Key: key, Token: ring.KeyToken("shop", key), Version: coord.Version{Head: head}, Caller: done})
+			loser.Do(&coord.Call{Kind: coord.CallDrop, Keyspace: "shop", Key: key, Token: ring.KeyToken("shop", key), Version: coord.Version{Head: head}, Caller: done})
 			if call := <-done; call.Err != nil {
 				t.Fatal(call.Err)
 			}

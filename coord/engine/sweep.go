@@ -68,7 +68,7 @@ func (m *migrations) sweep(ctx context.Context, v *view, id string) error {
 		}
 		var drops []coord.ScanItem
 		for _, item := range page.Items {
-			tenant, err := c.tenantOf(ctx, v, item.Position.Tenant)
+			tenant, err := c.tenantOf(ctx, v, item.Position.Keyspace)
 			if err != nil {
 				return err
 			}
@@ -126,10 +126,10 @@ func (c *Coordinator) dropAll(ctx context.Context, v *view, p *peer, items []coo
 
 func dropCall(v *view, p *peer, item *coord.ScanItem) coord.Call {
 	call := coord.Call{
-		Kind: coord.CallDrop, Tenant: item.Position.Tenant, Key: item.Position.Key, Token: item.Position.Token,
+		Kind: coord.CallDrop, Keyspace: item.Position.Keyspace, Key: item.Position.Key, Token: item.Position.Token,
 		Epoch: v.topology.Epoch, Version: coord.Version{Head: item.Head}, Deadline: time.Now().Add(migrationTimeout),
 	}
 	heard := p.heard()
-	call.Incarnation, call.Heard, call.Generation = heard.incarnation, heard.clock, p.disk.generation()
+	call.Incarnation, call.NodeClock, call.Generation = heard.incarnation, heard.clock, p.disk.generation()
 	return call
 }

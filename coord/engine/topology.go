@@ -37,7 +37,7 @@ func (c *Coordinator) watchTopology(ctx context.Context) {
 }
 
 // noteChange handles a change that another coordinator may have made.
-func (c *Coordinator) noteChange(ctx context.Context, change coord.Change) {
+func (c *Coordinator) noteChange(ctx context.Context, change coord.MetadataEvent) {
 	if change.Lost {
 		c.tenants.doubt()
 	}

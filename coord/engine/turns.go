@@ -12,9 +12,9 @@ import (
 // turn is one client's conditional operation. It is answered once: with the result of the
 // edit that contains it, or earlier when its client leaves.
 type turn struct {
-	request coord.EditRequest
+	request coord.UpdateRequest
 	state   atomic.Uint32
-	tell    func(coord.EditResult, error) // must not block
+	tell    func(coord.UpdateResult, error) // must not block
 }
 
 const (
@@ -33,7 +33,7 @@ func (t *turn) take() bool {
 }
 
 // end answers the client, unless it has left.
-func (t *turn) end(r coord.EditResult, err error) {
+func (t *turn) end(r coord.UpdateResult, err error) {
 	if t.state.Swap(turnEnded) != turnEnded {
 		t.tell(r, err)
 	}
@@ -43,9 +43,9 @@ func (t *turn) end(r coord.EditResult, err error) {
 func (t *turn) leave(cause error) {
 	switch t.state.Swap(turnEnded) {
 	case turnWaits:
-		t.tell(coord.EditResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: cause})
+		t.tell(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: cause})
 	case turnTaken:
-		t.tell(coord.EditResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: cause})
+		t.tell(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: cause})
 	}
 }
 

@@ -91,7 +91,7 @@ func (c *Coordinator) compareClocks(now instant) {
 	walls := make([]int64, 0, len(members))
 	at := c.origin.Add(time.Duration(now))
 	for _, p := range members {
-		if h := p.replica.Heard(); h.Incarnation != 0 && p.replica.Unavailable() == nil {
+		if h := p.replica.Heartbeat(); h.Incarnation != 0 && p.replica.Unavailable() == nil {
 			walls = append(walls, h.WallAt(at).UnixNano()-int64(now))
 		}
 	}
@@ -115,7 +115,7 @@ func (c *Coordinator) clockCorrection() time.Duration {
 // clockOffset returns how far the wall clock of a node is ahead of the time that
 // the coordinator uses. Known is false if the node was never heard.
 func (c *Coordinator) clockOffset(p *peer) (ahead time.Duration, known bool) {
-	h := p.replica.Heard()
+	h := p.replica.Heartbeat()
 	if h.Incarnation == 0 {
 		return 0, false
 	}

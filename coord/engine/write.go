@@ -388,7 +388,7 @@ func (w *write) decide(now instant, fx *effects) {
 // replica can have applied the version.
 func (w *write) allRefused() bool {
 	for i := range w.targets {
-		if w.sends.asked.has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRefused) {
+		if w.sends.asked.has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRejected) {
 			return false
 		}
 	}

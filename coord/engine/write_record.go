@@ -46,7 +46,7 @@ func (w *write) minted(record coord.IdempotencyRecord, err error, now instant, f
 		return
 	}
 	switch {
-	case record.State >= coord.RecordMinted && record.Attempt == w.attempt && record.Minted.Compare(&w.version.Head) == 0:
+	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt && record.Version.Compare(&w.version.Head) == 0:
 		w.send(now, fx)
 	case record.State == 0 && mutant.Planted == mutant.LostMintSent:
 		w.send(now, fx)
@@ -80,11 +80,11 @@ func (w *write) follow(record coord.IdempotencyRecord, now instant, fx *effects)
 		w.backoff = min(2*w.backoff, recordPollMax)
 	default:
 		if mutant.Planted == mutant.RetryMintsAgain {
-			w.issue(max(w.seen.Timestamp, record.Minted.Timestamp))
+			w.issue(max(w.seen.Timestamp, record.Version.Timestamp))
 			w.send(now, fx)
 			return
 		}
-		w.version = coord.Version{Head: record.Minted, Value: w.value}
+		w.version = coord.Version{Head: record.Version, Value: w.value}
 		w.duplicate = true
 		w.intent = coord.IntentPropose
 		w.mintSent = true

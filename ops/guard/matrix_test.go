@@ -116,11 +116,11 @@ func (e *countingEngine) StartWrite(_ coord.WriteRequest, w coord.Waiter) {
 func (e *countingEngine) StartRead(_ coord.ReadRequest, w coord.Waiter) {
 	w.Found(coord.ReadResult{}, e.note())
 }
-func (e *countingEngine) Edit(context.Context, coord.EditRequest) (coord.EditResult, error) {
-	return coord.EditResult{}, e.note()
+func (e *countingEngine) Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error) {
+	return coord.UpdateResult{}, e.note()
 }
-func (e *countingEngine) StartEdit(_ coord.EditRequest, tell func(coord.EditResult, error)) {
-	tell(coord.EditResult{}, e.note())
+func (e *countingEngine) StartUpdate(_ coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
+	tell(coord.UpdateResult{}, e.note())
 }
 func (e *countingEngine) Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error) {
 	return coord.KeysPage{}, e.note()

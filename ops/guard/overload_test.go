@@ -60,7 +60,7 @@ func (c *capped) serve(each time.Duration) {
 			}
 			due = due.Add(each)
 			time.Sleep(time.Until(due))
-			name := call.Tenant + ":" + call.Key
+			name := call.Keyspace + ":" + call.Key
 			held := c.held[name]
 			if call.Kind == coord.CallApply {
 				store, err := coord.Admit(&held.Head, 0, coord.Ballot{}, &call.Version.Head, call.Intent, time.Now(), time.Minute)
@@ -83,21 +83,21 @@ func (c *capped) Do(call *coord.Call) {
 	select {
 	case c.queue <- call:
 	default:
-		call.Finish(fmt.Errorf("%w: queue is full", coord.ErrReplicaRefused))
+		call.Finish(fmt.Errorf("%w: queue is full", coord.ErrReplicaRejected))
 	}
 }
-func (c *capped) Unavailable() error { return nil }
-func (c *capped) Heard() coord.Heard { return coord.Heard{} }
+func (c *capped) Unavailable() error         { return nil }
+func (c *capped) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
 func (c *capped) Adopt(context.Context, uint64, []byte) error {
 	return nil
 }
 func (*capped) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*capped) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
-func (c *capped) Floors(context.Context, uint64, uint64, []coord.RangeFloor) ([]coord.RangeFloor, error) {
+func (c *capped) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }
-func (c *capped) Sums(_ context.Context, r coord.SumRequest) ([]coord.SpanSums, error) {
-	return make([]coord.SpanSums, len(r.Spans)), nil
+func (c *capped) Checksums(_ context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	return make([]coord.SpanChecksums, len(r.Spans)), nil
 }
 func (c *capped) Describe(context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{ID: c.id, UUID: "uuid-" + c.id, Generation: 1}, nil

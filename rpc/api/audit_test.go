@@ -198,7 +198,7 @@ func TestStreamsOfAnswersAreToldOf(t *testing.T) {
 func TestScanEndsWithItsToken(t *testing.T) {
 	engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
 		time.Sleep(10 * time.Millisecond)
-		return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Token: 1, Tenant: "shop", Key: "k"}}, nil
+		return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}, nil
 	}}
 	_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t)})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -17,7 +17,7 @@ func editing() *script {
 	var mu sync.Mutex
 	states := map[string]coord.State{}
 	changes := int64(0)
-	return &script{edit: func(r coord.EditRequest) (coord.EditResult, error) {
+	return &script{edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		key := r.Tenant + "/" + r.Key
@@ -25,13 +25,13 @@ func editing() *script {
 			key = "lease " + key
 		}
 		found := states[key]
-		next, answer := r.Edit(found, time.Now())
-		if next.Kind != coord.UpdateNone {
+		next, answer := r.Update(found, time.Now())
+		if next.Kind != coord.MutationNone {
 			changes++
-			found = coord.State{Exists: next.Kind == coord.UpdateSet, Value: next.Value, Expires: next.Expires, Change: coord.ChangeID{Timestamp: changes}}
+			found = coord.State{Exists: next.Kind == coord.MutationSet, Value: next.Value, Expires: next.Expires, Change: coord.ChangeID{Timestamp: changes}}
 			states[key] = found
 		}
-		return coord.EditResult{Answer: answer, Change: found.Change, Replicas: 2, Level: r.Level}, nil
+		return coord.UpdateResult{Response: answer, Change: found.Change, Replicas: 2, Level: r.Level}, nil
 	}}
 }
 
@@ -132,9 +132,9 @@ func TestConditionsOfBatchesAndPipelines(t *testing.T) {
 // The errors of a batch stay below the size that gRPC clients accept by default.
 func TestLargeRefusalsOfABatch(t *testing.T) {
 	full := coord.State{Exists: true, Value: make([]byte, 4<<10), Change: coord.ChangeID{Timestamp: 1}}
-	client := startClient(t, &script{edit: func(r coord.EditRequest) (coord.EditResult, error) {
-		_, answer := r.Edit(full, time.Now())
-		return coord.EditResult{Answer: answer}, nil
+	client := startClient(t, &script{edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
+		_, answer := r.Update(full, time.Now())
+		return coord.UpdateResult{Response: answer}, nil
 	}})
 	items := make([]*coordinatorpb.BatchWriteItem, 1000)
 	for i := range items {
@@ -189,8 +189,8 @@ func TestLeases(t *testing.T) {
 }
 
 func TestContentionAsksForARetry(t *testing.T) {
-	client := startClient(t, &script{edit: func(coord.EditRequest) (coord.EditResult, error) {
-		return coord.EditResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrContention}
+	client := startClient(t, &script{edit: func(coord.UpdateRequest) (coord.UpdateResult, error) {
+		return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrContention}
 	}})
 	_, err := client.WriteKeyValue(testContext(t), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Condition: ifAbsent()})
 	f := failureOf(t, err)

@@ -25,9 +25,9 @@ func willing() *script {
 			return coord.WriteResult{Level: coord.Quorum}, nil
 		},
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) { return coord.ReadResult{}, nil },
-		edit: func(r coord.EditRequest) (coord.EditResult, error) {
-			_, answer := r.Edit(coord.State{}, time.Now())
-			return coord.EditResult{Answer: answer, Level: coord.Quorum}, nil
+		edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
+			_, answer := r.Update(coord.State{}, time.Now())
+			return coord.UpdateResult{Response: answer, Level: coord.Quorum}, nil
 		},
 		keys:    func(coord.KeysRequest) (coord.KeysPage, error) { return coord.KeysPage{}, nil },
 		tenants: func(string, int) ([]coord.Tenant, error) { return []coord.Tenant{tenant}, nil },

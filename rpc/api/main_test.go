@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 type script struct {
 	write      func(context.Context, coord.WriteRequest) (coord.WriteResult, error)
 	read       func(context.Context, coord.ReadRequest) (coord.ReadResult, error)
-	edit       func(coord.EditRequest) (coord.EditResult, error)
+	edit       func(coord.UpdateRequest) (coord.UpdateResult, error)
 	keys       func(coord.KeysRequest) (coord.KeysPage, error)
 	tenants    func(after string, limit int) ([]coord.Tenant, error)
 	tenant     func(id string) (coord.Tenant, error)
@@ -87,10 +87,10 @@ func (s *script) StartRead(r coord.ReadRequest, w coord.Waiter) {
 		w.Found(s.read(ctx, r))
 	}()
 }
-func (s *script) Edit(_ context.Context, r coord.EditRequest) (coord.EditResult, error) {
+func (s *script) Update(_ context.Context, r coord.UpdateRequest) (coord.UpdateResult, error) {
 	return s.edit(r)
 }
-func (s *script) StartEdit(r coord.EditRequest, tell func(coord.EditResult, error)) {
+func (s *script) StartUpdate(r coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
 	go func() { tell(s.edit(r)) }()
 }
 func (s *script) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {

@@ -111,16 +111,16 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 			Reachable: n.Unavailable == nil,
 			LatencyUs: n.Latency.Microseconds(),
 
-			Hints:      n.Debt.Hints,
-			HintBytes:  n.Debt.Bytes,
-			OwedRanges: int32(n.Debt.OwedRanges),
+			Hints:      n.Backlog.Hints,
+			HintBytes:  n.Backlog.Bytes,
+			OwedRanges: int32(n.Backlog.DirtyRanges),
 		}
 		if n.ClockKnown {
 			ms := n.ClockOffset.Milliseconds()
 			state.ClockOffsetMs = &ms
 		}
-		if !n.Debt.Oldest.IsZero() {
-			state.OldestHintAt = n.Debt.Oldest.Unix()
+		if !n.Backlog.Oldest.IsZero() {
+			state.OldestHintAt = n.Backlog.Oldest.Unix()
 		}
 		if n.Unavailable != nil {
 			state.UnavailableReason = strings.ToValidUTF8(n.Unavailable.Error(), "\uFFFD")

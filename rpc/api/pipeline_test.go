@@ -283,7 +283,7 @@ func TestOneStatusForEachError(t *testing.T) {
 	for _, kind := range []error{
 		coord.ErrKeyNotFound, coord.ErrInvalidRequest, coord.ErrTenantNotFound, coord.ErrIdempotencyConflict, limit.ErrRate,
 		coord.ErrOverloaded, coord.ErrShuttingDown, coord.ErrNoQuorum, coord.ErrIdempotencyUnavailable, coord.ErrMetadataUnavailable,
-		coord.ErrReplicaRefused, coord.ErrReplicaUnavailable, coord.ErrDeadlineExceeded, context.DeadlineExceeded, context.Canceled,
+		coord.ErrReplicaRejected, coord.ErrReplicaUnavailable, coord.ErrDeadlineExceeded, context.DeadlineExceeded, context.Canceled,
 	} {
 		kinds = append(kinds, fmt.Errorf("%w: details", kind))
 	}

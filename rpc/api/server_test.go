@@ -215,7 +215,7 @@ func TestListKeys(t *testing.T) {
 	client := startClient(t, &script{keys: func(r coord.KeysRequest) (coord.KeysPage, error) {
 		asked = append(asked, r)
 		if r.After == nil {
-			return coord.KeysPage{Keys: []string{"a", "b"}, Next: &coord.Position{Token: 9, Tenant: "t", Key: "b"}}, nil
+			return coord.KeysPage{Keys: []string{"a", "b"}, Next: &coord.Position{Token: 9, Keyspace: "t", Key: "b"}}, nil
 		}
 		return coord.KeysPage{Keys: []string{"c"}}, nil
 	}})
@@ -231,7 +231,7 @@ func TestListKeys(t *testing.T) {
 		t.Errorf("pages %v and %v", first, second)
 	}
 	if asked[0].Limit != 2 || asked[0].Prefix != "p" || asked[1].Limit != entry.DefaultPageSize ||
-		*asked[1].After != (coord.Position{Token: 9, Tenant: "t", Key: "b"}) {
+		*asked[1].After != (coord.Position{Token: 9, Keyspace: "t", Key: "b"}) {
 		t.Errorf("the engine was asked for %+v", asked)
 	}
 }
@@ -446,8 +446,8 @@ func TestPlanAndRepair(t *testing.T) {
 
 func TestScanKeys(t *testing.T) {
 	pages := []coord.KeysPage{
-		{Keys: []string{"a", "b"}, Next: &coord.Position{Token: 5, Tenant: "acme", Key: "b"}},
-		{Next: &coord.Position{Token: 9, Tenant: "other", Key: "x"}}, // nothing of the tenant's
+		{Keys: []string{"a", "b"}, Next: &coord.Position{Token: 5, Keyspace: "acme", Key: "b"}},
+		{Next: &coord.Position{Token: 9, Keyspace: "other", Key: "x"}}, // nothing of the tenant's
 		{Keys: []string{"c"}},
 	}
 	engine := &script{keys: func(r coord.KeysRequest) (coord.KeysPage, error) {

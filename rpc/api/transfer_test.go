@@ -61,7 +61,7 @@ func TestExportVersions(t *testing.T) {
 			at := slices.IndexFunc(all, func(v coord.KeyVersion) bool { return v.Key == r.After.Key })
 			rest = all[at+1:]
 		}
-		if err := send(coord.ExportPage{Versions: rest, Keyspace: "acme\x013", After: &coord.Position{Token: 9, Tenant: "b"}}); err != nil {
+		if err := send(coord.ExportPage{Versions: rest, Keyspace: "acme\x013", After: &coord.Position{Token: 9, Keyspace: "b"}}); err != nil {
 			return err
 		}
 		return send(coord.ExportPage{Keyspace: "acme\x013"})
@@ -90,7 +90,7 @@ func TestExportVersions(t *testing.T) {
 		if keys, _ := export(t, client, m.ResumeToken); len(keys) != len(all)-got {
 			t.Errorf("behind %d versions there are %d more, want %d", got, len(keys), len(all)-got)
 		}
-		if last := from[len(from)-1]; last.Keyspace != "acme\x013" || last.After.Tenant != last.Keyspace {
+		if last := from[len(from)-1]; last.Keyspace != "acme\x013" || last.After.Keyspace != last.Keyspace {
 			t.Errorf("the engine was asked for %+v", last)
 		}
 	}
@@ -250,14 +250,14 @@ func TestImportOfAbsentKeys(t *testing.T) {
 			}
 			return coord.ReadResult{}, coord.ErrKeyNotFound
 		},
-		edit: func(r coord.EditRequest) (coord.EditResult, error) {
-			next, answer := r.Edit(states[r.Key], time.Now())
-			if next.Kind == coord.UpdateSet {
+		edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
+			next, answer := r.Update(states[r.Key], time.Now())
+			if next.Kind == coord.MutationSet {
 				mu.Lock()
 				defer mu.Unlock()
 				written[r.Key] = string(next.Value)
 			}
-			return coord.EditResult{Answer: answer}, nil
+			return coord.UpdateResult{Response: answer}, nil
 		},
 	})
 	req := &coordinatorpb.ImportVersionsRequest{TenantId: "acme", AsNew: true}

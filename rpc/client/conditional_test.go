@@ -240,7 +240,7 @@ func TestLeaseIsRenewed(t *testing.T) {
 func TestLostLease(t *testing.T) {
 	const released = "released by somebody else"
 	for name, lose := range map[string]func(*engine){
-		released: func(e *engine) { e.store("lease n", coord.Update{Kind: coord.UpdateDelete}) },
+		released: func(e *engine) { e.store("lease n", coord.Mutation{Kind: coord.MutationDelete}) },
 		"no answers": func(e *engine) {
 			e.before = func(bool, bool, string) error {
 				return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}

@@ -93,13 +93,13 @@ func newEngine() *engine {
 }
 
 // store replaces a key. The caller holds mu.
-func (e *engine) store(key string, u coord.Update) coord.ChangeID {
+func (e *engine) store(key string, u coord.Mutation) coord.ChangeID {
 	e.counter++
 	e.changed = append(e.changed, key)
 	close(e.wake)
 	e.wake = make(chan struct{})
 	change := coord.ChangeID{Timestamp: e.counter}
-	if u.Kind == coord.UpdateDelete {
+	if u.Kind == coord.MutationDelete {
 		delete(e.states, key)
 	} else {
 		e.states[key] = state{coord.State{Exists: true, Value: u.Value, Expires: u.Expires, Change: change}, time.Now()}
@@ -155,20 +155,20 @@ func (e *engine) versions(keys []string, prefix string) (all []coord.KeyVersion)
 		if !ok {
 			v.Timestamp = e.counter
 		}
-		v.History = &coord.History{Edits: []coord.Edit{{Timestamp: v.Timestamp}}}
+		v.History = &coord.History{Updates: []coord.UpdateID{{Timestamp: v.Timestamp}}}
 		all = append(all, coord.KeyVersion{Key: key, Version: v})
 	}
 	return all
 }
 
-// Edit runs the function of a request while nobody else changes a key.
-func (e *engine) Edit(_ context.Context, r coord.EditRequest) (coord.EditResult, error) {
+// Update runs the function of a request while nobody else changes a key.
+func (e *engine) Update(_ context.Context, r coord.UpdateRequest) (coord.UpdateResult, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.edits++
 	if e.before != nil {
 		if err := e.before(false, false, r.Key); err != nil {
-			return coord.EditResult{}, err
+			return coord.UpdateResult{}, err
 		}
 	}
 	key := r.Key
@@ -177,21 +177,21 @@ func (e *engine) Edit(_ context.Context, r coord.EditRequest) (coord.EditResult,
 	}
 	found := e.states[key]
 	found.Age = time.Since(found.since)
-	next, answer := r.Edit(found.State, time.Now())
-	result := coord.EditResult{Answer: answer, Change: found.Change, Replicas: 2, Level: coord.Quorum}
-	if next.Kind != coord.UpdateNone {
+	next, answer := r.Update(found.State, time.Now())
+	result := coord.UpdateResult{Response: answer, Change: found.Change, Replicas: 2, Level: coord.Quorum}
+	if next.Kind != coord.MutationNone {
 		result.Change = e.store(key, next)
 	}
 	if e.after != nil {
 		if err := e.after(r.Key); err != nil {
-			return coord.EditResult{}, err
+			return coord.UpdateResult{}, err
 		}
 	}
 	return result, nil
 }
 
-func (e *engine) StartEdit(r coord.EditRequest, tell func(coord.EditResult, error)) {
-	tell(e.Edit(context.Background(), r))
+func (e *engine) StartUpdate(r coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
+	tell(e.Update(context.Background(), r))
 }
 
 // Keys returns keys in their own order, which is simpler than that of their tokens.
@@ -211,7 +211,7 @@ func (e *engine) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, e
 			return page, nil
 		default:
 			page.Keys = append(page.Keys, key)
-			page.Next = &coord.Position{Tenant: r.Tenant, Key: key}
+			page.Next = &coord.Position{Keyspace: r.Tenant, Key: key}
 		}
 	}
 	page.Next = nil
@@ -239,9 +239,9 @@ func (e *engine) Write(_ context.Context, r coord.WriteRequest) (coord.WriteResu
 	}
 	change := coord.ChangeID{Timestamp: e.counter}
 	if !duplicate {
-		update := coord.Update{Kind: coord.UpdateSet, Value: r.Value}
+		update := coord.Mutation{Kind: coord.MutationSet, Value: r.Value}
 		if r.Delete {
-			update.Kind = coord.UpdateDelete
+			update.Kind = coord.MutationDelete
 		}
 		if r.TTL > 0 {
 			update.Expires = time.Now().Add(r.TTL).UnixNano()

@@ -23,7 +23,7 @@ var refusals = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds}
 
 // keyed makes a conditional operation take effect at most once. The arguments are those of
 // its EditFunc.
-func keyed(edit *coord.EditRequest, idempotencyKey string, arguments ...any) error {
+func keyed(edit *coord.UpdateRequest, idempotencyKey string, arguments ...any) error {
 	if idempotencyKey == "" {
 		return nil
 	}

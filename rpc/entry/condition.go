@@ -33,14 +33,14 @@ func (r *KeyRequest) conditional() bool {
 }
 
 // checkConditional returns a conditional write or delete as the engine takes it.
-func (g *Gate) checkConditional(r *KeyRequest, began time.Time) (coord.EditRequest, error) {
+func (g *Gate) checkConditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
 	write, err := g.checkWrite(r, began)
 	if err != nil {
-		return coord.EditRequest{}, err
+		return coord.UpdateRequest{}, err
 	}
 	condition, err := checkCondition(r)
 	if err != nil {
-		return coord.EditRequest{}, err
+		return coord.UpdateRequest{}, err
 	}
 	return editRequest(r, &write, writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt)
 }
@@ -94,16 +94,16 @@ func (c condition) check(found *coord.State) error {
 // writeIf writes or deletes a value if the current one meets a condition. With keepTTL,
 // the new value gets the expiry of the old one. ExpiresAt is that of KeyRequest. The
 // answer is nil or an error.
-func writeIf(c condition, write *coord.WriteRequest, keepTTL bool, expiresAt int64) coord.EditFunc {
-	value, ttl, update := write.Value, write.TTL, coord.UpdateSet
+func writeIf(c condition, write *coord.WriteRequest, keepTTL bool, expiresAt int64) coord.UpdateFunc {
+	value, ttl, update := write.Value, write.TTL, coord.MutationSet
 	if write.Delete {
-		update = coord.UpdateDelete
+		update = coord.MutationDelete
 	}
-	return func(found coord.State, now time.Time) (coord.Update, any) {
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		if err := c.check(&found); err != nil {
-			return coord.Update{}, err
+			return coord.Mutation{}, err
 		}
-		next := coord.Update{Kind: update, Value: value}
+		next := coord.Mutation{Kind: update, Value: value}
 		switch {
 		case keepTTL && found.Exists:
 			next.Expires = found.Expires

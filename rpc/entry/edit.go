@@ -58,19 +58,19 @@ func currentOf(found *coord.State) *Current {
 
 // editRequest returns write as a conditional operation. Arguments are those of edit that the
 // request does not contain as Value, Delete or TTLSeconds.
-func editRequest(r *KeyRequest, write *coord.WriteRequest, edit coord.EditFunc, arguments ...any) (coord.EditRequest, error) {
+func editRequest(r *KeyRequest, write *coord.WriteRequest, edit coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
 	if r.Consistency == coord.One.String() {
-		return coord.EditRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
+		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
 	}
-	request := coord.EditRequest{
-		Tenant: write.Tenant, Key: write.Key, Edit: edit, Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
+	request := coord.UpdateRequest{
+		Tenant: write.Tenant, Key: write.Key, Update: edit, Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
 	return request, keyed(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds)...)
 }
 
 // edit carries out a conditional operation. An answer of the EditFunc that is an error
 // becomes the error of the operation.
-func (g *Gate) edit(ctx context.Context, r *KeyRequest, edit coord.EditRequest) (result coord.EditResult, err error) {
+func (g *Gate) edit(ctx context.Context, r *KeyRequest, edit coord.UpdateRequest) (result coord.UpdateResult, err error) {
 	edit.Trace, edit.Deadline = g.trace(ctx, r, edit.Level), earlier(ctx, edit.Deadline)
 	stores := r.stores()
 	if edit.Lease { // leases do not count as stored
@@ -78,24 +78,24 @@ func (g *Gate) edit(ctx context.Context, r *KeyRequest, edit coord.EditRequest) 
 	}
 	pass, err := g.limiter.Enter(r.Tenant, len(r.Value), stores, edit.Deadline)
 	if err != nil {
-		return coord.EditResult{}, err
+		return coord.UpdateResult{}, err
 	}
 	defer func() { g.limiter.Leave(pass, 0, err) }()
-	if result, err = g.engine.Edit(ctx, edit); err == nil {
-		err, _ = result.Answer.(error)
+	if result, err = g.engine.Update(ctx, edit); err == nil {
+		err, _ = result.Response.(error)
 	}
 	return result, err
 }
 
-// StartEdit starts a conditional operation like StartWrite. The answer of the EditFunc is
+// StartUpdate starts a conditional operation like StartWrite. The answer of the EditFunc is
 // o.Answer. The function does not get the value if r.Delete is set.
-func (g *Gate) StartEdit(ctx context.Context, o *Operation, r *KeyRequest, edit coord.EditFunc, parent string, w Waiter) {
+func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, edit coord.UpdateFunc, parent string, w Waiter) {
 	o.Method = WriteKey
 	if r.Delete {
 		o.Method = DeleteKey
 	}
 	write, err := g.checkWrite(r, o.Began)
-	var request coord.EditRequest
+	var request coord.UpdateRequest
 	if err == nil {
 		request, err = editRequest(r, &write, edit)
 		request.NeedsValue = !r.Delete
@@ -104,24 +104,24 @@ func (g *Gate) StartEdit(ctx context.Context, o *Operation, r *KeyRequest, edit 
 }
 
 // startEdit starts an operation whose check returned edit and err.
-func (g *Gate) startEdit(ctx context.Context, o *Operation, r *KeyRequest, edit coord.EditRequest, parent string, w Waiter, err error) {
+func (g *Gate) startEdit(ctx context.Context, o *Operation, r *KeyRequest, edit coord.UpdateRequest, parent string, w Waiter, err error) {
 	if g.start(ctx, o, r, edit.Level, edit.Deadline, parent, w, err) {
 		edit.Trace = o.Trace
-		g.engine.StartEdit(edit, o.edited)
+		g.engine.StartUpdate(edit, o.edited)
 	}
 }
 
 // edited takes the engine's answer to a conditional operation.
-func (o *Operation) edited(r coord.EditResult, err error) {
+func (o *Operation) edited(r coord.UpdateResult, err error) {
 	if err == nil {
-		err, _ = r.Answer.(error)
+		err, _ = r.Response.(error)
 	}
-	o.Answer = r.Answer
-	o.Number, _ = r.Answer.(int64)
+	o.Answer = r.Response
+	o.Number, _ = r.Response.(int64)
 	o.Written(written(&r), err)
 }
 
 // written returns the answer to a conditional operation as that to a write.
-func written(r *coord.EditResult) coord.WriteResult {
+func written(r *coord.UpdateResult) coord.WriteResult {
 	return coord.WriteResult{Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate}
 }

@@ -25,7 +25,7 @@ func value(text string) coord.State {
 var deleted = coord.State{Change: someID}
 
 // run runs an EditFunc. Kind is that of its error, if it refuses.
-func run(edit coord.EditFunc, found coord.State) (next coord.Update, answer any, kind error) {
+func run(edit coord.UpdateFunc, found coord.State) (next coord.Mutation, answer any, kind error) {
 	next, answer = edit(found, editTime)
 	if err, ok := answer.(error); ok {
 		return next, nil, errors.Unwrap(err)
@@ -57,17 +57,17 @@ func TestConditions(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			for _, write := range []coord.WriteRequest{{Value: []byte("new"), TTL: time.Minute}, {Delete: true}} {
 				next, _, kind := run(writeIf(c.need, &write, false, 0), c.found)
-				want := coord.UpdateSet
+				want := coord.MutationSet
 				if write.Delete {
-					want = coord.UpdateDelete
+					want = coord.MutationDelete
 				}
 				if !c.holds {
-					want = coord.UpdateNone
+					want = coord.MutationNone
 				}
 				if next.Kind != want || (kind == nil) != c.holds || !c.holds && kind != errConditionNotMet {
 					t.Errorf("delete %v: update %d, error %v, want update %d", write.Delete, next.Kind, kind, want)
 				}
-				if next.Kind == coord.UpdateSet && (string(next.Value) != "new" || next.Expires != editTime.Add(time.Minute).UnixNano()) {
+				if next.Kind == coord.MutationSet && (string(next.Value) != "new" || next.Expires != editTime.Add(time.Minute).UnixNano()) {
 					t.Errorf("stores %+v", next)
 				}
 			}
@@ -117,7 +117,7 @@ func TestIncrement(t *testing.T) {
 				t.Fatalf("error %v, want %v", kind, c.kind)
 			}
 			if kind != nil {
-				if next.Kind != coord.UpdateNone {
+				if next.Kind != coord.MutationNone {
 					t.Errorf("changes the key: %+v", next)
 				}
 				return

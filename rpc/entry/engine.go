@@ -17,12 +17,12 @@ type Engine interface {
 	// waiter exactly once, by the request's deadline at the latest.
 	StartWrite(coord.WriteRequest, coord.Waiter)
 	StartRead(coord.ReadRequest, coord.Waiter)
-	// Edit carries out a conditional operation. It returns once the change, or the
+	// Update carries out a conditional operation. It returns once the change, or the
 	// value that did not permit one, is committed. Every error is a *coord.WriteError.
-	Edit(context.Context, coord.EditRequest) (coord.EditResult, error)
-	// StartEdit returns at once. It passes the answer to tell exactly once, by the
+	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
+	// StartUpdate returns at once. It passes the answer to tell exactly once, by the
 	// request's deadline at the latest.
-	StartEdit(req coord.EditRequest, tell func(coord.EditResult, error))
+	StartUpdate(req coord.UpdateRequest, tell func(coord.UpdateResult, error))
 	// Keys returns a page of a tenant's keys.
 	Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Watch passes changed keys to send until ctx ends.

@@ -94,7 +94,7 @@ var verdicts = [...]verdict{
 	{coord.ErrNoQuorum, Unavailable, "QUORUM_NOT_REACHED", ""},
 	{coord.ErrIdempotencyUnavailable, Unavailable, "IDEMPOTENCY_UNAVAILABLE", ""},
 	{coord.ErrMetadataUnavailable, Unavailable, "METADATA_UNAVAILABLE", ""},
-	{coord.ErrReplicaRefused, Unavailable, "QUORUM_NOT_REACHED", "node"},
+	{coord.ErrReplicaRejected, Unavailable, "QUORUM_NOT_REACHED", "node"},
 	{coord.ErrReplicaUnavailable, Unavailable, "QUORUM_NOT_REACHED", "node"},
 	{coord.ErrDeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.DeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},

@@ -25,7 +25,7 @@ func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int
 		return 0, coord.WriteResult{}, err
 	}
 	result, err := g.edit(ctx, r, edit)
-	number, _ := result.Answer.(int64)
+	number, _ := result.Response.(int64)
 	return number, written(&result), err
 }
 
@@ -36,16 +36,16 @@ func (g *Gate) StartIncrement(ctx context.Context, o *Operation, r *KeyRequest, 
 	g.startEdit(ctx, o, r, edit, parent, w, err)
 }
 
-func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (coord.EditRequest, error) {
+func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (coord.UpdateRequest, error) {
 	write, err := g.checkWrite(r, began)
 	if err != nil {
-		return coord.EditRequest{}, err
+		return coord.UpdateRequest{}, err
 	}
 	if r.conditional() {
-		return coord.EditRequest{}, fmt.Errorf("%w: an increment has a condition, keep_ttl or expires_at_ms, want min, max and ttl_seconds", coord.ErrInvalidRequest)
+		return coord.UpdateRequest{}, fmt.Errorf("%w: an increment has a condition, keep_ttl or expires_at_ms, want min, max and ttl_seconds", coord.ErrInvalidRequest)
 	}
 	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
-		return coord.EditRequest{}, fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
+		return coord.UpdateRequest{}, fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
 	}
 	edit, err := editRequest(r, &write, increment(*by, write.TTL), by)
 	edit.NeedsValue = true
@@ -53,7 +53,7 @@ func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (co
 }
 
 // increment adds to a number. The answer is the result or an error.
-func increment(by Increment, ttl time.Duration) coord.EditFunc {
+func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 	least, most := int64(math.MinInt64), int64(math.MaxInt64)
 	if by.Min != nil {
 		least = *by.Min
@@ -61,13 +61,13 @@ func increment(by Increment, ttl time.Duration) coord.EditFunc {
 	if by.Max != nil {
 		most = *by.Max
 	}
-	return func(found coord.State, now time.Time) (coord.Update, any) {
-		number, next := by.Initial, coord.Update{Kind: coord.UpdateSet}
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
+		number, next := by.Initial, coord.Mutation{Kind: coord.MutationSet}
 		switch {
 		case found.Exists:
 			var ok bool
 			if number, ok = ParseNumber(found.Value); !ok {
-				return coord.Update{}, &refused{kind: errNotANumber, text: "the value is not a decimal number of 64 bits", current: currentOf(&found)}
+				return coord.Mutation{}, &refused{kind: errNotANumber, text: "the value is not a decimal number of 64 bits", current: currentOf(&found)}
 			}
 			next.Expires = found.Expires
 		case ttl > 0:
@@ -82,7 +82,7 @@ func increment(by Increment, ttl time.Duration) coord.EditFunc {
 			text = fmt.Sprintf("%d%+d is less than %d", number, by.Delta, least)
 		}
 		if text != "" {
-			return coord.Update{}, &refused{kind: errOutOfBounds, text: text, current: currentOf(&found)}
+			return coord.Mutation{}, &refused{kind: errOutOfBounds, text: text, current: currentOf(&found)}
 		}
 		next.Value = strconv.AppendInt(nil, sum, 10)
 		return next, sum

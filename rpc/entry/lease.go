@@ -45,7 +45,7 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 		holder = RandomID()
 	}
 	result, err := g.editLease(ctx, r, coord.AcquireLease(holder, ttl))
-	token, _ := result.Answer.(int64)
+	token, _ := result.Response.(int64)
 	if token == 0 {
 		token = result.Change.Timestamp
 	}
@@ -62,25 +62,25 @@ func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	return err
 }
 
-func (g *Gate) editLease(ctx context.Context, r *LeaseRequest, edit coord.EditFunc) (coord.EditResult, error) {
+func (g *Gate) editLease(ctx context.Context, r *LeaseRequest, edit coord.UpdateFunc) (coord.UpdateResult, error) {
 	if err := checkTenant(r.Tenant); err != nil {
-		return coord.EditResult{}, err
+		return coord.UpdateResult{}, err
 	}
 	if err := checkText("name", r.Name, 1, coord.MaxLeaseNameBytes); err != nil {
-		return coord.EditResult{}, err
+		return coord.UpdateResult{}, err
 	}
 	if err := checkText("holder", r.Holder, 0, coord.MaxIDBytes); err != nil {
-		return coord.EditResult{}, err
+		return coord.UpdateResult{}, err
 	}
-	return g.edit(ctx, &KeyRequest{Tenant: r.Tenant, Key: r.Name}, coord.EditRequest{
-		Tenant: r.Tenant, Key: r.Name, Lease: true, Edit: leaseEdit(edit), NeedsValue: true,
+	return g.edit(ctx, &KeyRequest{Tenant: r.Tenant, Key: r.Name}, coord.UpdateRequest{
+		Tenant: r.Tenant, Key: r.Name, Lease: true, Update: leaseEdit(edit), NeedsValue: true,
 		Level: coord.Quorum, Deadline: deadline(time.Now(), g.opts.WriteTimeout, 0),
 	})
 }
 
 // leaseEdit makes the answer of an EditFunc for leases a fencing token or an error.
-func leaseEdit(edit coord.EditFunc) coord.EditFunc {
-	return func(found coord.State, now time.Time) (coord.Update, any) {
+func leaseEdit(edit coord.UpdateFunc) coord.UpdateFunc {
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		update, answer := edit(found, now)
 		switch a := answer.(coord.LeaseAnswer); {
 		case a.Err != nil:

@@ -58,7 +58,7 @@ func keysToken(tenant string, next *coord.Position) string {
 // appendPosition encodes where the keys of a tenant or a keyspace continue.
 func appendPosition(raw []byte, tenant string, next *coord.Position) []byte {
 	kind := byte(tokenKey)
-	switch cmp.Compare(next.Tenant, tenant) {
+	switch cmp.Compare(next.Keyspace, tenant) {
 	case -1:
 		kind = tokenBeforeKey
 	case 1:
@@ -90,12 +90,12 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 	position := &coord.Position{Token: ring.Token(binary.BigEndian.Uint64(raw[1:]))}
 	switch {
 	case kind == tokenKey && checkText("key", key, 0, coord.MaxKeyBytes) == nil:
-		position.Tenant, position.Key = tenant, key
+		position.Keyspace, position.Key = tenant, key
 	case kind == tokenBeforeKey && key == "":
 	case kind == tokenBehindKey && key == "":
 		// A tenant's id contains no NUL, so this position is after all of the
 		// tenant's keys, and before those of the next tenant.
-		position.Tenant = tenant + "\x00"
+		position.Keyspace = tenant + "\x00"
 	default:
 		return nil, errPageToken
 	}

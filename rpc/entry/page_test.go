@@ -11,11 +11,11 @@ import (
 func TestKeysTokens(t *testing.T) {
 	const tenant = "m"
 	for _, next := range []coord.Position{
-		{Token: 7, Tenant: "a", Key: "k"},
-		{Token: 7, Tenant: "m", Key: "k"},
-		{Token: 7, Tenant: "m", Key: ""},
-		{Token: 1<<64 - 1, Tenant: "mm", Key: "k"},
-		{Token: 0, Tenant: "z", Key: "secret"},
+		{Token: 7, Keyspace: "a", Key: "k"},
+		{Token: 7, Keyspace: "m", Key: "k"},
+		{Token: 7, Keyspace: "m", Key: ""},
+		{Token: 1<<64 - 1, Keyspace: "mm", Key: "k"},
+		{Token: 0, Keyspace: "z", Key: "secret"},
 	} {
 		token := keysToken(tenant, &next)
 		got, err := parseKeysToken(tenant, token)
@@ -25,12 +25,12 @@ func TestKeysTokens(t *testing.T) {
 		// For the keys of the tenant, the decoded position must be equivalent. It must
 		// not contain anything from another tenant.
 		for _, key := range []string{"", "a", "k", "l"} {
-			at := coord.Position{Token: next.Token, Tenant: tenant, Key: key}
+			at := coord.Position{Token: next.Token, Keyspace: tenant, Key: key}
 			if (at.Compare(next) > 0) != (at.Compare(*got) > 0) {
 				t.Errorf("%+v: key %q is on another side of %+v", next, key, got)
 			}
 		}
-		if next.Tenant != tenant && strings.Contains(got.Key, next.Key) {
+		if next.Keyspace != tenant && strings.Contains(got.Key, next.Key) {
 			t.Errorf("%+v: the token carries another tenant's key", next)
 		}
 	}
@@ -46,9 +46,9 @@ func TestKeysTokens(t *testing.T) {
 
 // An accepted page token survives decoding and encoding unchanged.
 func FuzzPageTokens(f *testing.F) {
-	f.Add(keysToken("t", &coord.Position{Token: 1, Tenant: "t", Key: "k"}))
+	f.Add(keysToken("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
 	f.Add(tenantsToken("t"))
-	f.Add(exportToken("t", &coord.Position{Token: 1, Tenant: "t", Key: "k"}))
+	f.Add(exportToken("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, token string) {
 		if after, err := parseTenantsToken(token); err == nil && after != "" {

@@ -90,25 +90,25 @@ func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, 
 		_, answer := decide(coord.State{Exists: !absent, Value: found.Value, Expires: found.Expires}, time.Now())
 		return answer.(rewriting), nil
 	}
-	result, err := g.engine.Edit(ctx, coord.EditRequest{Tenant: tenant, Key: v.Key, Edit: decide, NeedsValue: true, Level: coord.Quorum})
+	result, err := g.engine.Update(ctx, coord.UpdateRequest{Tenant: tenant, Key: v.Key, Update: decide, NeedsValue: true, Level: coord.Quorum})
 	if err != nil {
 		return rewriteSkip, err
 	}
-	return result.Answer.(rewriting), nil
+	return result.Response.(rewriting), nil
 }
 
 // rewriteAs gives a key the value and the expiry of an earlier version. With onlyAbsent, it
 // leaves an existing key alone.
-func rewriteAs(v *coord.Version, onlyAbsent bool) coord.EditFunc {
-	return func(found coord.State, now time.Time) (coord.Update, any) {
+func rewriteAs(v *coord.Version, onlyAbsent bool) coord.UpdateFunc {
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		switch {
 		case v.Expired(now):
-			return coord.Update{}, rewriteSkip
+			return coord.Mutation{}, rewriteSkip
 		case found.Exists && found.Expires == v.Expires && bytes.Equal(found.Value, v.Value):
-			return coord.Update{}, rewriteKeep
+			return coord.Mutation{}, rewriteKeep
 		case found.Exists && onlyAbsent:
-			return coord.Update{}, rewriteLeave
+			return coord.Mutation{}, rewriteLeave
 		}
-		return coord.Update{Kind: coord.UpdateSet, Value: v.Value, Expires: v.Expires}, rewriteChange
+		return coord.Mutation{Kind: coord.MutationSet, Value: v.Value, Expires: v.Expires}, rewriteChange
 	}
 }

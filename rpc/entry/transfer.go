@@ -85,7 +85,7 @@ func sendParts(tenant string, page *coord.ExportPage, send func([]coord.KeyVersi
 		bytes := len(v.Key) + len(v.Version.Value)
 		if i > from && (size+bytes > exportBytes || i-from == MaxBatchItems) {
 			last := page.Versions[i-1].Key
-			next := &coord.Position{Token: ring.KeyToken(tenant, last), Tenant: page.Keyspace, Key: last}
+			next := &coord.Position{Token: ring.KeyToken(tenant, last), Keyspace: page.Keyspace, Key: last}
 			if err := send(page.Versions[from:i], exportToken(page.Keyspace, next)); err != nil {
 				return err
 			}

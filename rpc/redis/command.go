@@ -106,13 +106,15 @@ func freeing(run function) func(*connection, [][]byte) task {
 }
 
 // keep is the result of a function that leaves the key as it is.
-func keep(answer reply) (coord.Update, reply) { return coord.Update{}, answer }
+func keep(answer reply) (coord.Mutation, reply) { return coord.Mutation{}, answer }
 
 // store is the result of a function that sets the value. It expires in nanoseconds since
 // 1970, or never if that is 0.
-func store(value []byte, expires int64, answer reply) (coord.Update, reply) {
-	return coord.Update{Kind: coord.UpdateSet, Value: value, Expires: expires}, answer
+func store(value []byte, expires int64, answer reply) (coord.Mutation, reply) {
+	return coord.Mutation{Kind: coord.MutationSet, Value: value, Expires: expires}, answer
 }
 
 // drop is the result of a function that deletes the key.
-func drop(answer reply) (coord.Update, reply) { return coord.Update{Kind: coord.UpdateDelete}, answer }
+func drop(answer reply) (coord.Mutation, reply) {
+	return coord.Mutation{Kind: coord.MutationDelete}, answer
+}

@@ -82,7 +82,7 @@ func parseExpire(_ *connection, args [][]byte) task {
 	case refusal != "":
 		return refused(refusal)
 	}
-	return onKey(step{key: string(args[1]), frees: true, run: func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return onKey(step{key: string(args[1]), frees: true, run: func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		until, next := found.Expires, end.from(now)
 		if end == (expiry{}) {
 			next = now.UnixNano()
@@ -98,7 +98,7 @@ func parseExpire(_ *connection, args [][]byte) task {
 	}})
 }
 
-func persist(found *coord.State, _ time.Time) (coord.Update, reply) {
+func persist(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 	if !found.Exists || found.Expires == 0 {
 		return keep(integer(0))
 	}
@@ -117,11 +117,11 @@ func left(found *coord.State, now time.Time) int64 {
 	return max((found.Expires-now.UnixNano())/int64(time.Millisecond), 0)
 }
 
-func pttl(found *coord.State, now time.Time) (coord.Update, reply) {
+func pttl(found *coord.State, now time.Time) (coord.Mutation, reply) {
 	return keep(integer(left(found, now)))
 }
 
-func ttl(found *coord.State, now time.Time) (coord.Update, reply) {
+func ttl(found *coord.State, now time.Time) (coord.Mutation, reply) {
 	ms := left(found, now)
 	if ms < 0 {
 		return keep(integer(ms))
@@ -129,7 +129,7 @@ func ttl(found *coord.State, now time.Time) (coord.Update, reply) {
 	return keep(integer((ms + 500) / 1000))
 }
 
-func expireTime(found *coord.State, now time.Time) (coord.Update, reply) {
+func expireTime(found *coord.State, now time.Time) (coord.Mutation, reply) {
 	if ms := left(found, now); ms < 0 {
 		return keep(integer(ms))
 	}

@@ -31,7 +31,7 @@ func sum(answers []reply) reply {
 	return integer(total)
 }
 
-func remove(found *coord.State, _ time.Time) (coord.Update, reply) {
+func remove(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 	if !found.Exists {
 		return keep(integer(0))
 	}
@@ -53,7 +53,7 @@ func parseDeleteIfEqual(c *connection, args [][]byte) task {
 
 // deleteIfEqual deletes the key if it has a value. Absent is the answer if there is none.
 func deleteIfEqual(value []byte, absent int64) function {
-	return func(found *coord.State, _ time.Time) (coord.Update, reply) {
+	return func(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 		switch {
 		case !found.Exists:
 			return keep(integer(absent))
@@ -66,12 +66,12 @@ func deleteIfEqual(value []byte, absent int64) function {
 
 // parseExists is the parser of EXISTS and TOUCH.
 func parseExists(_ *connection, args [][]byte) task {
-	return task{join: sum, steps: each(args[1:], func(found *coord.State, _ time.Time) (coord.Update, reply) {
+	return task{join: sum, steps: each(args[1:], func(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 		return keep(boolean(found.Exists))
 	}, true)}
 }
 
-func typeOf(found *coord.State, _ time.Time) (coord.Update, reply) {
+func typeOf(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 	if !found.Exists {
 		return keep(status("none"))
 	}

@@ -12,7 +12,7 @@ import (
 // window counts within a time that begins with the first count. The answer is the sum, and
 // how many milliseconds are left.
 func window(points []byte, unit string, length []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		by, valid := entry.ParseNumber(points)
 		if !valid {
 			return keep(failure(errNotInteger))
@@ -34,7 +34,7 @@ func window(points []byte, unit string, length []byte) function {
 // hit counts one request within a time in milliseconds. With restart, the time begins anew.
 func hit(length []byte, restart bool) function {
 	count := window([]byte("1"), "PX", length)
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		state := *found
 		if state.Expires == 0 {
 			state = coord.State{}
@@ -47,13 +47,13 @@ func hit(length []byte, restart bool) function {
 }
 
 // counted returns a count and how many milliseconds are left.
-func counted(found *coord.State, now time.Time) (coord.Update, reply) {
+func counted(found *coord.State, now time.Time) (coord.Mutation, reply) {
 	return keep(array(value(found), integer(left(found, now))))
 }
 
 // addIfPresent adds to a number. The answer is null if there is none.
 func addIfPresent(delta []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		by, valid := entry.ParseNumber(delta)
 		switch {
 		case !found.Exists:
@@ -75,7 +75,7 @@ const bucketEpoch = 1483228800
 // the next attempt and until the bucket is empty. The steps of the calculation are those of
 // the script, so that the same requests are allowed.
 func bucket(args [][]byte, most bool) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		var numbers [4]float64
 		for i := range numbers {
 			var err error

@@ -20,7 +20,7 @@ func ending(unit string, text []byte) (expiry, *reply) {
 
 // extendIfEqual sets the expiry if the key holds a value. The answer is 1 or 0.
 func extendIfEqual(value []byte, unit string, end []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		if !found.Exists || !bytes.Equal(found.Value, value) {
 			return keep(integer(0))
 		}
@@ -28,7 +28,7 @@ func extendIfEqual(value []byte, unit string, end []byte) function {
 	}
 }
 
-func expireAt(found *coord.State, unit string, text []byte, now time.Time, answer reply) (coord.Update, reply) {
+func expireAt(found *coord.State, unit string, text []byte, now time.Time, answer reply) (coord.Mutation, reply) {
 	end, refusal := ending(unit, text)
 	if refusal != nil {
 		return keep(*refusal)
@@ -43,7 +43,7 @@ func expireAt(found *coord.State, unit string, text []byte, now time.Time, answe
 // prolong adds to the time that a value has left, unless replace is other than 0: then it
 // sets the time.
 func prolong(value, milliseconds, replace []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		rest := left(found, now)
 		if !found.Exists || !bytes.Equal(found.Value, value) || rest < 0 {
 			return keep(integer(0))
@@ -63,7 +63,7 @@ func prolong(value, milliseconds, replace []byte) function {
 }
 
 func leftIfEqual(value []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		if !found.Exists || !bytes.Equal(found.Value, value) {
 			return keep(integer(-3))
 		}
@@ -74,7 +74,7 @@ func leftIfEqual(value []byte) function {
 // extendOrSet sets the expiry if the key holds a value, and sets both if there is none. The
 // answer is 1 or 0.
 func extendOrSet(value, milliseconds []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		if found.Exists && !bytes.Equal(found.Value, value) {
 			return keep(integer(0))
 		}
@@ -85,7 +85,7 @@ func extendOrSet(value, milliseconds []byte) function {
 // take sets a value with an expiry if there is none, or if its first bytes are the same: as
 // many as length says. The answer is null if another one holds the key.
 func take(value, length, milliseconds []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		n, valid := entry.ParseNumber(length)
 		if !valid || n < 0 {
 			return keep(failure(errNotInteger))
@@ -100,7 +100,7 @@ func take(value, length, milliseconds []byte) function {
 
 // setIfAbsent sets a value with an expiry if there is none. The answer is one of two.
 func setIfAbsent(value []byte, unit string, end []byte, taken, held reply) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		if found.Exists {
 			return keep(held)
 		}
@@ -110,7 +110,7 @@ func setIfAbsent(value []byte, unit string, end []byte, taken, held reply) funct
 
 // setAnyway sets a value with an expiry, whatever the key holds.
 func setAnyway(value []byte, unit string, end []byte) function {
-	return func(_ *coord.State, now time.Time) (coord.Update, reply) {
+	return func(_ *coord.State, now time.Time) (coord.Mutation, reply) {
 		return expireAt(&coord.State{Value: value}, unit, end, now, ok)
 	}
 }

@@ -112,8 +112,8 @@ func TestScripts(t *testing.T) {
 				if !reflect.DeepEqual(got, c.want) {
 					t.Fatalf("call %d: got %+v instead of %+v", i, got, c.want)
 				}
-				if update.Kind != coord.UpdateNone {
-					state = coord.State{Exists: update.Kind == coord.UpdateSet, Value: update.Value, Expires: update.Expires}
+				if update.Kind != coord.MutationNone {
+					state = coord.State{Exists: update.Kind == coord.MutationSet, Value: update.Value, Expires: update.Expires}
 				}
 			}
 		})

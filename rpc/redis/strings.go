@@ -19,13 +19,13 @@ func value(found *coord.State) reply {
 	return bulk(found.Value)
 }
 
-func get(found *coord.State, _ time.Time) (coord.Update, reply) { return keep(value(found)) }
+func get(found *coord.State, _ time.Time) (coord.Mutation, reply) { return keep(value(found)) }
 
-func strLen(found *coord.State, _ time.Time) (coord.Update, reply) {
+func strLen(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 	return keep(integer(int64(len(found.Value))))
 }
 
-func getDel(found *coord.State, _ time.Time) (coord.Update, reply) {
+func getDel(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 	if !found.Exists {
 		return keep(null)
 	}
@@ -34,7 +34,7 @@ func getDel(found *coord.State, _ time.Time) (coord.Update, reply) {
 
 // writing is a command that sets a value, whatever the key holds.
 func writing(key string, value []byte, end expiry, answer reply) step {
-	s := step{key: key, run: func(_ *coord.State, now time.Time) (coord.Update, reply) {
+	s := step{key: key, run: func(_ *coord.State, now time.Time) (coord.Mutation, reply) {
 		return store(value, end.from(now), answer)
 	}}
 	if end.at == 0 && answer.kind == replyStatus {
@@ -101,7 +101,7 @@ func parseSet(c *connection, args [][]byte) task {
 }
 
 func (o *setOptions) set(next []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		answer := ok
 		if o.old {
 			answer = value(found)
@@ -122,7 +122,7 @@ func (o *setOptions) set(next []byte) function {
 
 func parseSetNX(c *connection, args [][]byte) task {
 	value := c.in.own(args[2])
-	return onKey(step{key: string(args[1]), value: value, run: func(found *coord.State, _ time.Time) (coord.Update, reply) {
+	return onKey(step{key: string(args[1]), value: value, run: func(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 		if found.Exists {
 			return keep(integer(0))
 		}
@@ -172,7 +172,7 @@ func parseGetEX(_ *connection, args [][]byte) task {
 	default:
 		return refused(errSyntax)
 	}
-	return onKey(step{key: string(args[1]), frees: true, run: func(found *coord.State, now time.Time) (coord.Update, reply) {
+	return onKey(step{key: string(args[1]), frees: true, run: func(found *coord.State, now time.Time) (coord.Mutation, reply) {
 		next := end.from(now)
 		switch {
 		case !found.Exists:
@@ -205,7 +205,7 @@ func parseMSet(c *connection, args [][]byte) task {
 
 func parseAppend(c *connection, args [][]byte) task {
 	more := c.in.own(args[2])
-	return onKey(step{key: string(args[1]), value: more, run: func(found *coord.State, _ time.Time) (coord.Update, reply) {
+	return onKey(step{key: string(args[1]), value: more, run: func(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 		size := len(found.Value) + len(more)
 		switch {
 		case size > coord.MaxValueBytes:
@@ -237,7 +237,7 @@ func parseIncrement(_ *connection, args [][]byte) task {
 
 // add returns the function that adds to a number, whose answer contains the sum.
 func add(by int64, answer func(sum int64) reply) function {
-	return func(found *coord.State, _ time.Time) (coord.Update, reply) {
+	return func(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 		number := int64(0)
 		if found.Exists {
 			var valid bool

@@ -9,7 +9,7 @@ import (
 )
 
 // function is what a command does to one key. It is pure, because it may run several times.
-type function func(found *coord.State, now time.Time) (coord.Update, reply)
+type function func(found *coord.State, now time.Time) (coord.Mutation, reply)
 
 // task is one command of a client.
 type task struct {
@@ -156,13 +156,13 @@ func (c *connection) start(s *step) {
 		gate.StartWrite(c.ctx, o, &r, "", &c.wave)
 	default:
 		run := s.run
-		gate.StartEdit(c.ctx, o, &r, func(found coord.State, now time.Time) (coord.Update, any) {
+		gate.StartUpdate(c.ctx, o, &r, func(found coord.State, now time.Time) (coord.Mutation, any) {
 			return apply(run, &found, now)
 		}, "", &c.wave)
 	}
 }
 
-func apply(run function, found *coord.State, now time.Time) (coord.Update, any) {
+func apply(run function, found *coord.State, now time.Time) (coord.Mutation, any) {
 	update, answer := run(found, now)
 	return update, answer
 }

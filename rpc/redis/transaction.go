@@ -78,7 +78,7 @@ func parseWatch(c *connection, args [][]byte) task {
 	seen := c.transaction.watched
 	read := task{join: func([]reply) reply { return ok }}
 	for _, key := range args[1:] {
-		read.steps = append(read.steps, step{key: string(key), readOnly: true, run: func(found *coord.State, _ time.Time) (coord.Update, reply) {
+		read.steps = append(read.steps, step{key: string(key), readOnly: true, run: func(found *coord.State, _ time.Time) (coord.Mutation, reply) {
 			if _, again := seen[string(key)]; !again {
 				seen[string(key)] = watched{found.Exists, found.Change}
 			}
@@ -148,13 +148,13 @@ func (x *transaction) key() (key string, single, changes bool) {
 }
 
 // run is the function of a transaction with one key: that of each command in turn.
-func (x *transaction) run(found *coord.State, now time.Time) (coord.Update, reply) {
+func (x *transaction) run(found *coord.State, now time.Time) (coord.Mutation, reply) {
 	for _, seen := range x.watched {
 		if seen.exists != found.Exists || seen.exists && seen.change != found.Change {
 			return keep(nullArray)
 		}
 	}
-	state, last := *found, coord.Update{}
+	state, last := *found, coord.Mutation{}
 	answers := make([]reply, len(x.tasks))
 	for i := range x.tasks {
 		t := &x.tasks[i]
@@ -164,11 +164,11 @@ func (x *transaction) run(found *coord.State, now time.Time) (coord.Update, repl
 		}
 		of := make([]reply, len(t.steps))
 		for j := range t.steps {
-			var next coord.Update
-			if next, of[j] = t.steps[j].run(&state, now); next.Kind != coord.UpdateNone {
+			var next coord.Mutation
+			if next, of[j] = t.steps[j].run(&state, now); next.Kind != coord.MutationNone {
 				last = next
 				state = coord.State{Change: state.Change}
-				if next.Kind == coord.UpdateSet && (next.Expires == 0 || next.Expires > now.UnixNano()) {
+				if next.Kind == coord.MutationSet && (next.Expires == 0 || next.Expires > now.UnixNano()) {
 					state.Exists, state.Value, state.Expires = true, next.Value, next.Expires
 				}
 			}

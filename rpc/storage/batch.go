@@ -27,7 +27,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	op := b.operations[n]
 	op.Id = id
 	op.Kind = storagepb.Kind(call.Kind)
-	op.Keyspace = call.Tenant
+	op.Keyspace = call.Keyspace
 	op.Key = call.Key
 	op.Token = uint64(call.Token)
 	op.Epoch, op.Generation = call.Epoch, call.Generation
@@ -45,7 +45,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 		op.Version = b.versions[n].set(&call.Version.Head, nil)
 	}
 	if op.Version != nil {
-		op.NodeIncarnation, op.NodeClock = call.Incarnation, uint64(call.Heard)
+		op.NodeIncarnation, op.NodeClock = call.Incarnation, uint64(call.NodeClock)
 	}
 	b.message.Operations = b.operations[:n+1]
 }

@@ -174,9 +174,9 @@ func (c *Client) Do(call *coord.Call) {
 // if they may succeed.
 func (c *Client) Unavailable() error { return c.small.unavailable() }
 
-// Heard returns the incarnation and the clocks that the node reported last. It
+// Heartbeat returns the incarnation and the clocks that the node reported last. It
 // reports them with each answer, and at least every 5 s.
-func (c *Client) Heard() coord.Heard { return c.clock.last() }
+func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 
 // waits returns the option of unary calls. A call waits for its connection, which
 // may be in a pause between two attempts, only if the node answers operations.
@@ -241,7 +241,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		return coord.ScanPage{}, notSent("scan %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
 	}
 	resp, err := c.stub.Scan(ctx, &storagepb.ScanRequest{
-		Keyspace: req.Tenant, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
+		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
 		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span), DeadFor: int64(req.DeadFor),
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
 	}, c.waits())
@@ -264,22 +264,22 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		p := readPosition(m.Position)
 		// Keys outlive the page and must not keep all of it in memory.
 		page.Items[i] = coord.ScanItem{
-			Position: coord.Position{Token: p.Token, Tenant: shared.Copy(p.Tenant), Key: strings.Clone(p.Key)},
+			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
 			Head:     v.Head, Unchanged: m.Unchanged,
 		}
 	}
 	if page.Next != nil {
-		page.Next.Tenant, page.Next.Key = strings.Clone(page.Next.Tenant), strings.Clone(page.Next.Key)
+		page.Next.Keyspace, page.Next.Key = strings.Clone(page.Next.Keyspace), strings.Clone(page.Next.Key)
 	}
 	return page, nil
 }
 
-// Sums returns checksums of what the node holds in spans.
-func (c *Client) Sums(ctx context.Context, req coord.SumRequest) ([]coord.SpanSums, error) {
+// Checksums returns checksums of what the node holds in spans.
+func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	if len(req.Spans) > coord.MaxSumSpans {
-		return nil, notSent("sums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxSumSpans)
+	if len(req.Spans) > coord.MaxChecksumSpans {
+		return nil, notSent("sums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
 	m := &storagepb.SumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: make([]*storagepb.Span, len(req.Spans))}
 	for i, span := range req.Spans {
@@ -299,8 +299,8 @@ func (c *Client) Sums(ctx context.Context, req coord.SumRequest) ([]coord.SpanSu
 	return sums, nil
 }
 
-// Floors raises floors of the node and returns all of them.
-func (c *Client) Floors(ctx context.Context, epoch, generation uint64, raise []coord.RangeFloor) ([]coord.RangeFloor, error) {
+// LowWaterMarks raises floors of the node and returns all of them.
+func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
 	resp, err := c.stub.Floors(ctx, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: floorMessages(raise)}, c.waits())

@@ -30,18 +30,18 @@ func version(timestamp int64, value []byte) coord.Version {
 }
 
 func applyCall(key string, v coord.Version, caller coord.Caller) *coord.Call {
-	return &coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Tenant: "t", Key: key, Token: ring.KeyToken("t", key),
+	return &coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
 		Deadline: time.Now().Add(10 * time.Second), Version: v, Caller: caller}
 }
 
 func readCall(key string, in time.Duration, caller coord.Caller) *coord.Call {
-	return &coord.Call{Kind: coord.CallRead, Tenant: "t", Key: key, Token: ring.KeyToken("t", key),
+	return &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
 		Deadline: time.Now().Add(in), Caller: caller}
 }
 
 func wantKind(t *testing.T, err error, refused, unavailable bool) {
 	t.Helper()
-	if errors.Is(err, coord.ErrReplicaRefused) != refused || errors.Is(err, coord.ErrReplicaUnavailable) != unavailable {
+	if errors.Is(err, coord.ErrReplicaRejected) != refused || errors.Is(err, coord.ErrReplicaUnavailable) != unavailable {
 		t.Errorf("got error %v, want one that is refused: %t, unavailable: %t", err, refused, unavailable)
 	}
 }
@@ -55,12 +55,12 @@ func TestErrorsOfAReplicaKeepTheirKind(t *testing.T) {
 		kinds []error
 		not   []error
 	}{
-		{fmt.Errorf("%w: too new", coord.ErrReplicaRefused), []error{coord.ErrReplicaRefused}, []error{coord.ErrReplicaUnavailable, coord.ErrDiskFull}},
-		{fmt.Errorf("%w: 3 MiB left", coord.ErrDiskFull), []error{coord.ErrReplicaRefused, coord.ErrDiskFull}, []error{coord.ErrReplicaUnavailable}},
-		{notSent("restarted"), []error{coord.ErrReplicaRefused, coord.ErrReplicaUnavailable}, []error{coord.ErrDiskFull}},
-		{fmt.Errorf("%w: closing", coord.ErrReplicaUnavailable), []error{coord.ErrReplicaUnavailable}, []error{coord.ErrReplicaRefused}},
-		{fmt.Errorf("%w: bad head", coord.ErrCorrupt), []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt}, []error{coord.ErrReplicaRefused}},
-		{errors.New("unexpected"), []error{coord.ErrReplicaUnavailable}, []error{coord.ErrReplicaRefused}},
+		{fmt.Errorf("%w: too new", coord.ErrReplicaRejected), []error{coord.ErrReplicaRejected}, []error{coord.ErrReplicaUnavailable, coord.ErrDiskFull}},
+		{fmt.Errorf("%w: 3 MiB left", coord.ErrDiskFull), []error{coord.ErrReplicaRejected, coord.ErrDiskFull}, []error{coord.ErrReplicaUnavailable}},
+		{notSent("restarted"), []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable}, []error{coord.ErrDiskFull}},
+		{fmt.Errorf("%w: closing", coord.ErrReplicaUnavailable), []error{coord.ErrReplicaUnavailable}, []error{coord.ErrReplicaRejected}},
+		{fmt.Errorf("%w: bad head", coord.ErrCorrupt), []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt}, []error{coord.ErrReplicaRejected}},
+		{errors.New("unexpected"), []error{coord.ErrReplicaUnavailable}, []error{coord.ErrReplicaRejected}},
 	} {
 		replica.failWith(c.err)
 		client.Do(applyCall("k", version(1, nil), done))
@@ -100,7 +100,7 @@ func TestUnconnectedNodeRefusesAtOnce(t *testing.T) {
 	if _, err := client.Describe(testContext(t)); !errors.Is(err, coord.ErrReplicaUnavailable) {
 		t.Errorf("describe: got %v", err)
 	}
-	if _, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Tenant: "t", Limit: 1}); !errors.Is(err, coord.ErrReplicaUnavailable) {
+	if _, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1}); !errors.Is(err, coord.ErrReplicaUnavailable) {
 		t.Errorf("scan: got %v", err)
 	}
 }
@@ -384,13 +384,13 @@ func TestScanPagesAreCut(t *testing.T) {
 	const keys = 6000
 	for i := range keys {
 		key := fmt.Sprintf("%s%06d", pad, i)
-		replica.held[coord.Position{Token: ring.KeyToken("t", key), Tenant: "t", Key: key}] = version(int64(i+1), nil)
+		replica.held[coord.Position{Token: ring.KeyToken("t", key), Keyspace: "t", Key: key}] = version(int64(i+1), nil)
 	}
 	client := startNode(t, replica).connect(Options{})
 	var after *coord.Position
 	seen, pages := 0, 0
 	for {
-		page, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Tenant: "t", After: after, Limit: coord.MaxScanPage})
+		page, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", After: after, Limit: coord.MaxScanPage})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -410,7 +410,7 @@ func TestScanPagesAreCut(t *testing.T) {
 	if seen != keys || pages < 2 {
 		t.Errorf("%d keys in %d pages, want %d in more than one", seen, pages, keys)
 	}
-	if _, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Tenant: "t", Limit: 0}); err == nil {
+	if _, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 0}); err == nil {
 		t.Error("a scan of no keys was accepted")
 	}
 }

@@ -12,7 +12,7 @@ import (
 // nodeClock contains the clocks that a storage node reported last. Its methods are
 // safe for concurrent use.
 type nodeClock struct {
-	latest atomic.Pointer[coord.Heard] // nil before the first report
+	latest atomic.Pointer[coord.Heartbeat] // nil before the first report
 
 	writing sync.Mutex
 	// started is when the node's own clock was 0. It is too late by the time that the
@@ -40,13 +40,13 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 		}
 	}
 	c.started = started
-	c.latest.Store(&coord.Heard{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock)})
+	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock)})
 }
 
 // last returns the last report. It is zero if there is none.
-func (c *nodeClock) last() coord.Heard {
+func (c *nodeClock) last() coord.Heartbeat {
 	if last := c.latest.Load(); last != nil {
 		return *last
 	}
-	return coord.Heard{}
+	return coord.Heartbeat{}
 }

@@ -16,7 +16,7 @@ func (r *memoryReplica) at(incarnation uint64, clock time.Duration) {
 
 func wantHeard(t *testing.T, client *Client, incarnation uint64, clock time.Duration) {
 	t.Helper()
-	if got := client.Heard(); got.Incarnation != incarnation || got.Clock != clock {
+	if got := client.Heartbeat(); got.Incarnation != incarnation || got.Clock != clock {
 		t.Errorf("got incarnation %d and clock %v, want %d and %v", got.Incarnation, got.Clock, incarnation, clock)
 	}
 }
@@ -53,7 +53,7 @@ func TestIdleNodeReportsItsClock(t *testing.T) {
 	client := startNode(t, replica).connect(Options{})
 	wantHeard(t, client, 1, time.Second)
 	replica.at(1, time.Minute)
-	eventually(t, "the clock is reported", func() bool { return client.Heard().Clock == time.Minute })
+	eventually(t, "the clock is reported", func() bool { return client.Heartbeat().Clock == time.Minute })
 }
 
 func TestCallsCarryTheNodeClock(t *testing.T) {
@@ -61,16 +61,16 @@ func TestCallsCarryTheNodeClock(t *testing.T) {
 	client := startNode(t, replica).connect(Options{})
 	done := make(ended, 1)
 	apply, drop := applyCall("k", version(1, nil), done), applyCall("k", version(1, nil), done)
-	apply.Incarnation, apply.Heard = 3, time.Hour
-	drop.Kind, drop.Incarnation, drop.Heard = coord.CallDrop, 4, 2*time.Hour
+	apply.Incarnation, apply.NodeClock = 3, time.Hour
+	drop.Kind, drop.Incarnation, drop.NodeClock = coord.CallDrop, 4, 2*time.Hour
 	for _, call := range []*coord.Call{apply, drop} {
 		client.Do(call)
 		if done.wait(t).Err != nil {
 			t.Fatal(call.Err)
 		}
 		replica.mu.Lock()
-		if replica.callIncarnation != call.Incarnation || replica.callHeard != call.Heard {
-			t.Errorf("%s of incarnation %d and clock %v arrived with %d and %v", call.Kind, call.Incarnation, call.Heard, replica.callIncarnation, replica.callHeard)
+		if replica.callIncarnation != call.Incarnation || replica.callHeard != call.NodeClock {
+			t.Errorf("%s of incarnation %d and clock %v arrived with %d and %v", call.Kind, call.Incarnation, call.NodeClock, replica.callIncarnation, replica.callHeard)
 		}
 		replica.mu.Unlock()
 	}

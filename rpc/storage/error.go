@@ -29,7 +29,7 @@ func (e *callError) Unwrap() []error { return e.kinds }
 func notSent(format string, args ...any) error {
 	return &callError{
 		text:  fmt.Sprintf(format, args...),
-		kinds: []error{coord.ErrReplicaRefused, coord.ErrReplicaUnavailable},
+		kinds: []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable},
 	}
 }
 
@@ -84,8 +84,8 @@ func epochOf(err error) uint64 {
 }
 
 // outbidOf returns the *coord.OutbidError in an error, or nil.
-func outbidOf(err error) *coord.OutbidError {
-	var outbid *coord.OutbidError
+func outbidOf(err error) *coord.PreemptedError {
+	var outbid *coord.PreemptedError
 	if errors.As(err, &outbid) {
 		return outbid
 	}
@@ -105,9 +105,9 @@ func codeOf(err error) (storagepb.Code, string) {
 		code = storagepb.Code_CODE_OUTBID
 	case epochOf(err) != 0:
 		code = storagepb.Code_CODE_STALE_RING
-	case errors.Is(err, coord.ErrReplicaRefused) && errors.Is(err, coord.ErrReplicaUnavailable):
+	case errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable):
 		code = storagepb.Code_CODE_NOT_READY
-	case errors.Is(err, coord.ErrReplicaRefused):
+	case errors.Is(err, coord.ErrReplicaRejected):
 		code = storagepb.Code_CODE_REFUSED
 	case errors.Is(err, coord.ErrCorrupt):
 		code = storagepb.Code_CODE_CORRUPT
@@ -128,11 +128,11 @@ func errorOf(r *storagepb.Reply) error {
 	case storagepb.Code_CODE_DISK_FULL:
 		kinds = []error{coord.ErrDiskFull}
 	case storagepb.Code_CODE_REFUSED:
-		kinds = []error{coord.ErrReplicaRefused}
+		kinds = []error{coord.ErrReplicaRejected}
 	case storagepb.Code_CODE_NOT_READY:
-		kinds = []error{coord.ErrReplicaRefused, coord.ErrReplicaUnavailable}
+		kinds = []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable}
 	case storagepb.Code_CODE_OUTBID:
-		return &coord.OutbidError{Above: r.Above, Busy: r.Busy}
+		return &coord.PreemptedError{Above: r.Above, Busy: r.Busy}
 	case storagepb.Code_CODE_STALE_RING:
 		kinds = []error{&coord.StaleRingError{Epoch: r.Epoch}}
 	case storagepb.Code_CODE_CORRUPT:

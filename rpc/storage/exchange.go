@@ -20,7 +20,7 @@ import (
 )
 
 // errNoRoom refuses a read whose value would exceed the limit of bytes in flight.
-var errNoRoom = fmt.Errorf("%w: too many bytes wait to be sent to this coordinator", coord.ErrReplicaRefused)
+var errNoRoom = fmt.Errorf("%w: too many bytes wait to be sent to this coordinator", coord.ErrReplicaRejected)
 
 // errRefusedStopping refuses operations that arrive during shutdown. They can be
 // sent again.
@@ -71,7 +71,7 @@ func (s *Server) answerHello(ctx context.Context, hello *storagepb.CoordinatorHe
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
-	now := s.opts.Replica.Heard()
+	now := s.opts.Replica.Heartbeat()
 	return &storagepb.ExchangeResponse{
 		Hello: &storagepb.NodeHello{
 			LowestVersion: speaks.lowest, HighestVersion: speaks.highest, Version: version, Id: d.ID, Uuid: d.UUID,
@@ -196,7 +196,7 @@ func (x *exchange) finished(t *task) {
 // send sends the replies to tasks, and releases them.
 func (x *exchange) send(tasks []*task) error {
 	x.replies.fill(tasks)
-	now := x.server.opts.Replica.Heard()
+	now := x.server.opts.Replica.Heartbeat()
 	m := &x.replies.message
 	m.Incarnation, m.Clock, m.Wall = now.Incarnation, uint64(now.Clock), now.Wall.UnixNano()
 	err := x.stream.SendMsg(m)
@@ -259,16 +259,16 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		storagepb.Kind_KIND_PREPARE, storagepb.Kind_KIND_RELEASE:
 		c.Kind = coord.CallKind(op.Kind)
 	default:
-		return false, fmt.Errorf("%w: kind %d of operation is unknown", coord.ErrReplicaRefused, op.Kind)
+		return false, fmt.Errorf("%w: kind %d of operation is unknown", coord.ErrReplicaRejected, op.Kind)
 	}
 	switch {
 	case len(op.Keyspace) > maxKeyspaceBytes || len(op.Key) > coord.MaxKeyBytes:
 		return false, fmt.Errorf("%w: keyspace has %d bytes, key %d, want at most %d and %d",
-			coord.ErrReplicaRefused, len(op.Keyspace), len(op.Key), maxKeyspaceBytes, coord.MaxKeyBytes)
+			coord.ErrReplicaRejected, len(op.Keyspace), len(op.Key), maxKeyspaceBytes, coord.MaxKeyBytes)
 	case op.TimeoutMs == 0:
-		return false, fmt.Errorf("%w: the timeout is 0", coord.ErrReplicaRefused)
+		return false, fmt.Errorf("%w: the timeout is 0", coord.ErrReplicaRejected)
 	}
-	c.Tenant = shared.Copy(op.Keyspace)
+	c.Keyspace = shared.Copy(op.Keyspace)
 	c.Key = strings.Clone(op.Key)
 	c.Token = ring.Token(op.Token)
 	c.Epoch, c.Generation = op.Epoch, op.Generation
@@ -281,19 +281,19 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		return false, nil
 	}
 	if op.Version == nil {
-		return false, fmt.Errorf("%w: no version to %s", coord.ErrReplicaRefused, c.Kind)
+		return false, fmt.Errorf("%w: no version to %s", coord.ErrReplicaRejected, c.Kind)
 	}
-	c.Incarnation, c.Heard = op.NodeIncarnation, time.Duration(op.NodeClock)
+	c.Incarnation, c.NodeClock = op.NodeIncarnation, time.Duration(op.NodeClock)
 	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
 	if c.Kind == coord.CallApply || op.Intent != storagepb.Intent_INTENT_UNSPECIFIED {
 		if op.Intent < storagepb.Intent_INTENT_WRITE || op.Intent > storagepb.Intent_INTENT_PROPOSE {
-			return false, fmt.Errorf("%w: intent %d is unknown", coord.ErrReplicaRefused, op.Intent)
+			return false, fmt.Errorf("%w: intent %d is unknown", coord.ErrReplicaRejected, op.Intent)
 		}
 		c.Intent = coord.Intent(op.Intent)
 	}
 	aliased, err = readVersion(&c.Version, op.Version, shared)
 	if err != nil {
-		return false, fmt.Errorf("%w: %w", coord.ErrReplicaRefused, err)
+		return false, fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
 	c.Owned = true
 	return aliased, nil
@@ -317,7 +317,7 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 		}
 		return
 	}
-	m.Floor, m.Valued, m.Age = t.call.Floor, t.call.Valued, int64(t.call.Age)
+	m.Floor, m.Valued, m.Age = t.call.LowWaterMark, t.call.Valued, int64(t.call.Age)
 	held := &t.call.Held
 	switch {
 	case !held.Exists():

@@ -63,7 +63,7 @@ func (s *stuckStream) SendMsg(m any) error {
 
 func replicaWithValue(size int) *memoryReplica {
 	r := newMemoryReplica()
-	r.held[coord.Position{Token: ring.KeyToken("t", "k"), Tenant: "t", Key: "k"}] = version(1, make([]byte, size))
+	r.held[coord.Position{Token: ring.KeyToken("t", "k"), Keyspace: "t", Key: "k"}] = version(1, make([]byte, size))
 	return r
 }
 

@@ -18,7 +18,9 @@ type steady struct {
 	held coord.Version
 }
 
-func (*steady) Heard() coord.Heard { return coord.Heard{Incarnation: 1, Clock: time.Second} }
+func (*steady) Heartbeat() coord.Heartbeat {
+	return coord.Heartbeat{Incarnation: 1, Clock: time.Second}
+}
 
 func (r *steady) Do(c *coord.Call) {
 	c.Held = r.held
@@ -74,7 +76,7 @@ func budgetCalls(kind coord.CallKind, n int) []*coord.Call {
 	calls := make([]*coord.Call, n)
 	for i := range calls {
 		key := fmt.Sprint("some-key-", i)
-		calls[i] = &coord.Call{Kind: kind, Intent: coord.IntentWrite, Tenant: "t", Key: key, Token: ring.KeyToken("t", key),
+		calls[i] = &coord.Call{Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
 			Deadline: time.Now().Add(time.Hour), Caller: forgetful{}}
 		if kind == coord.CallApply {
 			calls[i].Version = version(1, make([]byte, 100))

@@ -128,7 +128,7 @@ func (l *link) do(call *coord.Call) {
 }
 
 func (l *link) enqueue(call *coord.Call) error {
-	bytes := stream.OperationBytes + len(call.Tenant) + len(call.Key) + len(call.Version.Value)
+	bytes := stream.OperationBytes + len(call.Keyspace) + len(call.Key) + len(call.Version.Value)
 	l.mu.Lock()
 	// The link may have gone down since do looked. A call that was queued then
 	// would wait until its deadline.

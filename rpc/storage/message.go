@@ -95,14 +95,14 @@ func positionMessage(p *coord.Position) *storagepb.Position {
 	if p == nil {
 		return nil
 	}
-	return &storagepb.Position{Token: uint64(p.Token), Keyspace: p.Tenant, Key: p.Key}
+	return &storagepb.Position{Token: uint64(p.Token), Keyspace: p.Keyspace, Key: p.Key}
 }
 
 func readPosition(m *storagepb.Position) *coord.Position {
 	if m == nil {
 		return nil
 	}
-	return &coord.Position{Token: ring.Token(m.Token), Tenant: m.Keyspace, Key: m.Key}
+	return &coord.Position{Token: ring.Token(m.Token), Keyspace: m.Keyspace, Key: m.Key}
 }
 
 func momentMessage(m coord.Moment) *storagepb.Moment {
@@ -131,7 +131,7 @@ func readSpan(m *storagepb.Span) ring.Span {
 	return ring.Span{First: ring.Token(m.First), Last: ring.Token(m.Last)}
 }
 
-func floorMessages(floors []coord.RangeFloor) []*storagepb.RangeFloor {
+func floorMessages(floors []coord.LowWaterMark) []*storagepb.RangeFloor {
 	messages := make([]*storagepb.RangeFloor, len(floors))
 	for i, f := range floors {
 		messages[i] = &storagepb.RangeFloor{Range: uint32(f.Range), Timestamp: f.Timestamp}
@@ -139,23 +139,23 @@ func floorMessages(floors []coord.RangeFloor) []*storagepb.RangeFloor {
 	return messages
 }
 
-func readFloors(messages []*storagepb.RangeFloor) ([]coord.RangeFloor, error) {
-	const ranges = 1 << coord.OwedRangeBits
+func readFloors(messages []*storagepb.RangeFloor) ([]coord.LowWaterMark, error) {
+	const ranges = 1 << coord.RangeBits
 	if len(messages) > ranges {
 		return nil, fmt.Errorf("%w: floors of %d ranges, there are %d", coord.ErrCorrupt, len(messages), ranges)
 	}
-	floors := make([]coord.RangeFloor, len(messages))
+	floors := make([]coord.LowWaterMark, len(messages))
 	for i, m := range messages {
 		if m.Range >= ranges || m.Timestamp <= 0 {
 			return nil, fmt.Errorf("%w: floor %d of range %d, want one above 0 of a range below %d", coord.ErrCorrupt, m.Timestamp, m.Range, ranges)
 		}
-		floors[i] = coord.RangeFloor{Range: uint16(m.Range), Timestamp: m.Timestamp}
+		floors[i] = coord.LowWaterMark{Range: uint16(m.Range), Timestamp: m.Timestamp}
 	}
 	return floors, nil
 }
 
 // sumsMessage names each keyspace once.
-func sumsMessage(sums []coord.SpanSums) *storagepb.SumsResponse {
+func sumsMessage(sums []coord.SpanChecksums) *storagepb.SumsResponse {
 	resp := &storagepb.SumsResponse{Sums: make([]*storagepb.SpanSums, len(sums))}
 	index := make(map[string]uint32)
 	for i, span := range sums {
@@ -169,7 +169,7 @@ func sumsMessage(sums []coord.SpanSums) *storagepb.SumsResponse {
 				index[s.Keyspace] = at
 				resp.Keyspaces = append(resp.Keyspaces, s.Keyspace)
 			}
-			m.Keyspace[j], m.Keys[j], m.Sum[j] = at, s.Keys, s.Sum
+			m.Keyspace[j], m.Keys[j], m.Sum[j] = at, s.Keys, s.Checksum
 		}
 		resp.Sums[i] = m
 	}
@@ -177,7 +177,7 @@ func sumsMessage(sums []coord.SpanSums) *storagepb.SumsResponse {
 }
 
 // readSums decodes the answer to a request for the given number of spans.
-func readSums(resp *storagepb.SumsResponse, spans int) ([]coord.SpanSums, error) {
+func readSums(resp *storagepb.SumsResponse, spans int) ([]coord.SpanChecksums, error) {
 	if n := len(resp.Sums); n > spans || n < min(spans, 1) {
 		return nil, fmt.Errorf("%w: sums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)
 	}
@@ -185,17 +185,17 @@ func readSums(resp *storagepb.SumsResponse, spans int) ([]coord.SpanSums, error)
 	for i, name := range resp.Keyspaces {
 		names[i] = strings.Clone(name) // must not keep the message in memory
 	}
-	sums := make([]coord.SpanSums, len(resp.Sums))
+	sums := make([]coord.SpanChecksums, len(resp.Sums))
 	for i, m := range resp.Sums {
 		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Sum) {
 			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d sums", coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Sum))
 		}
-		sums[i] = make(coord.SpanSums, len(m.Keyspace))
+		sums[i] = make(coord.SpanChecksums, len(m.Keyspace))
 		for j, at := range m.Keyspace {
 			if uint64(at) >= uint64(len(names)) {
 				return nil, fmt.Errorf("%w: span %d has keyspace %d of %d", coord.ErrCorrupt, i, at, len(names))
 			}
-			sums[i][j] = coord.KeyspaceSum{Keyspace: names[at], Keys: m.Keys[j], Sum: m.Sum[j]}
+			sums[i][j] = coord.KeyspaceChecksum{Keyspace: names[at], Keys: m.Keys[j], Checksum: m.Sum[j]}
 		}
 	}
 	return sums, nil

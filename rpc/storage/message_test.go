@@ -12,8 +12,8 @@ import (
 
 // FuzzReadSums reads whatever a node may answer.
 func FuzzReadSums(f *testing.F) {
-	sums := []coord.SpanSums{
-		{{Keyspace: "a", Keys: 1, Sum: 2}, {Keyspace: "b\x011", Keys: 3, Sum: 4}}, {}, {{Keyspace: "a", Keys: 5, Sum: 6}},
+	sums := []coord.SpanChecksums{
+		{{Keyspace: "a", Keys: 1, Checksum: 2}, {Keyspace: "b\x011", Keys: 3, Checksum: 4}}, {}, {{Keyspace: "a", Keys: 5, Checksum: 6}},
 	}
 	raw, err := sumsMessage(sums).MarshalVT()
 	if err != nil {
@@ -24,7 +24,7 @@ func FuzzReadSums(f *testing.F) {
 	f.Add(raw[:len(raw)-2], 3)
 	f.Fuzz(func(t *testing.T, raw []byte, spans int) {
 		resp := new(storagepb.SumsResponse)
-		if spans < 0 || spans > coord.MaxSumSpans || resp.UnmarshalVTUnsafe(raw) != nil {
+		if spans < 0 || spans > coord.MaxChecksumSpans || resp.UnmarshalVTUnsafe(raw) != nil {
 			return
 		}
 		got, err := readSums(resp, spans)
@@ -49,7 +49,7 @@ func FuzzReadSums(f *testing.F) {
 // FuzzReadFloors reads whatever a node, or a coordinator, may say of floors.
 func FuzzReadFloors(f *testing.F) {
 	for _, m := range []*storagepb.FloorsResponse{
-		{}, {Floors: floorMessages([]coord.RangeFloor{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}})},
+		{}, {Floors: floorMessages([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}})},
 		{Floors: []*storagepb.RangeFloor{{Range: 4096, Timestamp: 1}}}, {Floors: []*storagepb.RangeFloor{{Range: 1, Timestamp: -1}}},
 	} {
 		raw, err := m.MarshalVT()
@@ -68,7 +68,7 @@ func FuzzReadFloors(f *testing.F) {
 			return
 		}
 		for _, floor := range floors {
-			if floor.Range >= 1<<coord.OwedRangeBits || floor.Timestamp <= 0 {
+			if floor.Range >= 1<<coord.RangeBits || floor.Timestamp <= 0 {
 				t.Fatalf("read floor %d of range %d", floor.Timestamp, floor.Range)
 			}
 		}

@@ -27,7 +27,7 @@ type memoryReplica struct {
 	topology    []byte
 	generation  uint64
 	floor       int64 // of every head and read
-	floors      []coord.RangeFloor
+	floors      []coord.LowWaterMark
 	incarnation uint64
 	clock       time.Duration
 	wall        time.Time
@@ -115,20 +115,20 @@ func (r *memoryReplica) Do(c *coord.Call) {
 }
 
 func (r *memoryReplica) answer(c *coord.Call) error {
-	at := coord.Position{Token: c.Token, Tenant: c.Tenant, Key: c.Key}
+	at := coord.Position{Token: c.Token, Keyspace: c.Keyspace, Key: c.Key}
 	held := r.held[at]
 	if c.Epoch != 0 && c.Epoch < r.epoch {
 		return &coord.StaleRingError{Epoch: r.epoch}
 	}
 	switch c.Kind {
 	case coord.CallDrop:
-		r.callIncarnation, r.callHeard = c.Incarnation, c.Heard
+		r.callIncarnation, r.callHeard = c.Incarnation, c.NodeClock
 		if held.Head.Compare(&c.Version.Head) == 0 {
 			held = coord.Version{}
 			delete(r.held, at)
 		}
 	case coord.CallApply:
-		r.callIncarnation, r.callHeard = c.Incarnation, c.Heard
+		r.callIncarnation, r.callHeard = c.Incarnation, c.NodeClock
 		store, err := coord.Admit(&held.Head, r.floor, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), coord.DefaultMaxClockOffset)
 		if err != nil {
 			return err
@@ -139,7 +139,7 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 			r.held[at] = held
 		}
 	}
-	c.Held, c.Floor = held, r.floor
+	c.Held, c.LowWaterMark = held, r.floor
 	if c.Kind != coord.CallRead {
 		c.Held.Value = nil
 	}
@@ -167,7 +167,7 @@ func (r *memoryReplica) Sizes(_ context.Context, keyspaces []string) ([]int64, e
 	defer r.mu.Unlock()
 	sizes := make([]int64, len(keyspaces))
 	for at, v := range r.held {
-		if i := slices.Index(keyspaces, at.Tenant); i >= 0 && v.Exists() && !v.Tombstone {
+		if i := slices.Index(keyspaces, at.Keyspace); i >= 0 && v.Exists() && !v.Tombstone {
 			sizes[i] += int64(len(at.Key) + len(v.Value))
 		}
 	}
@@ -179,7 +179,7 @@ func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.Sc
 	defer r.mu.Unlock()
 	var page coord.ScanPage
 	for at, v := range r.held {
-		if (req.Tenant == "" || at.Tenant == req.Tenant) && req.Span.Contains(at.Token) && strings.HasPrefix(at.Key, req.Prefix) && (req.After == nil || at.Compare(*req.After) > 0) {
+		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && req.Span.Contains(at.Token) && strings.HasPrefix(at.Key, req.Prefix) && (req.After == nil || at.Compare(*req.After) > 0) {
 			page.Items = append(page.Items, coord.ScanItem{Position: at, Head: v.Head})
 		}
 	}
@@ -191,10 +191,10 @@ func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.Sc
 	return page, nil
 }
 
-func (r *memoryReplica) Heard() coord.Heard {
+func (r *memoryReplica) Heartbeat() coord.Heartbeat {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return coord.Heard{Incarnation: r.incarnation, Clock: r.clock, Wall: r.wall, At: time.Now()}
+	return coord.Heartbeat{Incarnation: r.incarnation, Clock: r.clock, Wall: r.wall, At: time.Now()}
 }
 
 func (r *memoryReplica) Adopt(_ context.Context, epoch uint64, topology []byte) error {
@@ -207,7 +207,7 @@ func (r *memoryReplica) Adopt(_ context.Context, epoch uint64, topology []byte) 
 	return nil
 }
 
-func (r *memoryReplica) Floors(_ context.Context, epoch, _ uint64, raise []coord.RangeFloor) ([]coord.RangeFloor, error) {
+func (r *memoryReplica) LowWaterMarks(_ context.Context, epoch, _ uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if epoch < r.epoch {
@@ -237,14 +237,14 @@ func (r *memoryReplica) Clear(_ context.Context, below uint64, uuid string) (boo
 	return true, nil
 }
 
-func (r *memoryReplica) Sums(_ context.Context, req coord.SumRequest) ([]coord.SpanSums, error) {
+func (r *memoryReplica) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	sums := make([]coord.SpanSums, len(req.Spans))
+	sums := make([]coord.SpanChecksums, len(req.Spans))
 	for i, span := range req.Spans {
 		for at, v := range r.held {
 			if span.Contains(at.Token) {
-				sums[i] = append(sums[i], coord.KeyspaceSum{Keyspace: at.Tenant, Keys: 1, Sum: coord.VersionSum(at.Key, &v.Head)})
+				sums[i] = append(sums[i], coord.KeyspaceChecksum{Keyspace: at.Keyspace, Keys: 1, Checksum: coord.VersionChecksum(at.Key, &v.Head)})
 			}
 		}
 	}

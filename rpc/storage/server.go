@@ -210,7 +210,7 @@ func (s *service) Adopt(ctx context.Context, req *storagepb.AdoptRequest) (*stor
 	return new(storagepb.AdoptResponse), nil
 }
 
-// Floors raises floors and returns all of them.
+// LowWaterMarks raises floors and returns all of them.
 func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*storagepb.FloorsResponse, error) {
 	if s.server.isStopping() {
 		return nil, errStopping
@@ -221,7 +221,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	floors, err := s.server.opts.Replica.Floors(ctx, req.Epoch, req.Generation, raise)
+	floors, err := s.server.opts.Replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.FloorsResponse{StaleEpoch: epoch}, nil
@@ -275,7 +275,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	}
 	defer end()
 	page, err := s.server.opts.Replica.Scan(ctx, coord.ScanRequest{
-		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span), Tenant: req.Keyspace, Prefix: req.Prefix,
+		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span), Keyspace: req.Keyspace, Prefix: req.Prefix,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor), Limit: int(req.Limit),
 		Since: readMoment(req.Since), Unchanged: req.Unchanged,
 	})
@@ -328,10 +328,10 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	return resp, nil
 }
 
-// Sums returns checksums of spans. It counts as a scan.
+// Checksums returns checksums of spans. It counts as a scan.
 func (s *service) Sums(ctx context.Context, req *storagepb.SumsRequest) (*storagepb.SumsResponse, error) {
-	if len(req.Spans) > coord.MaxSumSpans {
-		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxSumSpans)
+	if len(req.Spans) > coord.MaxChecksumSpans {
+		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxChecksumSpans)
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
@@ -344,7 +344,7 @@ func (s *service) Sums(ctx context.Context, req *storagepb.SumsRequest) (*storag
 	for i, m := range req.Spans {
 		spans[i] = readSpan(m)
 	}
-	sums, err := s.server.opts.Replica.Sums(ctx, coord.SumRequest{Epoch: req.Epoch, Spans: spans, Keyspace: req.Keyspace})
+	sums, err := s.server.opts.Replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: spans, Keyspace: req.Keyspace})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.SumsResponse{StaleEpoch: epoch}, nil

@@ -77,7 +77,7 @@ func TestStorageOverTLS(t *testing.T) {
 	if d, err := client.Describe(testContext(t)); err != nil || d.ID != "storage-1" {
 		t.Errorf("describe: %v, %v", d, err)
 	}
-	if _, err := client.Scan(testContext(t), coord.ScanRequest{Tenant: "t", Limit: 1}); err != nil {
+	if _, err := client.Scan(testContext(t), coord.ScanRequest{Keyspace: "t", Limit: 1}); err != nil {
 		t.Errorf("scan: %v", err)
 	}
 

@@ -16,7 +16,7 @@ import (
 const HashBytes = 20
 
 // Hash identifies the record of a key. Tenants and keys cannot be read from it.
-func Hash(k *coord.KeyedRequest) [HashBytes]byte {
+func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 	b := make([]byte, 0, 128)
 	for _, part := range [...]string{k.Tenant, k.Key, k.IdempotencyKey} {
 		b = binary.AppendUvarint(b, uint64(len(part))) // so that no two keys have the same bytes
@@ -29,8 +29,8 @@ func Hash(k *coord.KeyedRequest) [HashBytes]byte {
 // EncodeMinted returns the binary form of a version that is to be minted, followed by its
 // answer. It fails with coord.ErrInvalidRequest if DecodeMinted would not accept that.
 func EncodeMinted(version *coord.Head, answer []byte) ([]byte, error) {
-	if len(answer) > coord.MaxAnswerBytes {
-		return nil, fmt.Errorf("mint idempotency record: %w: answer has %d bytes, want at most %d", coord.ErrInvalidRequest, len(answer), coord.MaxAnswerBytes)
+	if len(answer) > coord.MaxResponseBytes {
+		return nil, fmt.Errorf("mint idempotency record: %w: answer has %d bytes, want at most %d", coord.ErrInvalidRequest, len(answer), coord.MaxResponseBytes)
 	}
 	if !version.Exists() || version.Timestamp < 0 || version.Writer.ID == "" {
 		return nil, fmt.Errorf("mint idempotency record: %w: version %s", coord.ErrInvalidRequest, version)
@@ -48,11 +48,11 @@ func DecodeMinted(c *coord.IdempotencyRecord, b []byte) error {
 	if err != nil {
 		return fmt.Errorf("decode idempotency record: %w", err)
 	}
-	if len(answer) > coord.MaxAnswerBytes {
-		return fmt.Errorf("decode idempotency record: %w: its answer has %d bytes, want at most %d", coord.ErrCorrupt, len(answer), coord.MaxAnswerBytes)
+	if len(answer) > coord.MaxResponseBytes {
+		return fmt.Errorf("decode idempotency record: %w: its answer has %d bytes, want at most %d", coord.ErrCorrupt, len(answer), coord.MaxResponseBytes)
 	}
-	if c.Minted = head; len(answer) > 0 {
-		c.Answer = bytes.Clone(answer)
+	if c.Version = head; len(answer) > 0 {
+		c.Response = bytes.Clone(answer)
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func Append(dst []byte, c *coord.IdempotencyRecord) []byte {
 	dst = append(dst, c.Fingerprint[:]...)
 	dst = append(dst, c.Attempt[:]...)
 	if c.State != coord.RecordReserved {
-		dst = append(coord.AppendHead(dst, &c.Minted), c.Answer...)
+		dst = append(coord.AppendHead(dst, &c.Version), c.Response...)
 	}
 	return dst
 }
@@ -116,7 +116,7 @@ func Decode(b []byte) (coord.IdempotencyRecord, error) {
 	copy(c.Attempt[:], b[18:])
 	rest := b[fixed:]
 	if stage := b[1]; stage >= StageMinted {
-		c.State, c.Level = coord.RecordMinted, coord.Level(stage-StageMinted)
+		c.State, c.Level = coord.RecordAssigned, coord.Level(stage-StageMinted)
 		if c.Level != coord.LevelDefault {
 			c.State = coord.RecordDone
 		}

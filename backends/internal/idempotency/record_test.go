@@ -10,8 +10,8 @@ import (
 
 func minted() []byte {
 	return Append(nil, &coord.IdempotencyRecord{
-		State: coord.RecordMinted, Fingerprint: coord.Fingerprint{1}, Attempt: coord.AttemptID{2},
-		Minted: coord.Head{Timestamp: 3, Writer: coord.Writer{ID: "c1", Incarnation: 1}, Clock: coord.Clock{{ID: "c1", Counter: 1, Updated: 3}}},
+		State: coord.RecordAssigned, Fingerprint: coord.Fingerprint{1}, Attempt: coord.AttemptID{2},
+		Version: coord.Head{Timestamp: 3, Writer: coord.Writer{ID: "c1", Incarnation: 1}, Clock: coord.Clock{{ID: "c1", Counter: 1, Updated: 3}}},
 	})
 }
 
@@ -37,8 +37,8 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("what was decoded does not decode once encoded: %v", err)
 		}
 		if again.State != record.State || again.Level != record.Level || again.Attempt != record.Attempt ||
-			again.Fingerprint != record.Fingerprint || again.Minted.Compare(&record.Minted) != 0 ||
-			again.Minted.Clock.Compare(record.Minted.Clock) != coord.Equal {
+			again.Fingerprint != record.Fingerprint || again.Version.Compare(&record.Version) != 0 ||
+			again.Version.Clock.Compare(record.Version.Clock) != coord.Equal {
 			t.Errorf("decoded %+v, encoded and decoded again %+v", record, again)
 		}
 	})
@@ -52,7 +52,7 @@ func TestDecodeRefusesOtherFormats(t *testing.T) {
 		"no stage":    func(b []byte) []byte { b[1] = 0; return b },
 		"stage":       func(b []byte) []byte { b[1] = stageLast + 1; return b },
 		"reserved":    func(b []byte) []byte { b[1] = StageReserved; return b },
-		"longer":      func(b []byte) []byte { return append(b, make([]byte, coord.MaxAnswerBytes+1)...) },
+		"longer":      func(b []byte) []byte { return append(b, make([]byte, coord.MaxResponseBytes+1)...) },
 	} {
 		if _, err := Decode(change(minted())); !errors.Is(err, coord.ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
@@ -79,8 +79,8 @@ func TestEncodeMintedRefusesWhatCannotBeDecoded(t *testing.T) {
 
 // Two keys with the same parts in other places have different hashes.
 func TestHash(t *testing.T) {
-	seen := map[[HashBytes]byte]coord.KeyedRequest{}
-	for _, key := range []coord.KeyedRequest{
+	seen := map[[HashBytes]byte]coord.IdempotentRequest{}
+	for _, key := range []coord.IdempotentRequest{
 		{Tenant: "ab", Key: "c"}, {Tenant: "a", Key: "bc"}, {Tenant: "ab", IdempotencyKey: "c"}, {Key: "abc"}, {Tenant: "ab", Key: "c", IdempotencyKey: "d"},
 	} {
 		if other, ok := seen[Hash(&key)]; ok {

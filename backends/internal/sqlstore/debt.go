@@ -12,7 +12,7 @@ import (
 // each range of which hints were lost.
 type debt struct {
 	hints, size int64
-	ranges      [1 << coord.OwedRangeBits / 8]byte
+	ranges      [1 << coord.RangeBits / 8]byte
 }
 
 func (d *debt) add(hints, size int64) {
@@ -98,20 +98,20 @@ func writeDebt(tx Tx, node string, before, now debt) error {
 		node, now.hints, now.size, now.ranges[:])
 }
 
-// Owe implements coord.Hints.
-func (s *Store) Owe(ctx context.Context, node string, ranges []uint16) error {
+// MarkDirty implements coord.Hints.
+func (s *Store) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
 	return s.updateRanges(ctx, fmt.Sprintf("owe %d ranges to node %q", len(ranges), node), node, ranges, (*debt).owe)
 }
 
-// Settle implements coord.Hints.
-func (s *Store) Settle(ctx context.Context, node string, ranges []uint16) error {
+// MarkClean implements coord.Hints.
+func (s *Store) MarkClean(ctx context.Context, node string, ranges []uint16) error {
 	return s.updateRanges(ctx, fmt.Sprintf("settle %d ranges of node %q", len(ranges), node), node, ranges, (*debt).settle)
 }
 
 func (s *Store) updateRanges(ctx context.Context, doing, node string, ranges []uint16, change func(*debt, uint16)) error {
 	for _, r := range ranges {
-		if r >= 1<<coord.OwedRangeBits {
-			return fmt.Errorf("%s: range %d is not below %d", doing, r, 1<<coord.OwedRangeBits)
+		if r >= 1<<coord.RangeBits {
+			return fmt.Errorf("%s: range %d is not below %d", doing, r, 1<<coord.RangeBits)
 		}
 	}
 	return s.updateDebts(ctx, doing, func(_ Tx, debts ledger) error {
@@ -122,8 +122,8 @@ func (s *Store) updateRanges(ctx context.Context, doing, node string, ranges []u
 	})
 }
 
-// Owed implements coord.Hints.
-func (s *Store) Owed(ctx context.Context, node string) ([]uint16, error) {
+// DirtyRanges implements coord.Hints.
+func (s *Store) DirtyRanges(ctx context.Context, node string) ([]uint16, error) {
 	var d debt
 	err := s.read(ctx, fmt.Sprintf("list ranges owed to node %q", node), func(tx Tx) error {
 		var ranges []byte
@@ -137,8 +137,8 @@ func (s *Store) Owed(ctx context.Context, node string) ([]uint16, error) {
 	return d.owed(), nil
 }
 
-// Debts implements coord.Hints.
-func (s *Store) Debts(ctx context.Context) (debts []coord.Debt, err error) {
+// Backlogs implements coord.Hints.
+func (s *Store) Backlogs(ctx context.Context) (debts []coord.HintBacklog, err error) {
 	err = s.read(ctx, "list what nodes are owed", func(tx Tx) (err error) {
 		debts, err = list(tx, scanDebt, `SELECT node, hints, size, ranges,
 			coalesce((SELECT min(since) FROM hints WHERE hints.node = debts.node), 0) FROM debts ORDER BY node`)
@@ -147,12 +147,12 @@ func (s *Store) Debts(ctx context.Context) (debts []coord.Debt, err error) {
 	return debts, err
 }
 
-func scanDebt(r Row) (owed coord.Debt, err error) {
+func scanDebt(r Row) (owed coord.HintBacklog, err error) {
 	var ranges []byte
 	var oldest int64
 	err = r.Scan(&owed.Node, &owed.Hints, &owed.Bytes, &ranges, &oldest)
 	for _, b := range ranges {
-		owed.OwedRanges += bits.OnesCount8(b)
+		owed.DirtyRanges += bits.OnesCount8(b)
 	}
 	if owed.Hints > 0 {
 		owed.Oldest = fromNanos(oldest)

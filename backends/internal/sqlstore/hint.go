@@ -34,12 +34,12 @@ type hintKey struct {
 }
 
 func keyOf(h *coord.Hint) hintKey {
-	return hintKey{h.Node, coord.Position{Token: h.Token, Tenant: h.Tenant, Key: h.Key}}
+	return hintKey{h.Node, coord.Position{Token: h.Token, Keyspace: h.Keyspace, Key: h.Key}}
 }
 
 const whereKey = " WHERE node = $1 AND token = $2 AND tenant = $3 AND key = $4"
 
-func (k hintKey) args() []any { return []any{k.node, fromToken(k.Token), k.Tenant, k.Key} }
+func (k hintKey) args() []any { return []any{k.node, fromToken(k.Token), k.Keyspace, k.Key} }
 
 // storedHint is the version and size of a hint. Without a hint its head does not exist.
 type storedHint struct {
@@ -106,7 +106,7 @@ func (s *Store) PutHints(ctx context.Context, coordinator string, hints []coord.
 			}
 			d := debts.of(h.Node)
 			if more > 0 && count >= s.maxHints || grown > 0 && size+grown > s.maxHintBytes {
-				d.owe(coord.OwedRange(h.Token))
+				d.owe(coord.RangeOf(h.Token))
 				continue
 			}
 			stored[keyOf(h)] = storedHint{h.Version.Head, h.Size()}
@@ -146,7 +146,7 @@ func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBef
 	}
 	const page = ` FROM hints WHERE node = $1 AND (coordinator = $2 OR stored < $3) AND (token, tenant, key) > ($4, $5, $6)
 		ORDER BY token, tenant, key LIMIT $7`
-	args := []any{node, coordinator, nanos(orphanedBefore), fromToken(after.Token), after.Tenant, after.Key, max(limit, 0)}
+	args := []any{node, coordinator, nanos(orphanedBefore), fromToken(after.Token), after.Keyspace, after.Key, max(limit, 0)}
 	err = s.read(ctx, fmt.Sprintf("list hints for node %q", node), func(tx Tx) error {
 		// Sizes are read first, so that no value is read in vain.
 		sizes, err := list(tx, scanValue[int64], "SELECT size"+page, args...)
@@ -161,7 +161,7 @@ func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBef
 			h := coord.Hint{Node: node}
 			var token, since, committed int64
 			var head []byte
-			err := r.Scan(&token, &h.Tenant, &h.Key, &since, &head, &h.Version.Value, &committed)
+			err := r.Scan(&token, &h.Keyspace, &h.Key, &since, &head, &h.Version.Value, &committed)
 			if err == nil {
 				h.Version.Head, err = decodeHead(head, node, h.Key)
 			}
@@ -214,7 +214,7 @@ func (s *Store) ExpireHints(ctx context.Context, before time.Time, limit int) (i
 					err := r.Scan(&token, &tenant, &key, &size)
 					gone = append(gone, []any{node, token, tenant, key})
 					d.add(-1, -size)
-					d.owe(coord.OwedRange(toToken(token)))
+					d.owe(coord.RangeOf(toToken(token)))
 					return err
 				})
 			if err != nil {

@@ -118,7 +118,7 @@ func threeNodes() *engine {
 		}})
 	}
 	e.status.Nodes[1].Unavailable = errors.New("connection refused")
-	e.status.Nodes[1].Debt = coord.Debt{Hints: 7, Bytes: 700, Oldest: time.Now().Add(-time.Minute), OwedRanges: 2}
+	e.status.Nodes[1].Backlog = coord.HintBacklog{Hints: 7, Bytes: 700, Oldest: time.Now().Add(-time.Minute), DirtyRanges: 2}
 	return e
 }
 

@@ -174,7 +174,7 @@ func describeState(s span, known catalogue, o *Options) state {
 func (s span) node(n *coord.NodeState) shownNode {
 	shown := shownNode{
 		ID: n.ID, Address: n.Address(), State: "up", ClockSeconds: short(n.ClockOffset.Seconds()), Keys: n.Keys, Disk: short(n.DiskUsedFraction),
-		Hints: n.Debt.Hints, Owed: n.Debt.OwedRanges,
+		Hints: n.Backlog.Hints, Owed: n.Backlog.DirtyRanges,
 	}
 	if n.Port == 0 {
 		shown.Address = n.Host // embedded
@@ -190,8 +190,8 @@ func (s span) node(n *coord.NodeState) shownNode {
 	case n.Status == coord.NodeDraining:
 		shown.State = "leaving"
 	}
-	if !n.Debt.Oldest.IsZero() {
-		shown.OldestSeconds = short(max(s.to.at.Sub(n.Debt.Oldest).Seconds(), 0))
+	if !n.Backlog.Oldest.IsZero() {
+		shown.OldestSeconds = short(max(s.to.at.Sub(n.Backlog.Oldest).Seconds(), 0))
 	}
 	calls := func(m *metrics.Snapshot) metrics.ReplicaTotals {
 		for _, r := range m.Replicas {

@@ -149,7 +149,7 @@ func (f *facts) judgeNodes(add func(s severity, what, means, do string)) {
 			older = append(older, n.ID)
 		case n.Unavailable != nil:
 			dead = append(dead, n.ID)
-			waiting += n.Debt.Hints
+			waiting += n.Backlog.Hints
 		}
 		missing[n.ID] = n.Unavailable != nil
 		if n.DiskUsedFraction > diskFilling {

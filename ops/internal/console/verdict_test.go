@@ -29,7 +29,7 @@ func stop(nodes ...int) func(*facts) {
 	return func(f *facts) {
 		for _, i := range nodes {
 			f.Status.Nodes[i-1].Unavailable = errors.New("connection refused")
-			f.Status.Nodes[i-1].Debt.Hints = 998
+			f.Status.Nodes[i-1].Backlog.Hints = 998
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (p *pair) converged(keys ...string) error {
 		}
 		for k, key := range keys {
 			done := make(answer, 1)
-			client.Do(&coord.Call{Kind: coord.CallHead, Tenant: "default", Key: key, Token: ring.KeyToken("default", key),
+			client.Do(&coord.Call{Kind: coord.CallHead, Keyspace: "default", Key: key, Token: ring.KeyToken("default", key),
 				Deadline: time.Now().Add(time.Second), Caller: done})
 			call := <-done
 			if call.Err != nil {

@@ -173,17 +173,17 @@ func (s *Set) addStatus() {
 	s.Gauge("coordinator_clock_correction_seconds", "What this coordinator adds to its wall clock, because the clocks of most storage nodes differ from it.",
 		func() float64 { return status().ClockCorrection.Seconds() })
 	perNode("coordinator_hints_pending", "Hints for a storage node: versions that it missed and will be sent.",
-		func(n coord.NodeState) float64 { return float64(n.Debt.Hints) })
+		func(n coord.NodeState) float64 { return float64(n.Backlog.Hints) })
 	perNode("coordinator_hints_pending_bytes", "Size of the hints for a storage node.",
-		func(n coord.NodeState) float64 { return float64(n.Debt.Bytes) })
+		func(n coord.NodeState) float64 { return float64(n.Backlog.Bytes) })
 	perNode("coordinator_hints_oldest_seconds", "Age of the oldest hint for a storage node, or 0.", func(n coord.NodeState) float64 {
-		if n.Debt.Oldest.IsZero() {
+		if n.Backlog.Oldest.IsZero() {
 			return 0
 		}
-		return max(time.Since(n.Debt.Oldest).Seconds(), 0)
+		return max(time.Since(n.Backlog.Oldest).Seconds(), 0)
 	})
 	perNode("coordinator_owed_ranges", "Ranges of a storage node whose hints were dropped, so that replicas must be compared.",
-		func(n coord.NodeState) float64 { return float64(n.Debt.OwedRanges) })
+		func(n coord.NodeState) float64 { return float64(n.Backlog.DirtyRanges) })
 	perNode("coordinator_replica_keys", "Estimated number of keys on a storage node.", func(n coord.NodeState) float64 { return float64(n.Keys) })
 	perNode("coordinator_replica_disk_used_ratio", "Used share of a storage node's disk, 0 to 1.",
 		func(n coord.NodeState) float64 { return n.DiskUsedFraction })
@@ -191,30 +191,30 @@ func (s *Set) addStatus() {
 
 func (s *Set) addChores() {
 	s.Gauge("coordinator_housekeeping_leader", "1 if this coordinator does the background work of the cluster, else 0.", func() float64 {
-		if s.current().Chores.Leads {
+		if s.current().Maintenance.LeaseHolder {
 			return 1
 		}
 		return 0
 	})
-	counter := func(name, help string, of func(coord.ChoreStats) int64) {
-		s.Counter(name, help, func() uint64 { return uint64(of(s.current().Chores)) })
+	counter := func(name, help string, of func(coord.MaintenanceStats) int64) {
+		s.Counter(name, help, func() uint64 { return uint64(of(s.current().Maintenance)) })
 	}
 	counter("coordinator_migration_keys_copied_total", "Keys copied by topology changes.",
-		func(c coord.ChoreStats) int64 { return c.KeysCopied })
+		func(c coord.MaintenanceStats) int64 { return c.KeysCopied })
 	counter("coordinator_migration_bytes_copied_total", "Bytes of values copied by topology changes.",
-		func(c coord.ChoreStats) int64 { return c.BytesCopied })
+		func(c coord.MaintenanceStats) int64 { return c.BytesCopied })
 	counter("coordinator_repair_rounds_total", "Finished comparisons of all replicas.",
-		func(c coord.ChoreStats) int64 { return c.Repairs.Rounds })
+		func(c coord.MaintenanceStats) int64 { return c.Repairs.Rounds })
 	counter("coordinator_repair_spans_compared_total", "Ranges in which replicas were compared.",
-		func(c coord.ChoreStats) int64 { return c.Repairs.Compared })
+		func(c coord.MaintenanceStats) int64 { return c.Repairs.Compared })
 	counter("coordinator_repair_spans_differed_total", "Ranges in which replicas differed.",
-		func(c coord.ChoreStats) int64 { return c.Repairs.Differed })
+		func(c coord.MaintenanceStats) int64 { return c.Repairs.Differed })
 	counter("coordinator_repair_spans_skipped_total", "Ranges that were not compared completely, because a replica did not answer.",
-		func(c coord.ChoreStats) int64 { return c.Repairs.Skipped })
+		func(c coord.MaintenanceStats) int64 { return c.Repairs.Skipped })
 	counter("coordinator_repair_keys_total", "Keys repaired by comparing replicas.",
-		func(c coord.ChoreStats) int64 { return c.Repairs.Repaired })
+		func(c coord.MaintenanceStats) int64 { return c.Repairs.Repaired })
 	counter("coordinator_tombstones_forgotten_total", "Tombstones and expired values removed from all replicas.",
-		func(c coord.ChoreStats) int64 { return c.Forgotten })
+		func(c coord.MaintenanceStats) int64 { return c.Collected })
 }
 
 // ReportStatus adds the status that read returns to the page: operations
