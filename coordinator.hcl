@@ -18,8 +18,8 @@ node_id = "coordinator-1"
 # Environment: COORDINATOR_ZONE. Flag: -zone.
 # zone = "eu-west-1a"
 
-# An address that others can reach needs TLS and authentication: the blocks tls in
-# server, and auth. Otherwise the coordinator does not start. true allows it anyway:
+# Listening on a non-loopback address requires TLS and authentication (server.tls and
+# auth). Otherwise the coordinator does not start. true lifts this requirement:
 # everyone who can reach the address can then read and change all data. It also opens
 # the console and profiles. Flag: -insecure.
 insecure = false
@@ -29,20 +29,20 @@ data_dir = "/var/lib/pairdb"
 
 # The gRPC API.
 server {
-  # HOST:PORT. Port 0 picks a free port. Flag: -listen. Only processes on this machine
-  # can reach 127.0.0.1. Others need 0.0.0.0, TLS and authentication.
+  # HOST:PORT. Port 0 picks a free port. Flag: -listen. A non-loopback address, such as
+  # 0.0.0.0, requires TLS and authentication.
   listen = "127.0.0.1:50051"
 
   # Maximum number of client connections, 1 to 1000000. Others are closed. At most
   # half of the files that the process may open (ulimit -n) are used for them.
   max_connections = 1000
 
-  # Maximum duration of a read, and of a write or delete, 1ms to 1h. A shorter
+  # Timeout of a read, and of a write or delete, 1ms to 1h. A shorter
   # deadline of the client has precedence.
   read_timeout  = "10s"
   write_timeout = "10s"
 
-  # How long requests in flight may continue after SIGTERM, 0s to 1h.
+  # Time for requests in flight to finish in a graceful shutdown (SIGTERM), 0s to 1h.
   shutdown_timeout = "30s"
 
   # TLS 1.2 or newer for clients. The files are PEM. All files with certificates
@@ -58,8 +58,8 @@ server {
 }
 
 # An address for Redis clients. The user name is the tenant, the password its token.
-# Without this block there is none, except with -dev: 127.0.0.1:50379. An address that
-# others can reach needs a block tls, with the settings of server.tls, and auth.
+# Without this block there is none, except with -dev: 127.0.0.1:50379. A non-loopback
+# address requires a block tls, with the settings of server.tls, and auth.
 # Flag: -redis-listen.
 # redis {
 #   listen = "127.0.0.1:6379"
@@ -113,8 +113,9 @@ metadata "postgres" {
 
 # The store for idempotency keys: "redis" or "postgres", which coordinators can
 # share, or "badger", for a single coordinator. Exactly one block is required,
-# except with -dev. A failover of Redis may lose the latest records. Postgres
-# loses none.
+# except with -dev. A request takes effect at most once only while this store keeps
+# its records. A failover or restart of Redis may lose the latest ones, and so may a
+# failover of Postgres to an asynchronous standby.
 idempotency "redis" {
   # HOST:PORT, or host and port separately. Environment: REDIS_HOST, REDIS_PORT.
   address = "localhost:6379"
@@ -131,7 +132,7 @@ idempotency "redis" {
   password = ""
 
   # Number of Redis replicas that must store a record before it counts, 0 to 16.
-  # With 1 or more, a failover to such a replica loses nothing. Not for clusters.
+  # A failover to another replica may still lose the record. Not for clusters.
   wait_replicas = 0
 
   # Database number, 0 to 1048576.
@@ -208,9 +209,9 @@ hash_ring {
   update_interval = "30s"
 }
 
-# Background work. One coordinator does it for the whole cluster.
+# Maintenance tasks. The holder of the maintenance lease runs them for the whole cluster.
 maintenance {
-  # Limit for copying values to new replicas and for repairs, in bytes per second.
+  # Limit for streaming to new replicas and for anti-entropy, in bytes per second.
   # At least 1024.
   bytes_per_second = 67108864
 
@@ -218,11 +219,11 @@ maintenance {
   # earlier if the next topology change needs that.
   cleanup_delay = "1m"
 
-  # Time in which all replicas are compared once, 1s to 168h.
+  # Anti-entropy interval: the time in which all replicas are compared once, 1s to 168h.
   repair_interval = "1m"
 
   # How long hints are kept: versions that a storage node missed, 1s to 720h. After
-  # that, the comparison of replicas repairs the node.
+  # that, the node's ranges are marked dirty, and anti-entropy repairs them.
   hint_lifetime = "24h"
 
   # How long tombstones are kept after all replicas have them. An incremental backup
@@ -232,13 +233,13 @@ maintenance {
   # tombstone_grace = "25h"
 }
 
-# How many replicas must answer, and how fast.
+# How many replicas must respond, and how fast.
 consistency {
   # The level of requests that name none: "one", "quorum" (a majority of the
   # replication factor) or "all".
   default_level = "quorum"
 
-  # Maximum time for the replicas to answer, within server.write_timeout and
+  # Timeout for the responses of replicas, within server.write_timeout and
   # server.read_timeout, 1ms to 1h.
   write_timeout = "5s"
   read_timeout  = "3s"
@@ -251,7 +252,7 @@ consistency {
 # The cache of tenants.
 cache {
   # How long a cached tenant is used before it is read again, 1ms to 24h; longer
-  # while the metadata store does not answer.
+  # while the metadata store does not respond.
   tenant_config_ttl = "5m"
 
   # Maximum number of tenants, 1 to 1000000000.
@@ -277,7 +278,7 @@ cache {
 #     # The file contains a public key or certificate in PEM or, for HS, the secret of
 #     # at least 16 bytes. A JSON Web Key Set can be used instead or in addition. To
 #     # rotate keys, configure the old and the new one together. Files are reloaded when
-#     # they change, and on SIGHUP. Tokens of a removed key are refused at once.
+#     # they change, and on SIGHUP. Tokens of a removed key are rejected at once.
 #     key "2026-01" {
 #       algorithm = "EdDSA"
 #       file      = "/etc/pairdb/jwt-2026-01.pem"
@@ -291,7 +292,7 @@ cache {
 #   }
 # }
 
-# Limits of this coordinator. Requests beyond them are refused. Coordinators do not
+# Limits of this coordinator. Requests beyond them are rejected. Coordinators do not
 # share these limits.
 limits {
   # Maximum size of a value in bytes, 1 to 10485760 (10 MiB).
@@ -299,7 +300,7 @@ limits {
 
   # Maximum number of operations in flight, 1 to 1000000000. While all operations use
   # more than a quarter of the time until their deadlines, the coordinator admits fewer.
-  # Tenants with the most operations in flight are refused first.
+  # Tenants with the most operations in flight are rejected first.
   max_in_flight = 10000
 
   # Maximum size of all values in memory, in bytes, 1048576 (1 MiB) to
@@ -330,7 +331,7 @@ metrics {
   # false hides only the metrics.
   enabled = true
 
-  # HOST:PORT. Port 0 picks a free port. Flag: -ops-listen. If others can reach it,
+  # HOST:PORT. Port 0 picks a free port. Flag: -ops-listen. On a non-loopback address,
   # health and metrics are public. The console and profiles need an administrator's
   # token, so without authentication they are not available there.
   listen = "127.0.0.1:9090"
@@ -378,7 +379,7 @@ logging {
 #   # each. Others are dropped and counted. Requests never wait.
 #   queue_size = 4096
 #
-#   # Maximum time for the collector to accept a message, 1ms to 1h.
+#   # Timeout of an export to the collector, 1ms to 1h.
 #   timeout = "10s"
 #
 #   # The same attributes as in storage. Default: the system's certificate authorities.

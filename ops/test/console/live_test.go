@@ -13,15 +13,15 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// The web page in the README shows values as they change.
+// The web page in the documentation shows values as they change.
 func TestLivePage(t *testing.T) {
-	readme, err := os.ReadFile("../../../README.md")
+	text, err := os.ReadFile("../../docs/web-page.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	page := regexp.MustCompile("(?ms)^```html\n(.*?)^```$").FindSubmatch(readme)
+	page := regexp.MustCompile("(?ms)^```html\n(.*?)^```$").FindSubmatch(text)
 	if page == nil {
-		t.Fatal("the README has no web page")
+		t.Fatal("the documentation has no web page")
 	}
 	grpc, api := freeAddress(t), freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", "127.0.0.1:0", "-redis-listen", "127.0.0.1:0")

@@ -252,11 +252,11 @@ func TestRedisScan(t *testing.T) {
 	}
 }
 
-// TestRedisDifferences sends the commands in the README's table about Redis.
+// TestRedisDifferences sends the commands in the table of ops/docs/redis.md.
 func TestRedisDifferences(t *testing.T) {
-	page, err := os.ReadFile("../../../README.md")
+	page, err := os.ReadFile("../../docs/redis.md")
 	must(t, err)
-	_, table, found := strings.Cut(string(page), "| you send | the answer |")
+	_, table, found := strings.Cut(string(page), "| you send | the response |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	if rows := strings.Count(table, "\n| `"); !found || rows < 5 {
 		t.Fatalf("the table has %d rows", rows)
