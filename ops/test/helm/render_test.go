@@ -3,20 +3,18 @@ package helm
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
+	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 
 	certmanagerv1 "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
-	"helm.sh/helm/v4/pkg/chart/common"
-	"helm.sh/helm/v4/pkg/chart/common/util"
-	"helm.sh/helm/v4/pkg/chart/v2/loader"
-	"helm.sh/helm/v4/pkg/engine"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
@@ -28,8 +26,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer/json"
 	"k8s.io/apimachinery/pkg/util/yaml"
-	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/dynamic/fake"
 )
 
 // objects contains the decoded manifests by kind and name.
@@ -48,69 +44,67 @@ func init() {
 	}
 }
 
-// cluster contains the objects that templates can look up.
-type cluster []runtime.Object
+const chart = "../../deploy/helm"
 
-func (c cluster) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
-	group, err := schema.ParseGroupVersion(apiVersion)
-	return fake.NewSimpleDynamicClient(scheme, c...).Resource(group.WithResource(strings.ToLower(kind) + "s")), true, err
+// helm runs the helm program, and returns its standard output.
+func helm(t *testing.T, stdin string, args ...string) (string, error) {
+	t.Helper()
+	if _, err := exec.LookPath("helm"); err != nil {
+		if os.Getenv("CI") == "true" {
+			t.Fatalf("CI needs helm: %v", err)
+		}
+		t.Skip("NOT CHECKED: helm is not on PATH (conda-forge: kubernetes-helm)")
+	}
+	var errs strings.Builder
+	cmd := exec.CommandContext(t.Context(), "helm", append(args, "--namespace", "pairdb")...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &errs
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("helm: %w\n%s%s", err, out, &errs)
+	}
+	return string(out), nil
 }
 
-// texts renders the chart's files. Values is YAML that overrides the default values.
-func texts(values string, present ...runtime.Object) (map[string]string, error) {
-	chart, err := loader.Load("../../deploy/helm")
-	if err != nil {
-		return nil, err
-	}
-	given, err := common.ReadValues([]byte(values))
-	if err != nil {
-		return nil, err
-	}
-	all, err := util.ToRenderValues(chart, given, common.ReleaseOptions{Name: "test", Namespace: "pairdb"}, nil)
-	if err != nil {
-		return nil, err
-	}
-	return engine.RenderWithClientProvider(chart, all, cluster(present))
+// manifests renders the chart in dir. Values is YAML that overrides the default values.
+func manifests(t *testing.T, dir, values string) (string, error) {
+	t.Helper()
+	return helm(t, values, "template", "test", dir, "--values", "-")
 }
 
 // render returns the objects that Helm would create, and decodes them strictly: an
 // unknown or repeated field, or a wrong type, is an error.
-func render(t *testing.T, values string, present ...runtime.Object) objects {
+func render(t *testing.T, values string) objects {
 	t.Helper()
-	files, err := texts(values, present...)
+	return renderChart(t, chart, values)
+}
+
+func renderChart(t *testing.T, dir, values string) objects {
+	t.Helper()
+	all, err := manifests(t, dir, values)
 	if err != nil {
 		t.Fatal(err)
 	}
 	found := objects{}
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if !strings.HasSuffix(name, ".yaml") {
+	documents := yaml.NewYAMLReader(bufio.NewReader(strings.NewReader(all)))
+	for {
+		text, err := documents.Read()
+		if errors.Is(err, io.EOF) {
+			return found
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		object, kind, err := decode(text)
+		if err != nil {
+			t.Errorf("%v\n%s", err, text)
 			continue
 		}
-		documents := yaml.NewYAMLReader(bufio.NewReader(strings.NewReader(files[name])))
-		for {
-			text, err := documents.Read()
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(bytes.TrimSpace(text)) == 0 {
-				continue
-			}
-			object, kind, err := decode(text)
-			if err != nil {
-				t.Errorf("%s: %v\n%s", name, err, text)
-				continue
-			}
-			key := kind.Kind + "/" + object.(metav1.Object).GetName()
-			if found[key] != nil {
-				t.Errorf("%s exists twice", key)
-			}
-			found[key] = object
+		key := kind.Kind + "/" + object.(metav1.Object).GetName()
+		if found[key] != nil {
+			t.Errorf("%s exists twice", key)
 		}
+		found[key] = object
 	}
-	return found
 }
 
 func names(all objects) []string { return slices.Sorted(maps.Keys(all)) }

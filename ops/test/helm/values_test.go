@@ -9,8 +9,6 @@ import (
 
 	certmanagerv1 "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
-	"helm.sh/helm/v4/pkg/chart/v2/lint"
-	"helm.sh/helm/v4/pkg/chart/v2/lint/support"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -21,10 +19,8 @@ import (
 const allMonitoring = "monitoring: {serviceMonitor: true, alerts: true, dashboard: true, labels: {release: prometheus}}"
 
 func TestChartPassesLint(t *testing.T) {
-	for _, m := range lint.RunAll("../../deploy/helm", nil, "pairdb").Messages {
-		if m.Severity >= support.WarningSev {
-			t.Error(m)
-		}
+	if _, err := helm(t, "", "lint", "--strict", chart); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -121,7 +117,7 @@ func TestInvalidValuesAreRefused(t *testing.T) {
 		"networkPolicy: {egressPorts: [0]}":    "at '/networkPolicy/egressPorts/0': minimum: got 0, want 1",
 		"monitoring: {alerts: 'yes'}":          "at '/monitoring/alerts': got string, want boolean",
 	} {
-		if _, err := texts(values); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := manifests(t, chart, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", values, err, want)
 		}
 	}
