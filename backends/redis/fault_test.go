@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package redis
 
 import (
@@ -16,14 +18,6 @@ import (
 
 // recoveryTimeout bounds how long tests wait for a store to recover.
 const recoveryTimeout = 20 * time.Second
-
-// refused asserts that a call fails because the store is unavailable.
-func refused(t *testing.T, call func() error) {
-	t.Helper()
-	if err := call(); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
-		t.Errorf("got error %v, want ErrIdempotencyUnavailable", err)
-	}
-}
 
 // recovers waits until calls succeed again.
 func recovers(t *testing.T, s *Store, n int) {

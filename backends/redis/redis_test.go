@@ -188,3 +188,11 @@ func TestClosedStoreRefuses(t *testing.T) {
 		t.Errorf("ping after Close: %v", err)
 	}
 }
+
+// refused asserts that a call fails because the store is unavailable.
+func refused(t *testing.T, call func() error) {
+	t.Helper()
+	if err := call(); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
+		t.Errorf("got error %v, want ErrIdempotencyUnavailable", err)
+	}
+}

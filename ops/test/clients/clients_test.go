@@ -87,11 +87,14 @@ func installNode(t *testing.T) {
 // startCoordinator returns where a coordinator in dev mode serves a protocol.
 func startCoordinator(t *testing.T, protocol string) string {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), "coordinator")
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, ".")
-	build.Dir = "../../.."
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
+	program := os.Getenv("PAIRDB_TEST_PROGRAM")
+	if program == "" {
+		program = filepath.Join(t.TempDir(), "coordinator")
+		build := exec.CommandContext(t.Context(), "go", "build", "-o", program, ".")
+		build.Dir = "../../.."
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("build: %v\n%s", err, out)
+		}
 	}
 	cmd := exec.Command(program, "-dev", "-data", t.TempDir(), "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0", "-redis-listen", "127.0.0.1:0")
 	out := &addressWriter{protocol: protocol, found: make(chan string, 1)}

@@ -31,6 +31,9 @@ import (
 var binary string
 
 func TestMain(m *testing.M) {
+	if binary = os.Getenv("PAIRDB_TEST_PROGRAM"); binary != "" {
+		os.Exit(m.Run())
+	}
 	dir, err := os.MkdirTemp("", "console-check-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -12,10 +12,13 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // Tokens, limits and the audit log of a running coordinator.
 func TestTokens(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	write := func(name, text string) string {
@@ -40,7 +43,7 @@ func TestTokens(t *testing.T) {
 	admin := write("admin", token(secret, jwt.MapClaims{"sub": "root", "roles": "admin", "tenant_id": "*"}))
 	shop := write("shop", token(secret, jwt.MapClaims{"sub": "shop", "tenant_id": "shop"}))
 	key := write("key", secret)
-	c := startConfigured(t, "coordinator-1", t.TempDir(), fmt.Sprintf(`
+	c := harness.StartConfigured(t, "coordinator-1", t.TempDir(), fmt.Sprintf(`
 storage { embedded = 3 }
 auth {
   jwt {
@@ -54,7 +57,7 @@ audit { file = %q }
 `, key, at("audit.jsonl")))
 	run := func(want int, contains string, args ...string) {
 		t.Helper()
-		out, stderr, code := c.command(args...)
+		out, stderr, code := c.Command(args...)
 		if code != want || !strings.Contains(out+stderr, contains) {
 			t.Errorf("%v: exit %d, want %d with %q:\n%s%s", args, code, want, contains, out, stderr)
 		}
@@ -69,15 +72,15 @@ audit { file = %q }
 
 	run(0, "IN FORCE", "tenant", "set-limits", "shop", "-operations", "1", "-token-file", admin)
 	run(0, "1", "tenant", "limits", "shop", "-token-file", admin, "-json")
-	eventually(t, startTimeout, func() error {
-		if _, stderr, code := c.command("get", "k", "-tenant", "shop", "-token-file", shop, "-timeout", "900ms"); code == 0 {
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if _, stderr, code := c.Command("get", "k", "-tenant", "shop", "-token-file", shop, "-timeout", "900ms"); code == 0 {
 			return fmt.Errorf("not limited: %s", stderr)
 		}
 		return nil
 	})
 	run(0, "none", "tenant", "set-limits", "shop", "-operations", "none", "-token-file", admin)
-	eventually(t, startTimeout, func() error {
-		if _, stderr, code := c.command("get", "k", "-tenant", "shop", "-token-file", shop); code != 0 {
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if _, stderr, code := c.Command("get", "k", "-tenant", "shop", "-token-file", shop); code != 0 {
 			return fmt.Errorf("limited: %s", stderr)
 		}
 		return nil
@@ -86,9 +89,9 @@ audit { file = %q }
 	// After the key is replaced, its tokens are refused, without a restart.
 	const next = "fedcba9876543210fedcba9876543210"
 	write("key", next)
-	c.cmd.Process.Signal(syscall.SIGHUP)
-	eventually(t, startTimeout, func() error {
-		if _, stderr, _ := c.command("get", "k", "-tenant", "shop", "-token-file", shop); !strings.Contains(stderr, "unauthenticated") {
+	c.Cmd.Process.Signal(syscall.SIGHUP)
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if _, stderr, _ := c.Command("get", "k", "-tenant", "shop", "-token-file", shop); !strings.Contains(stderr, "unauthenticated") {
 			return fmt.Errorf("the old token: %s", stderr)
 		}
 		return nil
@@ -115,7 +118,7 @@ audit { file = %q }
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("audit log:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-	if log := c.output(); strings.Contains(log, secret) || strings.Contains(log, "eyJ") {
+	if log := c.Output(); strings.Contains(log, secret) || strings.Contains(log, "eyJ") {
 		t.Errorf("the log holds a secret:\n%s", log)
 	}
 }

@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -17,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -92,12 +95,12 @@ func exportOf(t *testing.T, client pb.CoordinatorServiceClient) map[string]*pb.S
 
 // cutOff runs a command and kills it with SIGKILL when enough returns true. The command
 // reaches the coordinator through a slow link, so that it does not end early on a fast machine.
-func cutOff(t *testing.T, coordinator *process, enough func() bool, args ...string) {
+func cutOff(t *testing.T, coordinator *harness.Process, enough func() bool, args ...string) {
 	t.Helper()
-	link := startLink(t)
-	link.leadTo(coordinator.grpc)
-	link.slow(20 * time.Millisecond)
-	cmd := exec.Command(binary, append(args, "-addr", link.address)...)
+	link := harness.StartLink(t)
+	link.LeadTo(coordinator.GRPC)
+	link.Slow(20 * time.Millisecond)
+	cmd := exec.Command(harness.Program(), append(args, "-addr", link.Address)...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
@@ -125,9 +128,9 @@ func cutOff(t *testing.T, coordinator *process, enough func() bool, args ...stri
 // restored is the output of restore -json.
 type restored struct{ Tenants, Versions, Written, Kept int64 }
 
-func restoreFile(t *testing.T, p *process, file string) (r restored) {
+func restoreFile(t *testing.T, p *harness.Process, file string) (r restored) {
 	t.Helper()
-	stdout, stderr, code := p.command("restore", "-json", file)
+	stdout, stderr, code := p.Command("restore", "-json", file)
 	if code != 0 || json.Unmarshal([]byte(stdout), &r) != nil {
 		t.Fatalf("restore: %d, %s%s", code, stdout, stderr)
 	}
@@ -137,30 +140,31 @@ func restoreFile(t *testing.T, p *process, file string) (r restored) {
 // A cluster is backed up under load. After a restore, a new cluster with other
 // nodes has the same versions, although both commands were killed in between.
 func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "all.backup")
 	want := func() map[string]*pb.StoredVersion {
-		a := startCluster(t, "")
-		client := a.dial()
+		a := harness.StartCluster(t, "")
+		client := a.Dial()
 		for _, id := range []string{"brief", "zeta"} {
 			if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: 2}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		a.command("tenant", "set-limits", "brief", "-operations", "77")
-		a.command("put", "-tenant", "brief", "k", "v")
+		a.Command("tenant", "set-limits", "brief", "-operations", "77")
+		a.Command("put", "-tenant", "brief", "k", "v")
 		fillForBackup(t, client)
-		l := startLoad(t, []*process{a.process})
-		cutOff(t, a.process, func() bool {
+		l := startLoad(t, []*harness.Process{a.Process})
+		cutOff(t, a.Process, func() bool {
 			info, err := os.Stat(file + ".partial")
 			return err == nil && info.Size() > 600_000
 		}, "backup", "-out", file)
-		if _, _, code := a.command("restore", "-check", file+".partial"); code != 1 {
+		if _, _, code := a.Command("restore", "-check", file+".partial"); code != 1 {
 			t.Errorf("check of a backup that is not whole: exit %d", code)
 		}
-		if _, _, code := a.command("tenant", "delete", "zeta"); code != 0 {
+		if _, _, code := a.Command("tenant", "delete", "zeta"); code != 0 {
 			t.Fatal("zeta was not deleted")
 		}
-		stdout, stderr, code := a.command("backup", "-out", file)
+		stdout, stderr, code := a.Command("backup", "-out", file)
 		l.end()
 		if code != 0 || !strings.Contains(stderr, "continuing ") || !strings.Contains(stderr, `tenant "zeta" was deleted during the backup`) {
 			t.Fatalf("backup: %d, %s%s", code, stdout, stderr)
@@ -169,9 +173,9 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Errorf("the partial file is left: %v", err)
 		}
 		versions := exportOf(t, client)
-		a.backUpADeletedTenant()
-		for _, p := range append(a.storage, a.process) {
-			p.kill()
+		backUpADeletedTenant(a)
+		for _, p := range append(a.Storage, a.Process) {
+			p.Kill()
 		}
 		return versions
 	}()
@@ -179,36 +183,36 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatalf("%d keys, want %d", len(want), backedUpKeys+3)
 	}
 
-	b := startConfigured(t, "coordinator-9", t.TempDir(), "")
-	client := b.dial()
-	var nodes []*process
+	b := harness.StartConfigured(t, "coordinator-9", t.TempDir(), "")
+	client := b.Dial()
+	var nodes []*harness.Process
 	join := func(ids ...string) {
 		t.Helper()
 		for _, id := range ids {
-			nodes = append(nodes, startStorage(t, id, t.TempDir(), "-join", b.grpc, "-sync=false"))
+			nodes = append(nodes, harness.StartStorage(t, id, t.TempDir(), "-join", b.GRPC, "-sync=false"))
 		}
 	}
 	join("other-1", "other-2")
-	eventually(t, startTimeout, func() error {
+	harness.Eventually(t, harness.StartTimeout, func() error {
 		resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
 		if err == nil && len(resp.GetNodes()) != 2 {
 			err = fmt.Errorf("%d nodes have joined", len(resp.GetNodes()))
 		}
 		return err
 	})
-	if _, stderr, code := b.command("restore", "-create=false", file); code != 3 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
+	if _, stderr, code := b.Command("restore", "-create=false", file); code != 3 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
 		t.Errorf("restore of tenants that do not exist: %d, %s", code, stderr)
 	}
-	if _, stderr, code := b.command("restore", "-tenant", "default", file); code != 1 || !strings.Contains(stderr, `tenant "default" has replication factor 3 in the backup`) {
+	if _, stderr, code := b.Command("restore", "-tenant", "default", file); code != 1 || !strings.Contains(stderr, `tenant "default" has replication factor 3 in the backup`) {
 		t.Errorf("restore with too few nodes: %d, %s", code, stderr)
 	}
 	join("other-3", "other-4")
-	eventually(t, startTimeout, func() error {
-		_, stderr, code := b.command("tenant", "create", "default", "-rf", "3")
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		_, stderr, code := b.Command("tenant", "create", "default", "-rf", "3")
 		if code != 0 {
 			return errors.New(stderr)
 		}
-		return write(t, client, "warm", "up", "all")
+		return harness.Write(t, client, "warm", "up", "all")
 	})
 
 	damaged := filepath.Join(t.TempDir(), "damaged")
@@ -221,7 +225,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if err := os.WriteFile(damaged, broken, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, stderr, code := b.command("restore", damaged); code != 1 || !strings.Contains(stderr, damaged+": damaged at offset ") || !strings.Contains(stderr, ", expected ") {
+	if _, stderr, code := b.Command("restore", damaged); code != 1 || !strings.Contains(stderr, damaged+": damaged at offset ") || !strings.Contains(stderr, ", expected ") {
 		t.Errorf("restore of a damaged file: %d, %s", code, stderr)
 	}
 	if n := len(exportOf(t, client)); n != 0 {
@@ -234,50 +238,50 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("the second restore: %+v, want some versions found and the others written", r)
 	}
 	sameStored(t, exportOf(t, client), want)
-	if limits, _, _ := b.command("tenant", "limits", "brief"); !strings.Contains(limits, "77") {
+	if limits, _, _ := b.Command("tenant", "limits", "brief"); !strings.Contains(limits, "77") {
 		t.Errorf("limits of a restored tenant:\n%s", limits)
 	}
-	if value, _, code := b.command("get", "-tenant", "brief", "k"); code != 0 || value != "v" {
+	if value, _, code := b.Command("get", "-tenant", "brief", "k"); code != 0 || value != "v" {
 		t.Errorf("key of another tenant: %q, %d", value, code)
 	}
-	if _, _, code := b.command("tenant", "get", "zeta"); code != 3 {
+	if _, _, code := b.Command("tenant", "get", "zeta"); code != 3 {
 		t.Errorf("the tenant that was deleted meanwhile: exit %d, want 3", code)
 	}
 	for _, key := range []string{"k00007", "k-ended"} {
-		if _, err := read(t, client, key, "quorum"); status.Code(err) != codes.NotFound {
+		if _, err := harness.Read(t, client, key, "quorum"); status.Code(err) != codes.NotFound {
 			t.Errorf("%s was deleted or has ended: %v", key, err)
 		}
 	}
 
 	// Newer versions are not replaced.
 	for _, key := range []string{"k00001", "k00007"} { // the second one was deleted
-		if err := write(t, client, key, "newer", "quorum"); err != nil {
+		if err := harness.Write(t, client, key, "newer", "quorum"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if _, err := client.DeleteKeyValue(t.Context(), &pb.DeleteKeyValueRequest{TenantId: "default", Key: "k00002"}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, time.Minute, func() error { // what a slow replica lacks is written
+	harness.Eventually(t, time.Minute, func() error { // what a slow replica lacks is written
 		if r := restoreFile(t, b, file); r.Written != 0 || r.Kept != r.Versions {
 			return fmt.Errorf("restored once more: %+v, want nothing written", r)
 		}
 		return nil
 	})
 	for _, key := range []string{"k00001", "k00007"} {
-		if v, err := read(t, client, key, "quorum"); err != nil || v != "newer" {
+		if v, err := harness.Read(t, client, key, "quorum"); err != nil || v != "newer" {
 			t.Errorf("%s: %q, %v, want what is newer", key, v, err)
 		}
 	}
-	if _, err := read(t, client, "k00002", "quorum"); status.Code(err) != codes.NotFound {
+	if _, err := harness.Read(t, client, "k00002", "quorum"); status.Code(err) != codes.NotFound {
 		t.Errorf("what was deleted since: %v", err)
 	}
 }
 
 // storedKeys returns the number of keys on a storage node.
-func storedKeys(t *testing.T, node *process) (n int) {
+func storedKeys(t *testing.T, node *harness.Process) (n int) {
 	t.Helper()
-	_, page := httpGet(t, "http://"+node.ops+"/metrics")
+	_, page := harness.HTTPGet(t, "http://"+node.Ops+"/metrics")
 	_, rest, found := strings.Cut(page, "\nstorage_keys ")
 	if _, err := fmt.Sscan(rest, &n); !found || err != nil {
 		t.Fatalf("no storage_keys in\n%s", page)
@@ -316,30 +320,30 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 }
 
 // backUpADeletedTenant deletes the tenant default after its backup was interrupted.
-func (c *cluster) backUpADeletedTenant() {
-	t := c.t
+func backUpADeletedTenant(c *harness.Cluster) {
+	t := c.T
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "one.backup")
-	cutOff(t, c.process, func() bool {
+	cutOff(t, c.Process, func() bool {
 		info, err := os.Stat(file + ".partial")
 		return err == nil && info.Size() > 100_000
 	}, "backup", "-tenant", "default", "-out", file)
-	if _, stderr, code := c.command("backup", "-out", file); code != 1 || !strings.Contains(stderr, `is a backup of tenant "default", not of all tenants`) {
+	if _, stderr, code := c.Command("backup", "-out", file); code != 1 || !strings.Contains(stderr, `is a backup of tenant "default", not of all tenants`) {
 		t.Errorf("another backup in the same file: %d, %s", code, stderr)
 	}
 	if _, err := os.Stat(file + ".partial"); err != nil {
 		t.Error(err)
 	}
-	if _, _, code := c.command("tenant", "delete", "default"); code != 0 {
+	if _, _, code := c.Command("tenant", "delete", "default"); code != 0 {
 		t.Fatal("the tenant was not deleted")
 	}
-	if _, stderr, code := c.command("backup", "-tenant", "default", "-out", file); code != 1 || !strings.Contains(stderr, `tenant "default" was deleted during its backup`) {
+	if _, stderr, code := c.Command("backup", "-tenant", "default", "-out", file); code != 1 || !strings.Contains(stderr, `tenant "default" was deleted during its backup`) {
 		t.Errorf("backup of a deleted tenant: %d, %s", code, stderr)
 	}
-	if _, _, code := c.command("backup", "-tenant", "default", "-out", file+"2"); code != 3 {
+	if _, _, code := c.Command("backup", "-tenant", "default", "-out", file+"2"); code != 3 {
 		t.Errorf("backup of a tenant that does not exist: exit %d, want 3", code)
 	}
-	if _, stderr, code := c.command("backup"); code != 2 || !strings.Contains(stderr, "-out FILE") {
+	if _, stderr, code := c.Command("backup"); code != 2 || !strings.Contains(stderr, "-out FILE") {
 		t.Errorf("backup without -out: %d, %s", code, stderr)
 	}
 }

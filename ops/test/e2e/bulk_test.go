@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -7,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -16,8 +19,8 @@ var bulkKeys = flag.Int64("bulk.keys", 30_000, "keys that TestBulkLoadIsNotRefus
 // none is refused.
 func TestBulkLoadIsNotRefused(t *testing.T) {
 	const workers = 512
-	cluster := startCluster(t, "", "-sync=true")
-	c, err := client.Dial(cluster.grpc, client.Options{MaxAttempts: 1})
+	cluster := harness.StartCluster(t, "", "-sync=true")
+	c, err := client.Dial(cluster.GRPC, client.Options{MaxAttempts: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -15,23 +17,27 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
+// conditionalPair has the subtests of TestConditionalOperations.
+type conditionalPair struct{ *harness.Pair }
+
 // connect returns a client of one of the coordinators.
-func (p *pair) connect(i int) *client.Client {
-	p.t.Helper()
-	c, err := client.Dial(p.coordinators[i%2].grpc, client.Options{Connections: 1, Timeout: time.Minute})
+func (p conditionalPair) connect(i int) *client.Client {
+	p.T.Helper()
+	c, err := client.Dial(p.Coordinators[i%2].GRPC, client.Options{Connections: 1, Timeout: time.Minute})
 	if err != nil {
-		p.t.Fatal(err)
+		p.T.Fatal(err)
 	}
-	p.t.Cleanup(func() { c.Close() })
+	p.T.Cleanup(func() { c.Close() })
 	return c
 }
 
 // all runs a function concurrently for each of n clients, half of them on each coordinator.
-func (p *pair) all(n int, run func(i int, c *client.Client)) {
-	p.t.Helper()
+func (p conditionalPair) all(n int, run func(i int, c *client.Client)) {
+	p.T.Helper()
 	var running sync.WaitGroup
 	for i := range n {
 		c := p.connect(i)
@@ -41,10 +47,11 @@ func (p *pair) all(n int, run func(i int, c *client.Client)) {
 }
 
 func TestConditionalOperations(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	p := startPair(t, func(i int, listen string) *process {
-		return startConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, "")
-	})
+	p := conditionalPair{harness.StartPair(t, func(i int, listen string) *harness.Process {
+		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, "")
+	})}
 	t.Run("cart", p.fillCart)
 	t.Run("counter", p.count)
 	t.Run("lease", p.passLease)
@@ -54,7 +61,7 @@ func TestConditionalOperations(t *testing.T) {
 
 // A conditional write with an idempotency key takes effect once, and each repetition gets the
 // first answer, even if the key has changed since.
-func (p *pair) repeatConditions(t *testing.T) {
+func (p conditionalPair) repeatConditions(t *testing.T) {
 	c := p.connect(0)
 	create := client.WriteRequest{Key: "once", Value: []byte("first"), IfAbsent: true, IdempotencyKey: "create"}
 	refused := client.WriteRequest{Key: "once", Value: []byte("other"), IfAbsent: true, IdempotencyKey: "refused"}
@@ -82,7 +89,7 @@ func (p *pair) repeatConditions(t *testing.T) {
 }
 
 // Clients add an item each to one cart at the same time, and all items are there.
-func (p *pair) fillCart(t *testing.T) {
+func (p conditionalPair) fillCart(t *testing.T) {
 	const clients = 20
 	p.all(clients, func(i int, c *client.Client) {
 		if err := c.Update(t.Context(), "cart", func(old []byte) ([]byte, error) {
@@ -116,7 +123,7 @@ func (p *pair) fillCart(t *testing.T) {
 
 // Clients increment a number through both coordinators. Each result occurs once, and the sum
 // is exact. Under contention, a few outcomes may be in doubt.
-func (p *pair) count(t *testing.T) {
+func (p conditionalPair) count(t *testing.T) {
 	const clients, each = 64, 5
 	var mu sync.Mutex
 	seen, doubts := map[int64]bool{}, 0
@@ -143,7 +150,7 @@ func (p *pair) count(t *testing.T) {
 }
 
 // A lease has one holder at a time, also if holders die, and their tokens increase.
-func (p *pair) passLease(t *testing.T) {
+func (p conditionalPair) passLease(t *testing.T) {
 	var mu sync.Mutex
 	holders, last := 0, int64(0)
 	p.all(8, func(i int, c *client.Client) {
@@ -161,7 +168,7 @@ func (p *pair) passLease(t *testing.T) {
 			}
 			last = lease.Token()
 			mu.Unlock()
-			pause(lease.Context(), 5*time.Millisecond)
+			harness.Pause(lease.Context(), 5*time.Millisecond)
 			mu.Lock()
 			holders--
 			mu.Unlock()
@@ -176,8 +183,9 @@ func (p *pair) passLease(t *testing.T) {
 
 // TestLeaseRunStopsAllProcesses ends lease run. What its command has started must end, too.
 func TestLeaseRunStopsAllProcesses(t *testing.T) {
-	dev := startDev(t)
-	run := exec.Command(binary, "lease", "run", "-addr", dev.grpc, "job", "--", "sh", "-c", "sleep 1000 & echo $!; wait")
+	t.Parallel()
+	dev := harness.StartDev(t)
+	run := exec.Command(harness.Program(), "lease", "run", "-addr", dev.GRPC, "job", "--", "sh", "-c", "sleep 1000 & echo $!; wait")
 	stdout, err := run.StdoutPipe()
 	must(t, err)
 	must(t, run.Start())
@@ -187,7 +195,7 @@ func TestLeaseRunStopsAllProcesses(t *testing.T) {
 	must(t, err)
 	must(t, run.Process.Signal(syscall.SIGTERM))
 	_ = run.Wait() // its exit code is that of an interrupted command
-	eventually(t, startTimeout, func() error {
+	harness.Eventually(t, harness.StartTimeout, func() error {
 		if state, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", child)); err == nil && !strings.Contains(string(state), ") Z ") {
 			return fmt.Errorf("process %d is still running", child)
 		}
@@ -195,7 +203,7 @@ func TestLeaseRunStopsAllProcesses(t *testing.T) {
 	})
 }
 
-func (p *pair) conditionalCommands(t *testing.T) {
+func (p conditionalPair) conditionalCommands(t *testing.T) {
 	for _, c := range []struct {
 		line string
 		code int
@@ -212,17 +220,17 @@ func (p *pair) conditionalCommands(t *testing.T) {
 		{"lease acquire job -ttl 1m", 0, ""},
 		{"lease run job -- true", 4, "LEASE_HELD"},
 	} {
-		stdout, stderr, code := p.coordinators[len(c.line)%2].command(strings.Fields(c.line)...)
+		stdout, stderr, code := p.Coordinators[len(c.line)%2].Command(strings.Fields(c.line)...)
 		if code != c.code || !strings.Contains(stdout+stderr, c.says) {
 			t.Errorf("%s: exit %d, want %d with %q\n%s%s", c.line, code, c.code, c.says, stdout, stderr)
 		}
 	}
-	stdout, _, _ := p.coordinators[0].command("get", "k", "-json")
+	stdout, _, _ := p.Coordinators[0].Command("get", "k", "-json")
 	var got struct{ Version string }
 	if err := json.Unmarshal([]byte(stdout), &got); err != nil || got.Version == "" {
 		t.Fatalf("%v: %s", err, stdout)
 	}
-	if stdout, stderr, code := p.coordinators[1].command("put", "k", "two", "-if-version", got.Version); code != 0 {
+	if stdout, stderr, code := p.Coordinators[1].Command("put", "k", "two", "-if-version", got.Version); code != 0 {
 		t.Errorf("exit %d: %s%s", code, stdout, stderr)
 	}
 }

@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -7,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/net/http2"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // connect opens idle HTTP/2 connections. The server may close some of them.
@@ -32,28 +36,28 @@ func connect(t *testing.T, address string, count int) (disconnect func()) {
 // health checks.
 func TestClientsCannotTakeAllDescriptors(t *testing.T) {
 	limited := func(args ...string) []string {
-		return append([]string{"-c", `ulimit -n 256 && exec "$0" "$@"`, binary}, args...)
+		return append([]string{"-c", `ulimit -n 256 && exec "$0" "$@"`, harness.Program()}, args...)
 	}
-	warned := make(map[*process]bool)
-	up := func(p *process, line string) bool {
+	warned := make(map[*harness.Process]bool)
+	up := func(p *harness.Process, line string) bool {
 		warned[p] = warned[p] || strings.Contains(line, "fewer connections are accepted than configured")
-		return servingLine(p, line)
+		return harness.ServingLine(p, line)
 	}
-	dev := startProgram(t, "/bin/sh", up, limited("-dev", "-log-format", "json", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
-	node := startProgram(t, "/bin/sh", up, limited("storage", "-id", "n1", "-data", t.TempDir(), "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
-	for name, p := range map[string]*process{"coordinator": dev, "storage node": node} {
+	dev := harness.StartProgram(t, "/bin/sh", up, limited("-dev", "-log-format", "json", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
+	node := harness.StartProgram(t, "/bin/sh", up, limited("storage", "-id", "n1", "-data", t.TempDir(), "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")...)
+	for name, p := range map[string]*harness.Process{"coordinator": dev, "storage node": node} {
 		if !warned[p] {
 			t.Errorf("%s: no warning", name)
 		}
-		for _, address := range []string{p.grpc, p.ops} {
+		for _, address := range []string{p.GRPC, p.Ops} {
 			disconnect := connect(t, address, 400)
-			if code, body := httpGet(t, "http://"+p.ops+"/health/live"); code != 200 {
+			if code, body := harness.HTTPGet(t, "http://"+p.Ops+"/health/live"); code != 200 {
 				t.Errorf("%s: live: %d %s", name, code, body)
 			}
 			disconnect()
 		}
 	}
-	if _, errs, code := dev.command("put", "k", "v"); code != 0 {
+	if _, errs, code := dev.Command("put", "k", "v"); code != 0 {
 		t.Errorf("after the clients have left: %s", errs)
 	}
 }
@@ -61,17 +65,17 @@ func TestClientsCannotTakeAllDescriptors(t *testing.T) {
 // Connections that arrive all at once do not take the descriptors even for a moment. A storage
 // node would end if it could not create a file just then.
 func TestBurstOfConnectionsLeavesDescriptors(t *testing.T) {
-	node := startProgram(t, "/bin/sh", servingLine, "-c", `ulimit -n 64 && GOMAXPROCS=1 exec "$0" "$@"`,
-		binary, "storage", "-id", "n1", "-data", t.TempDir(), "-listen", "127.0.0.1:0")
-	must(t, node.cmd.Process.Signal(syscall.SIGSTOP))
-	defer connect(t, node.grpc, 100)()
-	last, err := net.Dial("tcp", node.grpc)
+	node := harness.StartProgram(t, "/bin/sh", harness.ServingLine, "-c", `ulimit -n 64 && GOMAXPROCS=1 exec "$0" "$@"`,
+		harness.Program(), "storage", "-id", "n1", "-data", t.TempDir(), "-listen", "127.0.0.1:0")
+	must(t, node.Cmd.Process.Signal(syscall.SIGSTOP))
+	defer connect(t, node.GRPC, 100)()
+	last, err := net.Dial("tcp", node.GRPC)
 	must(t, err)
 	defer last.Close()
-	must(t, node.cmd.Process.Signal(syscall.SIGCONT))
+	must(t, node.Cmd.Process.Signal(syscall.SIGCONT))
 	_, _ = last.Read(make([]byte, 1)) // returns when the node has reached the last connection
-	node.kill()
-	if strings.Contains(node.output(), "too many open files") {
+	node.Kill()
+	if strings.Contains(node.Output(), "too many open files") {
 		t.Error("the node ran out of descriptors")
 	}
 }

@@ -13,52 +13,54 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 func TestDevLeavesNothing(t *testing.T) {
-	dev := startDev(t)
-	if out, stderr, code := dev.command("put", "greeting", "hello"); code != 0 {
+	t.Parallel()
+	dev := harness.StartDev(t)
+	if out, stderr, code := dev.Command("put", "greeting", "hello"); code != 0 {
 		t.Errorf("put: exit %d, %q %q", code, out, stderr)
 	}
-	if out, stderr, code := dev.command("get", "greeting"); code != 0 || out != "hello" {
+	if out, stderr, code := dev.Command("get", "greeting"); code != 0 || out != "hello" {
 		t.Errorf("get: exit %d, %q %q", code, out, stderr)
 	}
-	if _, stderr, code := dev.command("get", "nothing"); code != 3 || !strings.Contains(stderr, "key not found") {
+	if _, stderr, code := dev.Command("get", "nothing"); code != 3 || !strings.Contains(stderr, "key not found") {
 		t.Errorf("get of an absent key: exit %d, %q", code, stderr)
 	}
-	if _, _, code := dev.command("delete", "greeting"); code != 0 {
+	if _, _, code := dev.Command("delete", "greeting"); code != 0 {
 		t.Errorf("delete: exit %d", code)
 	}
-	if _, _, code := dev.command("get", "greeting"); code != 3 {
+	if _, _, code := dev.Command("get", "greeting"); code != 3 {
 		t.Errorf("get of a deleted key: exit %d", code)
 	}
-	if out, _, code := dev.command("status"); code != 0 || strings.Count(out, "storage-") != 3 {
+	if out, _, code := dev.Command("status"); code != 0 || strings.Count(out, "storage-") != 3 {
 		t.Errorf("status: exit %d, %q", code, out)
 	}
-	if code, body := httpGet(t, "http://"+dev.ops+"/health/ready"); code != 200 {
+	if code, body := harness.HTTPGet(t, "http://"+dev.Ops+"/health/ready"); code != 200 {
 		t.Errorf("ready: %d %s", code, body)
 	}
-	if _, body := httpGet(t, "http://"+dev.ops+"/metrics"); !strings.Contains(body, `coordinator_requests_total{method="WriteKeyValue",code="OK"} 1`) {
+	if _, body := harness.HTTPGet(t, "http://"+dev.Ops+"/metrics"); !strings.Contains(body, `coordinator_requests_total{method="WriteKeyValue",code="OK"} 1`) {
 		t.Errorf("metrics lack the write:\n%s", body)
 	}
-	if code := dev.terminate(); code != 0 {
-		t.Errorf("exit %d after SIGTERM\n%s", code, dev.output())
+	if code := dev.Terminate(); code != 0 {
+		t.Errorf("exit %d after SIGTERM\n%s", code, dev.Output())
 	}
-	if _, err := os.Stat(dev.dir); !os.IsNotExist(err) {
+	if _, err := os.Stat(dev.Dir); !os.IsNotExist(err) {
 		t.Errorf("the temporary data directory is still there: %v", err)
 	}
 }
 
 func TestAddressInUse(t *testing.T) {
-	dev := startDev(t)
-	for flag, address := range map[string]string{"-listen": dev.grpc, "-ops-listen": dev.ops} {
+	t.Parallel()
+	dev := harness.StartDev(t)
+	for flag, address := range map[string]string{"-listen": dev.GRPC, "-ops-listen": dev.Ops} {
 		args := []string{"-dev", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0", flag, address}
-		_, stderr, code := runCommand(t, nil, args...)
+		_, stderr, code := harness.RunCommand(t, nil, args...)
 		if code != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, address) || !strings.Contains(stderr, flag) {
 			t.Errorf("%s in use: exit %d, %q", flag, code, stderr)
 		}
@@ -66,6 +68,7 @@ func TestAddressInUse(t *testing.T) {
 }
 
 func TestUsage(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		args []string
 		code int
@@ -85,7 +88,7 @@ func TestUsage(t *testing.T) {
 		{[]string{"validate", "../../../coordinator.hcl"}, 0},
 		{[]string{"validate", "absent.hcl"}, 1},
 	} {
-		if stdout, stderr, code := runCommand(t, nil, c.args...); code != c.code || stdout+stderr == "" {
+		if stdout, stderr, code := harness.RunCommand(t, nil, c.args...); code != c.code || stdout+stderr == "" {
 			t.Errorf("%v: exit %d, want %d; %q %q", c.args, code, c.code, stdout, stderr)
 		}
 	}
@@ -93,31 +96,33 @@ func TestUsage(t *testing.T) {
 
 // A process that is killed under load loses no acknowledged write.
 func TestDevKeepsItsDataWhenKilled(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	dev := startDev(t, "-data", dir)
-	acknowledged := loadUntil(t, dev, func() { dev.kill() })
-	dev = startDev(t, "-data", dir)
+	dev := harness.StartDev(t, "-data", dir)
+	acknowledged := loadUntil(t, dev, func() { dev.Kill() })
+	dev = harness.StartDev(t, "-data", dir)
 	verify(t, dev, acknowledged)
 }
 
 // After SIGTERM, requests in flight finish, later ones are refused, and no data is lost.
 func TestDevDrains(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	dev := startDev(t, "-data", dir)
+	dev := harness.StartDev(t, "-data", dir)
 	acknowledged := loadUntil(t, dev, func() {
-		if code := dev.terminate(); code != 0 {
-			t.Errorf("exit %d\n%s", code, dev.output())
+		if code := dev.Terminate(); code != 0 {
+			t.Errorf("exit %d\n%s", code, dev.Output())
 		}
 	})
-	dev = startDev(t, "-data", dir)
+	dev = harness.StartDev(t, "-data", dir)
 	verify(t, dev, acknowledged)
 }
 
 // loadUntil writes different keys from many clients, ends the process after
 // 3000 acknowledged writes, and returns all acknowledged ones.
-func loadUntil(t *testing.T, p *process, end func()) map[string]string {
+func loadUntil(t *testing.T, p *harness.Process, end func()) map[string]string {
 	t.Helper()
-	client := p.dial()
+	client := p.Dial()
 	var mu sync.Mutex
 	acknowledged := map[string]string{}
 	enough := make(chan struct{})
@@ -143,17 +148,17 @@ func loadUntil(t *testing.T, p *process, end func()) map[string]string {
 	}
 	select {
 	case <-enough:
-	case <-time.After(startTimeout):
-		t.Errorf("3000 writes took more than %v", startTimeout)
+	case <-time.After(harness.StartTimeout):
+		t.Errorf("3000 writes took more than %v", harness.StartTimeout)
 	}
 	end()
 	workers.Wait()
 	return acknowledged
 }
 
-func verify(t *testing.T, p *process, want map[string]string) {
+func verify(t *testing.T, p *harness.Process, want map[string]string) {
 	t.Helper()
-	client := p.dial()
+	client := p.Dial()
 	for key, value := range want {
 		resp, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: "default", Key: key})
 		if err != nil || string(resp.GetValue()) != value {
@@ -163,9 +168,10 @@ func verify(t *testing.T, p *process, want map[string]string) {
 }
 
 func TestOneDataDirectoryOneProcess(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	startDev(t, "-data", dir)
-	_, stderr, code := runCommand(t, nil, "-dev", "-data", dir, "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")
+	harness.StartDev(t, "-data", dir)
+	_, stderr, code := harness.RunCommand(t, nil, "-dev", "-data", dir, "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")
 	if code != 1 || !strings.Contains(stderr, "coordinator-1") {
 		t.Errorf("a second process on the directory: exit %d, %q", code, stderr)
 	}
@@ -173,19 +179,21 @@ func TestOneDataDirectoryOneProcess(t *testing.T) {
 
 // A second signal ends a process that is still draining.
 func TestSecondSignalEndsAtOnce(t *testing.T) {
-	dev := startDev(t)
-	dev.cmd.Process.Signal(syscall.SIGTERM)
-	dev.cmd.Process.Signal(syscall.SIGINT)
+	t.Parallel()
+	dev := harness.StartDev(t)
+	dev.Cmd.Process.Signal(syscall.SIGTERM)
+	dev.Cmd.Process.Signal(syscall.SIGINT)
 	select {
-	case <-dev.done:
+	case <-dev.Done:
 	case <-time.After(5 * time.Second):
-		t.Errorf("still running after two signals\n%s", dev.output())
+		t.Errorf("still running after two signals\n%s", dev.Output())
 	}
 }
 
 func TestBoundaries(t *testing.T) {
-	dev := startDev(t)
-	client := dev.dial()
+	t.Parallel()
+	dev := harness.StartDev(t)
+	client := dev.Dial()
 	most := bytes.Repeat([]byte{0, 0xff, '\n', 'x'}, 10<<20/4)
 	longest := strings.Repeat("k", 1024)
 	for _, c := range []struct {
@@ -207,7 +215,7 @@ func TestBoundaries(t *testing.T) {
 			continue
 		}
 		if c.code != codes.OK {
-			if reason := reasonOf(err); reason != "INVALID_REQUEST" {
+			if reason := harness.ReasonOf(err); reason != "INVALID_REQUEST" {
 				t.Errorf("%s: reason %q", c.name, reason)
 			}
 			continue
@@ -219,24 +227,11 @@ func TestBoundaries(t *testing.T) {
 	}
 }
 
-func reasonOf(err error) string {
-	info, _ := infoOf(err)
-	return info
-}
-
-func infoOf(err error) (reason, outcome string) {
-	for _, d := range status.Convert(err).Details() {
-		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info.GetReason(), info.GetMetadata()["outcome"]
-		}
-	}
-	return "", ""
-}
-
 // Ten sequential writes increment one clock. 100 concurrent ones create 100
 // versions, and all reads return the same one.
 func TestClocksThroughTheWire(t *testing.T) {
-	client := startDev(t).dial()
+	t.Parallel()
+	client := harness.StartDev(t).Dial()
 	for i := range 10 {
 		resp, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "seq", Value: []byte{byte(i)}})
 		if err != nil {
@@ -283,7 +278,8 @@ func TestClocksThroughTheWire(t *testing.T) {
 }
 
 func TestLoadAndDump(t *testing.T) {
-	dev := startDev(t)
+	t.Parallel()
+	dev := harness.StartDev(t)
 	var in bytes.Buffer
 	for i := range 2000 {
 		fmt.Fprintf(&in, `{"key":"k%d","value":"line\n%d"}`+"\n", i, i)
@@ -294,11 +290,11 @@ func TestLoadAndDump(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // loading again changes nothing
-		if _, stderr, code := dev.command("load", file); code != 0 || !strings.Contains(stderr, "2001") {
+		if _, stderr, code := dev.Command("load", file); code != 0 || !strings.Contains(stderr, "2001") {
 			t.Fatalf("load: exit %d, %q", code, stderr)
 		}
 	}
-	out, stderr, code := dev.command("dump")
+	out, stderr, code := dev.Command("dump")
 	if code != 0 {
 		t.Fatalf("dump: exit %d, %q", code, stderr)
 	}

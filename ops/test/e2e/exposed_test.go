@@ -6,11 +6,14 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // Processes do not start at addresses that others can reach without protection.
 func TestExposedProcessesDoNotStart(t *testing.T) {
-	file := configuration(t, "coordinator-1", t.TempDir(), "0.0.0.0:0", "")
+	t.Parallel()
+	file := harness.Configuration(t, "coordinator-1", t.TempDir(), "0.0.0.0:0", "")
 	node := []string{"storage", "-id", "storage-1", "-data", t.TempDir()}
 	for want, args := range map[string][]string{
 		file + ":5,12-23: Missing server { tls { ... } } and auth { ... }": {"-config", file},
@@ -19,15 +22,15 @@ func TestExposedProcessesDoNotStart(t *testing.T) {
 		"-tls-client-ca, or allow everyone":                                append(node, "-listen", "0.0.0.0:0"),
 		"-pprof needs a loopback address":                                  append(node, "-listen", "127.0.0.1:0", "-ops-listen", ":0", "-pprof"),
 	} {
-		if _, stderr, code := runCommand(t, nil, args...); code != 1 || !strings.Contains(stderr, want) || !strings.Contains(stderr, "insecure") {
+		if _, stderr, code := harness.RunCommand(t, nil, args...); code != 1 || !strings.Contains(stderr, want) || !strings.Contains(stderr, "insecure") {
 			t.Errorf("%v: exit %d, %s; want %s", args, code, stderr, want)
 		}
 	}
-	for want, p := range map[string]*process{
-		"insecure = true": startConfiguredAt(t, "coordinator-1", t.TempDir(), "0.0.0.0:0", "insecure = true"),
-		"-insecure":       start(t, servingLine, append(node, "-listen", "0.0.0.0:0", "-insecure")...),
+	for want, p := range map[string]*harness.Process{
+		"insecure = true": harness.StartConfiguredAt(t, "coordinator-1", t.TempDir(), "0.0.0.0:0", "insecure = true"),
+		"-insecure":       harness.Start(t, harness.ServingLine, append(node, "-listen", "0.0.0.0:0", "-insecure")...),
 	} {
-		if err := p.logged(want)(); err != nil {
+		if err := p.Logged(want)(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -36,8 +39,9 @@ func TestExposedProcessesDoNotStart(t *testing.T) {
 // Health and metrics are public. The console and profiles show more, so others
 // need a token for them.
 func TestOpsAddressThatOthersReach(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	token, stderr, code := runCommand(t, nil, "token", "-dev", dir, "-role", "admin")
+	token, stderr, code := harness.RunCommand(t, nil, "token", "-dev", dir, "-role", "admin")
 	_, auth, ok := strings.Cut(stderr, "in the configuration:\n")
 	if code != 0 || !ok {
 		t.Fatalf("token: exit %d, %s", code, stderr)
@@ -52,7 +56,7 @@ func TestOpsAddressThatOthersReach(t *testing.T) {
 		{"0.0.0.0:0", auth, "", http.StatusUnauthorized, http.StatusForbidden},
 		{"0.0.0.0:0", auth, token, http.StatusOK, http.StatusOK},
 	} {
-		p := startFromText(t, fmt.Sprintf(`
+		p := harness.StartFromText(t, fmt.Sprintf(`
 data_dir = %q
 server { listen = "127.0.0.1:0" }
 metadata "sqlite" {}
@@ -62,7 +66,7 @@ metrics {
   pprof  = true
 }
 %s`, t.TempDir(), c.listen, c.extra))
-		_, port, err := net.SplitHostPort(p.ops)
+		_, port, err := net.SplitHostPort(p.Ops)
 		if err != nil {
 			t.Fatal(err)
 		}

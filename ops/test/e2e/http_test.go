@@ -2,28 +2,13 @@ package e2e
 
 import (
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
-)
 
-// httpAddress returns the URL at which a coordinator in dev mode serves the HTTP API.
-func (p *process) httpAddress() string {
-	p.t.Helper()
-	var address string
-	eventually(p.t, startTimeout, func() error {
-		for line := range strings.Lines(p.output()) {
-			if rest, ok := strings.CutPrefix(line, "http "); ok {
-				address = strings.TrimSpace(rest)
-				return nil
-			}
-		}
-		return errors.New("no address of the HTTP API is printed")
-	})
-	return address
-}
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
 
 // httpCall is a request with what the answer must contain.
 type httpCall struct {
@@ -58,7 +43,8 @@ func (c *httpCall) send(t *testing.T, url string) http.Header {
 
 // TestHTTP calls every route, with success and with the errors that it has.
 func TestHTTP(t *testing.T) {
-	url := startDev(t).httpAddress()
+	t.Parallel()
+	url := harness.StartDev(t).HTTPAddress()
 	const key = "/v1/tenants/default/keys/"
 	for _, c := range []httpCall{
 		{line: "POST /v1/key-value", body: `{"tenant_id":"default","key":"a","value":"text"}`, status: 200, says: `"status":"success","key":"a","idempotency_key":"`},
@@ -121,16 +107,17 @@ func TestHTTP(t *testing.T) {
 
 // TestHTTPNeedsTokens checks that the HTTP API has the same access rules as gRPC.
 func TestHTTPNeedsTokens(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	token := func(args ...string) string {
-		stdout, stderr, code := runCommand(t, nil, append([]string{"token", "-dev", dir}, args...)...)
+		stdout, stderr, code := harness.RunCommand(t, nil, append([]string{"token", "-dev", dir}, args...)...)
 		if code != 0 {
 			t.Fatal(stderr)
 		}
 		return "Authorization: Bearer " + strings.TrimSpace(stdout)
 	}
 	admin, shop := token("-role", "admin"), token("-tenant", "shop")
-	p := startConfigured(t, "coordinator-1", t.TempDir(), `
+	p := harness.StartConfigured(t, "coordinator-1", t.TempDir(), `
 storage {
   embedded = 3
 }
@@ -145,7 +132,7 @@ auth {
     }
   }
 }`)
-	url := "http://" + p.http
+	url := "http://" + p.HTTP
 	for _, c := range []httpCall{
 		{line: "POST /v1/tenants", body: `{"tenant_id":"shop"}`, status: 401, says: `"error_code":"UNAUTHORIZED"`},
 		{line: "POST /v1/tenants", header: shop, body: `{"tenant_id":"shop"}`, status: 403, says: `"error_code":"FORBIDDEN"`},

@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -7,15 +9,17 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
 func TestImportRedis(t *testing.T) {
-	dev, server := startDev(t), redistest.Start(t, redistest.Options{})
+	t.Parallel()
+	dev, server := harness.StartDev(t), redistest.Start(t, redistest.Options{})
 	if _, err := server.Do(t.Context(), "SET", "with-expiry", "live", "PXAT", 4102444800124); err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Dial(dev.grpc, client.Options{})
+	c, err := client.Dial(dev.GRPC, client.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +36,7 @@ func TestImportRedis(t *testing.T) {
 		{[]string{"-overwrite", server.Addr()}, "1 key written, 0 kept", "live", 4102444800124},
 		{[]string{file}, "0 keys written, 8 kept", "live", 4102444800124},
 	} {
-		out, stderr, code := dev.command(append([]string{"import", "redis"}, step.args...)...)
+		out, stderr, code := dev.Command(append([]string{"import", "redis"}, step.args...)...)
 		if code != 0 || !strings.HasPrefix(out, step.out) {
 			t.Errorf("import %v: exit %d, %q, %q", step.args, code, out, stderr)
 		}
@@ -41,12 +45,13 @@ func TestImportRedis(t *testing.T) {
 			t.Errorf("after import %v: %q until %d, %v", step.args, found.Value, found.ExpiresAt.UnixMilli(), err)
 		}
 	}
-	if out, _, _ := dev.command("get", "binary"); out != "\x00\x01\xfe\xff" {
+	if out, _, _ := dev.Command("get", "binary"); out != "\x00\x01\xfe\xff" {
 		t.Errorf("%q", out)
 	}
 }
 
 func TestImportPairDB(t *testing.T) {
+	t.Parallel()
 	postgres := postgrestest.Start(t)
 	url := postgres.Database(t)
 	postgres.Administer(t, url, `CREATE TABLE tenants (tenant_id VARCHAR(255) PRIMARY KEY, replication_factor INTEGER NOT NULL, version BIGINT);
@@ -56,22 +61,22 @@ GRANT SELECT ON tenants TO PUBLIC`)
 	if err != nil {
 		t.Fatal(err)
 	}
-	dev := startDev(t)
+	dev := harness.StartDev(t)
 	load := append([]string{"import", "pairdb"}, nodes...)
-	if out, stderr, code := dev.command(load...); code != 3 || !strings.Contains(stderr, "coordinator tenant create blog") {
+	if out, stderr, code := dev.Command(load...); code != 3 || !strings.Contains(stderr, "coordinator tenant create blog") {
 		t.Errorf("without tenants: exit %d, %q, %q", code, out, stderr)
 	}
 	for _, want := range []string{"45 keys written, 0 kept", "0 keys written, 45 kept"} {
-		if out, stderr, code := dev.command(append(load, "-tenants-from", url)...); code != 0 || !strings.HasPrefix(out, want) {
+		if out, stderr, code := dev.Command(append(load, "-tenants-from", url)...); code != 0 || !strings.HasPrefix(out, want) {
 			t.Errorf("exit %d, %q, %q, want %q", code, out, stderr, want)
 		}
 	}
-	if out, _, _ := dev.command("tenant", "get", "shop", "-json"); !strings.Contains(out, `"replication_factor": 2`) {
+	if out, _, _ := dev.Command("tenant", "get", "shop", "-json"); !strings.Contains(out, `"replication_factor": 2`) {
 		t.Errorf("tenant shop: %s", out)
 	}
 	for key, want := range map[string]string{"shop/order:003": "second version", "blog/post:1:title": "a colon in the key"} {
 		tenant, key, _ := strings.Cut(key, "/")
-		if out, stderr, _ := dev.command("get", "-tenant", tenant, key); out != want {
+		if out, stderr, _ := dev.Command("get", "-tenant", tenant, key); out != want {
 			t.Errorf("%s: %q %q, want %q", key, out, stderr, want)
 		}
 	}

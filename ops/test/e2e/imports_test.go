@@ -19,7 +19,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord", "ring coord/mutant"},
 		{"backends", "coord ring backends"},
 		{"rpc", "coord ring rpc"},
-		{"ops/test/bench", "rpc backends ops"}, // it runs many storage nodes in a process
+		{"ops/test", "coord ring rpc backends ops"}, // tests start servers and stores
 		// The command line and the configuration reach the client's generated
 		// code and the contract's plain types.
 		{"ops", "coord ring rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops"},
@@ -27,7 +27,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 	// Only processes that run an engine import it. Stores and transports need only the contract.
 	const engine, runsEngine = "coord/engine", "ops"
 	theirs := map[string]string{
-		"google.golang.org/grpc":             "rpc ops/cli ops/internal/telemetry/metrics ops/test/bench ops/internal/certs ops/guard ops/internal/telemetry/tracing",
+		"google.golang.org/grpc":             "rpc ops/cli ops/internal/telemetry/metrics ops/test ops/internal/certs ops/guard ops/internal/telemetry/tracing",
 		"github.com/dgraph-io/badger":        "backends/badger",
 		"github.com/cockroachdb/pebble":      "backends/pebble ops/test/bench",
 		"modernc.org/sqlite":                 "backends/sqlite",

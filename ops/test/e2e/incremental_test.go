@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -13,16 +15,18 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // A full backup and two incremental ones are restored together.
 func TestIncrementalBackups(t *testing.T) {
-	p, other := startDev(t), startDev(t)
+	t.Parallel()
+	p, other := harness.StartDev(t), harness.StartDev(t)
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
-	on := func(p *process, stdin string, args ...string) string {
+	on := func(p *harness.Process, stdin string, args ...string) string {
 		t.Helper()
-		stdout, stderr, code := runCommand(t, strings.NewReader(stdin), append(args, "-addr", p.grpc)...)
+		stdout, stderr, code := harness.RunCommand(t, strings.NewReader(stdin), append(args, "-addr", p.GRPC)...)
 		if code != 0 {
 			t.Fatalf("%v: exit %d, %s%s", args, code, stdout, stderr)
 		}
@@ -38,11 +42,11 @@ func TestIncrementalBackups(t *testing.T) {
 	}
 	fails := func(part string, args ...string) {
 		t.Helper()
-		if _, stderr, code := other.command(args...); code != 1 || !strings.Contains(stderr, part) {
+		if _, stderr, code := other.Command(args...); code != 1 || !strings.Contains(stderr, part) {
 			t.Errorf("%v: exit %d, %s, want %q", args, code, stderr, part)
 		}
 	}
-	has := func(p *process, want map[string]string) {
+	has := func(p *harness.Process, want map[string]string) {
 		t.Helper()
 		keys := strings.Fields(on(p, "", "keys"))
 		if slices.Sort(keys); !slices.Equal(keys, slices.Sorted(maps.Keys(want))) {
@@ -78,7 +82,7 @@ func TestIncrementalBackups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	streamed, _, code := runCommand(t, bytes.NewReader(saved), "backup", "-out", "-", "-since", "-", "-addr", p.grpc)
+	streamed, _, code := harness.RunCommand(t, bytes.NewReader(saved), "backup", "-out", "-", "-since", "-", "-addr", p.GRPC)
 	if code != 0 {
 		t.Fatalf("backup of streams: exit %d", code)
 	}
@@ -98,7 +102,7 @@ func TestIncrementalBackups(t *testing.T) {
 	want := map[string]string{"same": "1", "changed": "3", "conditional": "5", "created": "3"}
 	says(on(other, streamed, "restore", full, second, "-"), "7 versions of 2 tenants: 7 written")
 	has(other, want)
-	if _, _, code := other.command("tenant", "get", "gone"); code != 3 {
+	if _, _, code := other.Command("tenant", "get", "gone"); code != 3 {
 		t.Errorf("the tenant that was deleted in between: exit %d, want 3", code)
 	}
 
@@ -113,12 +117,13 @@ func TestIncrementalBackups(t *testing.T) {
 
 // A backup that cannot be incremental is a full one, and an interrupted one is continued.
 func TestIncrementalBackupsThatMustBeFull(t *testing.T) {
-	p := startDev(t)
+	t.Parallel()
+	p := harness.StartDev(t)
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
 	ran := func(args ...string) string {
 		t.Helper()
-		stdout, stderr, code := p.command(args...)
+		stdout, stderr, code := p.Command(args...)
 		if code != 0 {
 			t.Fatalf("%v: exit %d, %s%s", args, code, stdout, stderr)
 		}
@@ -130,7 +135,7 @@ func TestIncrementalBackupsThatMustBeFull(t *testing.T) {
 	old := file("old")
 	age(t, file("full"), old)
 	for _, out := range []string{file("next"), "-"} {
-		_, stderr, code := p.command("backup", "-out", out, "-since", old)
+		_, stderr, code := p.Command("backup", "-out", out, "-since", old)
 		if code != 0 || !strings.Contains(stderr, "an incremental backup is not possible, because the previous backup began ") || !strings.Contains(stderr, "; making a full backup") {
 			t.Errorf("to %s: exit %d, %s", out, code, stderr)
 		}
@@ -147,7 +152,7 @@ func TestIncrementalBackupsThatMustBeFull(t *testing.T) {
 	if err := os.WriteFile(file("cut.partial"), whole[:len(whole)-10], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, stderr, code := p.command("backup", "-out", file("cut")); code != 1 || !strings.Contains(stderr, "name that one with -since") {
+	if _, stderr, code := p.Command("backup", "-out", file("cut")); code != 1 || !strings.Contains(stderr, "name that one with -since") {
 		t.Errorf("continued without the previous backup: exit %d, %s", code, stderr)
 	}
 	if got := ran("backup", "-out", file("cut"), "-since", file("full")); !strings.Contains(got, "continuing ") {

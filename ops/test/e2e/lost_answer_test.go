@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -67,12 +70,13 @@ func wantValue(t *testing.T, c *lossyClient, want string) {
 
 // The coordinator has carried out a conditional operation, but its answer does not arrive.
 func TestAnswerIsLost(t *testing.T) {
-	p := startDev(t)
+	t.Parallel()
+	p := harness.StartDev(t)
 	keyed := client.Options{IdempotentWrites: true}
 	for name, unary := range map[string]bool{"stream": false, "unary": true} {
 		// A caller that takes the error for a refusal would make its change again.
 		t.Run(name+"/change without a key", func(t *testing.T) {
-			c := dialLossy(t, p.grpc, unary, client.Options{})
+			c := dialLossy(t, p.GRPC, unary, client.Options{})
 			version, err := c.Create(t.Context(), t.Name(), []byte("old"))
 			must(t, err)
 			c.lose.Store(true)
@@ -84,7 +88,7 @@ func TestAnswerIsLost(t *testing.T) {
 			wantValue(t, c, "new")
 		})
 		t.Run(name+"/increment", func(t *testing.T) {
-			c := dialLossy(t, p.grpc, unary, keyed)
+			c := dialLossy(t, p.GRPC, unary, keyed)
 			c.lose.Store(true)
 			if n, err := c.Increment(t.Context(), client.IncrementRequest{Key: t.Name(), Delta: 1}); err != nil || n != 1 {
 				t.Errorf("got %d, %v", n, err)
@@ -99,7 +103,7 @@ func TestAnswerIsLost(t *testing.T) {
 		// Another client is faster, and the answers of both rounds are lost.
 		for own, idempotencyKey := range map[string]string{"created keys": "", "the caller's key": "own"} {
 			t.Run(name+"/update with "+own, func(t *testing.T) {
-				c := dialLossy(t, p.grpc, unary, keyed)
+				c := dialLossy(t, p.GRPC, unary, keyed)
 				_, err := c.Write(t.Context(), client.WriteRequest{Key: t.Name(), IdempotencyKey: idempotencyKey, Update: func(old []byte) ([]byte, error) {
 					if old == nil {
 						must(t, c.Put(t.Context(), t.Name(), []byte("a")))

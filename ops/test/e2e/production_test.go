@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -15,79 +17,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
-	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// production holds the stores that a production cluster shares: Postgres and Redis.
-type production struct {
-	postgres *postgrestest.Server
-	database string // URL
-	redis    *redistest.Server
-}
-
-const redisPassword = "r3dis-p@ss"
-
-func startProduction(t *testing.T) *production {
-	t.Helper()
-	p := &production{postgres: postgrestest.Start(t), redis: redistest.Start(t, redistest.Options{
-		Password: redisPassword, AppendOnly: true,
-		// Killing the process does not need fsync to keep its data, and a busy disk must not
-		// delay idempotency records for longer than the coordinator waits.
-		Settings: []string{"appendfsync no"},
-	})}
-	p.database = p.postgres.Database(t)
-	return p
-}
-
-// config returns a coordinator's configuration with this idempotency block.
-func (p *production) config(id, listen, idempotency, extra string) string {
-	return fmt.Sprintf(`
-node_id = %q
-server {
-  listen = %q
-}
-metrics {
-  listen = "127.0.0.1:0"
-}
-consistency {
-  read_timeout  = "1s"
-  write_timeout = "1s"
-}
-metadata "postgres" {
-  url             = %q
-  max_connections = 2
-  min_connections = 0
-}
-%s
-%s`, id, listen, p.database, idempotency, extra)
-}
-
-func (p *production) redisBlock() string {
-	return fmt.Sprintf("idempotency \"redis\" {\n  address = %q\n  password = %q\n}\n", p.redis.Addr(), redisPassword)
-}
-
-func startFromText(t *testing.T, text string) *process {
-	t.Helper()
-	file := t.TempDir() + "/coordinator.hcl"
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return start(t, servingLine, "-config", file)
-}
-
-func (p *production) pair(t *testing.T, idempotency string) *pair {
-	t.Helper()
-	return startPair(t, func(i int, listen string) *process {
-		return startFromText(t, p.config(fmt.Sprintf("coordinator-%d", i+1), listen, idempotency, ""))
-	})
-}
-
 // Two coordinators, three storage processes, Postgres and Redis.
 func TestProductionEndToEnd(t *testing.T) {
-	stores := startProduction(t)
-	p := stores.pair(t, stores.redisBlock())
-	clients := []pb.CoordinatorServiceClient{p.coordinators[0].dial(), p.coordinators[1].dial()}
+	t.Parallel()
+	stores := harness.StartProduction(t)
+	p := stores.StartPair(t, stores.RedisBlock())
+	clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
 
 	// A tenant created through one can be used through the other at once.
 	for i := range 5 {
@@ -103,9 +42,9 @@ func TestProductionEndToEnd(t *testing.T) {
 	if _, err := clients[0].DeleteTenant(t.Context(), &pb.DeleteTenantRequest{TenantId: "tenant-0"}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, time.Second, func() error {
+	harness.Eventually(t, time.Second, func() error {
 		_, err := clients[1].ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: "tenant-0", Key: "k"})
-		if reasonOf(err) != "TENANT_NOT_FOUND" {
+		if harness.ReasonOf(err) != "TENANT_NOT_FOUND" {
 			return fmt.Errorf("the deleted tenant: %v", err)
 		}
 		return nil
@@ -140,7 +79,7 @@ func keyedThroughBoth(t *testing.T, clients []pb.CoordinatorServiceClient, key s
 			req := &pb.WriteKeyValueRequest{TenantId: "default", Key: key, Value: []byte("v"), IdempotencyKey: "once"}
 			resp, err := clients[i%2].WriteKeyValue(ctx, req)
 			late := 0
-			for ; reasonOf(err) == "IDEMPOTENCY_UNAVAILABLE" && ctx.Err() == nil; late++ {
+			for ; harness.ReasonOf(err) == "IDEMPOTENCY_UNAVAILABLE" && ctx.Err() == nil; late++ {
 				resp, err = clients[i%2].WriteKeyValue(ctx, req)
 			}
 			if err != nil {
@@ -164,12 +103,13 @@ func keyedThroughBoth(t *testing.T, clients []pb.CoordinatorServiceClient, key s
 }
 
 func TestOneKeyOneEffect(t *testing.T) {
-	stores := startProduction(t)
-	for name, block := range map[string]string{"redis": stores.redisBlock(), "postgres": "idempotency \"postgres\" {}\n"} {
+	t.Parallel()
+	stores := harness.StartProduction(t)
+	for name, block := range map[string]string{"redis": stores.RedisBlock(), "postgres": "idempotency \"postgres\" {}\n"} {
 		t.Run(name, func(t *testing.T) {
-			stores := &production{postgres: stores.postgres, database: stores.postgres.Database(t), redis: stores.redis}
-			p := stores.pair(t, block)
-			clients := []pb.CoordinatorServiceClient{p.coordinators[0].dial(), p.coordinators[1].dial()}
+			stores := &harness.Production{Postgres: stores.Postgres, Database: stores.Postgres.Database(t), Redis: stores.Redis}
+			p := stores.StartPair(t, block)
+			clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
 			keyedThroughBoth(t, clients, "order")
 
 			// A coordinator dies during writes with idempotency keys. Each is retried
@@ -195,16 +135,16 @@ func TestOneKeyOneEffect(t *testing.T) {
 							mu.Unlock()
 						}
 						// Another client, through the other coordinator.
-						between := write(t, clients[1], id, "between", "quorum")
+						between := harness.Write(t, clients[1], id, "between", "quorum")
 						var retried *pb.WriteKeyValueResponse
-						eventually(t, 20*time.Second, func() error {
+						harness.Eventually(t, 20*time.Second, func() error {
 							ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 							defer cancel()
 							var err error
 							retried, err = clients[1].WriteKeyValue(ctx, req)
 							return err
 						})
-						got, readErr := read(t, clients[1], id, "quorum")
+						got, readErr := harness.Read(t, clients[1], id, "quorum")
 						switch {
 						case readErr != nil || between != nil:
 							t.Errorf("%s: %v, %v", id, between, readErr)
@@ -219,11 +159,11 @@ func TestOneKeyOneEffect(t *testing.T) {
 				}
 				close(stop)
 				time.Sleep(time.Duration(round) * 2 * time.Millisecond) // at a different moment in each round
-				p.coordinators[0].kill()
+				p.Coordinators[0].Kill()
 				running.Wait()
-				p.restart[0]()
-				client := p.coordinators[0].dial()
-				eventually(t, startTimeout, func() error { return write(t, client, "warm", "again", "all") })
+				p.Restart[0]()
+				client := p.Coordinators[0].Dial()
+				harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "warm", "again", "all") })
 			}
 		})
 	}
@@ -231,11 +171,12 @@ func TestOneKeyOneEffect(t *testing.T) {
 
 // Requests that do not need a failed Postgres or Redis are still served.
 func TestDegradation(t *testing.T) {
-	stores := startProduction(t)
-	p := stores.pair(t, stores.redisBlock())
-	c := p.coordinators[0]
-	client := c.dial()
-	if err := write(t, client, "k", "v", "quorum"); err != nil {
+	t.Parallel()
+	stores := harness.StartProduction(t)
+	p := stores.StartPair(t, stores.RedisBlock())
+	c := p.Coordinators[0]
+	client := c.Dial()
+	if err := harness.Write(t, client, "k", "v", "quorum"); err != nil {
 		t.Fatal(err)
 	}
 	keyed := func(id string) error {
@@ -244,28 +185,28 @@ func TestDegradation(t *testing.T) {
 		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: "k", Value: []byte(id), IdempotencyKey: id})
 		return err
 	}
-	eventually(t, 10*time.Second, func() error { return keyed("before") })
+	harness.Eventually(t, 10*time.Second, func() error { return keyed("before") })
 
 	t.Run("redis", func(t *testing.T) {
-		if err := stores.redis.Kill(); err != nil {
+		if err := stores.Redis.Kill(); err != nil {
 			t.Fatal(err)
 		}
 		err := keyed("during")
-		if reason, outcome := infoOf(err); reason != "IDEMPOTENCY_UNAVAILABLE" || status.Code(err) != codes.Unavailable || outcome != "not_applied" {
+		if reason, outcome := harness.InfoOf(err); reason != "IDEMPOTENCY_UNAVAILABLE" || status.Code(err) != codes.Unavailable || outcome != "not_applied" {
 			t.Errorf("a keyed write without Redis: %v, outcome %q", err, outcome)
 		}
 		for range 20 {
-			if err := write(t, client, "k", "w", "quorum"); err != nil {
+			if err := harness.Write(t, client, "k", "w", "quorum"); err != nil {
 				t.Errorf("a write without key: %v", err)
 			}
 		}
-		if code, body := httpGet(t, "http://"+c.ops+"/health/ready"); code != 200 || !strings.Contains(body, "idempotency") {
+		if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 || !strings.Contains(body, "idempotency") {
 			t.Errorf("ready: %d %s", code, body)
 		}
-		if err := stores.redis.Restart(); err != nil {
+		if err := stores.Redis.Restart(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, 10*time.Second, func() error { return keyed("after") })
+		harness.Eventually(t, 10*time.Second, func() error { return keyed("after") })
 	})
 
 	t.Run("postgres", func(t *testing.T) {
@@ -275,32 +216,32 @@ func TestDegradation(t *testing.T) {
 		var done atomic.Int64
 		load.Go(func() {
 			for ; ctx.Err() == nil; done.Add(1) {
-				if err := write(t, client, fmt.Sprint("load-", done.Load()%100), "v", "quorum"); err != nil {
+				if err := harness.Write(t, client, fmt.Sprint("load-", done.Load()%100), "v", "quorum"); err != nil {
 					t.Errorf("a write of a cached tenant: %v", err)
 				}
 			}
 		})
-		stores.postgres.Kill(t)
+		stores.Postgres.Kill(t)
 		down := done.Load()
 		_, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: "unseen", Key: "k"})
-		if reasonOf(err) != "METADATA_UNAVAILABLE" {
+		if harness.ReasonOf(err) != "METADATA_UNAVAILABLE" {
 			t.Errorf("an unknown tenant without Postgres: %v", err)
 		}
-		if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "new"}); reasonOf(err) != "METADATA_UNAVAILABLE" {
+		if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "new"}); harness.ReasonOf(err) != "METADATA_UNAVAILABLE" {
 			t.Errorf("a new tenant without Postgres: %v", err)
 		}
-		if code, body := httpGet(t, "http://"+c.ops+"/health/ready"); code != 200 {
+		if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 {
 			t.Errorf("ready: %d %s", code, body)
 		}
 		// The outage lasts until enough writes succeeded, independent of the machine's speed.
-		eventually(t, 30*time.Second, func() error {
+		harness.Eventually(t, 30*time.Second, func() error {
 			if n := done.Load() - down; n < 100 {
 				return fmt.Errorf("%d writes during the outage", n)
 			}
 			return nil
 		})
-		stores.postgres.Start(t)
-		eventually(t, 20*time.Second, func() error {
+		stores.Postgres.Start(t)
+		harness.Eventually(t, 20*time.Second, func() error {
 			_, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "new"})
 			if status.Code(err) == codes.AlreadyExists {
 				return nil
@@ -311,13 +252,13 @@ func TestDegradation(t *testing.T) {
 		load.Wait()
 	})
 	// Passwords must not appear in logs, errors or pages.
-	hidden := []string{redisPassword, url.QueryEscape(redisPassword), postgrestest.Password, url.QueryEscape(postgrestest.Password), url.PathEscape(postgrestest.Password)}
-	shown := p.coordinators[0].output() + p.coordinators[1].output()
+	hidden := []string{harness.RedisPassword, url.QueryEscape(harness.RedisPassword), postgrestest.Password, url.QueryEscape(postgrestest.Password), url.PathEscape(postgrestest.Password)}
+	shown := p.Coordinators[0].Output() + p.Coordinators[1].Output()
 	for _, path := range []string{"/health/ready", "/metrics", "/"} {
-		_, body := httpGet(t, "http://"+c.ops+path)
+		_, body := harness.HTTPGet(t, "http://"+c.Ops+path)
 		shown += body
 	}
-	out, errs, _ := c.command("status", "-json")
+	out, errs, _ := c.Command("status", "-json")
 	shown += out + errs
 	for _, family := range []string{"coordinator_metadata_pool_acquired", "coordinator_idempotency_round_trips_total", "coordinator_hints_pending"} {
 		if !strings.Contains(shown, "\n"+family) {
@@ -333,29 +274,30 @@ func TestDegradation(t *testing.T) {
 
 // A coordinator that starts while its database is down waits for it.
 func TestStartsBeforePostgres(t *testing.T) {
-	stores := startProduction(t)
-	stores.postgres.Stop(t)
+	t.Parallel()
+	stores := harness.StartProduction(t)
+	stores.Postgres.Stop(t)
 	file := t.TempDir() + "/coordinator.hcl"
-	if err := os.WriteFile(file, []byte(stores.config("coordinator-1", "127.0.0.1:0", stores.redisBlock(), "")), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(stores.Config("coordinator-1", "127.0.0.1:0", stores.RedisBlock(), "")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	grpc, ops := freeAddress(t), freeAddress(t)
-	c := start(t, func(_ *process, line string) bool { return strings.Contains(line, "cannot start yet") },
+	grpc, ops := harness.FreeAddress(t), harness.FreeAddress(t)
+	c := harness.Start(t, func(_ *harness.Process, line string) bool { return strings.Contains(line, "cannot start yet") },
 		"-config", file, "-listen", grpc, "-ops-listen", ops)
-	c.grpc, c.ops = grpc, ops
+	c.GRPC, c.Ops = grpc, ops
 
 	// Everybody who asks learns at once why it waits.
 	const reason = "cannot open the metadata store yet"
-	if _, errs, code := c.command("status"); code != 1 || !strings.Contains(errs, reason) {
+	if _, errs, code := c.Command("status"); code != 1 || !strings.Contains(errs, reason) {
 		t.Errorf("status: exit code %d: %s", code, errs)
 	}
-	eventually(t, startTimeout, func() error { // an earlier state of the store may be cached
-		if code, body := httpGet(t, "http://"+ops+"/health/ready"); code != 503 || !strings.Contains(body, reason) || !strings.Contains(body, "refused") {
+	harness.Eventually(t, harness.StartTimeout, func() error { // an earlier state of the store may be cached
+		if code, body := harness.HTTPGet(t, "http://"+ops+"/health/ready"); code != 503 || !strings.Contains(body, reason) || !strings.Contains(body, "refused") {
 			return fmt.Errorf("ready: %d %s", code, body)
 		}
 		return nil
 	})
-	_, page := httpGet(t, "http://"+ops+"/metrics")
+	_, page := harness.HTTPGet(t, "http://"+ops+"/metrics")
 	for _, want := range []string{"coordinator_ready 0\n", "coordinator_dependency_up{dependency=\"metadata\"} 0\n"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("metrics lack %q", want)
@@ -365,35 +307,35 @@ func TestStartsBeforePostgres(t *testing.T) {
 		t.Error("metrics have the epoch of a ring that is not known")
 	}
 
-	stores.postgres.Start(t)
-	eventually(t, startTimeout, func() error {
-		if code, body := httpGet(t, "http://"+ops+"/health/ready"); code != 200 {
+	stores.Postgres.Start(t)
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if code, body := harness.HTTPGet(t, "http://"+ops+"/health/ready"); code != 200 {
 			return fmt.Errorf("ready: %d %s", code, body)
 		}
 		return nil
 	})
-	if _, errs, code := c.command("status"); code != 0 {
+	if _, errs, code := c.Command("status"); code != 0 {
 		t.Errorf("status: exit code %d: %s", code, errs)
 	}
 }
 
 // Thirty coordinators start together with an empty database.
 func TestThirtyCoordinators(t *testing.T) {
-	stores := startProduction(t)
-	started := make([]*process, 30)
+	stores := harness.StartProduction(t)
+	started := make([]*harness.Process, 30)
 	var all sync.WaitGroup
 	for i := range started {
 		all.Go(func() {
-			started[i] = startFromText(t, stores.config("auto", "127.0.0.1:0", stores.redisBlock(), ""))
+			started[i] = harness.StartFromText(t, stores.Config("auto", "127.0.0.1:0", stores.RedisBlock(), ""))
 		})
 	}
 	all.Wait()
-	ids := map[string]*process{}
+	ids := map[string]*harness.Process{}
 	for _, p := range started {
 		if p == nil {
 			continue // the test has failed already
 		}
-		resp, err := p.dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
+		resp, err := p.Dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -407,21 +349,21 @@ func TestThirtyCoordinators(t *testing.T) {
 	if victim == nil {
 		t.Fatalf("nobody is coordinator-7")
 	}
-	victim.kill()
-	next := startFromText(t, stores.config("auto", "127.0.0.1:0", stores.redisBlock(), ""))
-	resp, err := next.dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
+	victim.Kill()
+	next := harness.StartFromText(t, stores.Config("auto", "127.0.0.1:0", stores.RedisBlock(), ""))
+	resp, err := next.Dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
 	if err != nil || resp.GetNodeId() != "coordinator-7" {
 		t.Errorf("the next one is %q, %v; want coordinator-7", resp.GetNodeId(), err)
 	}
 	// Each knows all the others.
 	ids["coordinator-7"] = next
-	eventually(t, 20*time.Second, func() error {
-		resp, err := next.dial().ListCoordinators(t.Context(), &pb.ListCoordinatorsRequest{})
+	harness.Eventually(t, 20*time.Second, func() error {
+		resp, err := next.Dial().ListCoordinators(t.Context(), &pb.ListCoordinatorsRequest{})
 		if err != nil || len(resp.GetCoordinators()) != len(ids) {
 			return fmt.Errorf("%d coordinators are listed (%v), want %d", len(resp.GetCoordinators()), err, len(ids))
 		}
 		for _, c := range resp.GetCoordinators() {
-			if p := ids[c.GetNodeId()]; p == nil || c.GetGrpcAddress() != p.grpc || c.GetOpsAddress() != p.ops || c.GetVersion() == "" || c.GetStartedAt() == 0 {
+			if p := ids[c.GetNodeId()]; p == nil || c.GetGrpcAddress() != p.GRPC || c.GetOpsAddress() != p.Ops || c.GetVersion() == "" || c.GetStartedAt() == 0 {
 				return fmt.Errorf("listed %v", c)
 			}
 		}

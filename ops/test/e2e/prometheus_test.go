@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -15,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -74,14 +77,14 @@ func startPrometheus(t *testing.T, jobs map[string][]string) string {
 // prometheusAPI calls Prometheus and decodes the data into answer.
 func prometheusAPI(t *testing.T, address, path string, answer any) error {
 	code, body := 0, ""
-	eventually(t, startTimeout, func() error {
+	harness.Eventually(t, harness.StartTimeout, func() error {
 		conn, err := net.DialTimeout("tcp", address, time.Second)
 		if err != nil {
 			return err
 		}
 		return conn.Close()
 	})
-	code, body = httpGet(t, "http://"+address+"/api/v1/"+path)
+	code, body = harness.HTTPGet(t, "http://"+address+"/api/v1/"+path)
 	if code != 200 {
 		return fmt.Errorf("%s: %d %s", path, code, body)
 	}
@@ -110,22 +113,23 @@ func query(t *testing.T, address, expr string) (float64, error) {
 // Prometheus scrapes two coordinators and their storage nodes. Latencies
 // have quantiles, all alerts evaluate, and a killed node triggers its alert.
 func TestPrometheusWatchesACluster(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	p := startPair(t, func(i int, listen string) *process {
-		return startConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, "hash_ring {\n update_interval = \"1s\"\n}")
+	p := harness.StartPair(t, func(i int, listen string) *harness.Process {
+		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, "hash_ring {\n update_interval = \"1s\"\n}")
 	})
 	jobs := map[string][]string{}
-	for _, c := range p.coordinators {
-		jobs["coordinator"] = append(jobs["coordinator"], c.ops)
+	for _, c := range p.Coordinators {
+		jobs["coordinator"] = append(jobs["coordinator"], c.Ops)
 	}
-	for _, s := range p.storage {
-		jobs["storage"] = append(jobs["storage"], s.ops)
+	for _, s := range p.Storage {
+		jobs["storage"] = append(jobs["storage"], s.Ops)
 	}
 	address := startPrometheus(t, jobs)
-	clients := []pb.CoordinatorServiceClient{p.coordinators[0].dial(), p.coordinators[1].dial()}
-	eventually(t, startTimeout, func() error {
+	clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
+	harness.Eventually(t, harness.StartTimeout, func() error {
 		for i := range 20 {
-			if err := write(t, clients[i%2], fmt.Sprint(i), "v", "quorum"); err != nil {
+			if err := harness.Write(t, clients[i%2], fmt.Sprint(i), "v", "quorum"); err != nil {
 				return err
 			}
 		}
@@ -136,7 +140,7 @@ func TestPrometheusWatchesACluster(t *testing.T) {
 		return err
 	})
 	// A target counts as down if its last scrape timed out.
-	eventually(t, startTimeout, func() error {
+	harness.Eventually(t, harness.StartTimeout, func() error {
 		up, err := query(t, address, "sum(up)")
 		if err == nil && up != 5 {
 			err = fmt.Errorf("%v of 5 targets are up", up)
@@ -166,7 +170,7 @@ func TestPrometheusWatchesACluster(t *testing.T) {
 		}
 		return all, nil
 	}
-	eventually(t, startTimeout, func() error {
+	harness.Eventually(t, harness.StartTimeout, func() error {
 		all, err := rules()
 		if err != nil {
 			return err
@@ -196,8 +200,8 @@ func TestPrometheusWatchesACluster(t *testing.T) {
 	if firing("StorageNodeUnavailable", "node", "storage-2") == nil {
 		t.Fatal("StorageNodeUnavailable fires while all nodes are up")
 	}
-	p.storage[1].kill()
-	eventually(t, startTimeout, func() error {
-		return errors.Join(firing("StorageNodeUnavailable", "node", "storage-2"), firing("StorageDown", "instance", p.storage[1].ops))
+	p.Storage[1].Kill()
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		return errors.Join(firing("StorageNodeUnavailable", "node", "storage-2"), firing("StorageDown", "instance", p.Storage[1].Ops))
 	})
 }

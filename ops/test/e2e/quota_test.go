@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -6,17 +8,20 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // A tenant can store as much as its quota permits, and again once it has deleted keys.
 func TestStorageQuota(t *testing.T) {
-	p := startDev(t)
-	if _, stderr, code := p.command("tenant", "set-limits", "default", "-stored-bytes", "100000"); code != 0 {
+	t.Parallel()
+	p := harness.StartDev(t)
+	if _, stderr, code := p.Command("tenant", "set-limits", "default", "-stored-bytes", "100000"); code != 0 {
 		t.Fatal(stderr)
 	}
 	value := strings.Repeat("v", 10_000)
 	put := func(i int) error {
-		_, stderr, code := p.command("put", fmt.Sprint("k", i), value)
+		_, stderr, code := p.Command("put", fmt.Sprint("k", i), value)
 		if code == 0 {
 			return nil
 		}
@@ -32,19 +37,19 @@ func TestStorageQuota(t *testing.T) {
 		t.Errorf("%d values of 10,000 bytes fit into 100,000 bytes", stored)
 	}
 	want := fmt.Sprintf("default stores %d bytes", stored*(len(value)+2)+max(stored-10, 0))
-	eventually(t, 10*time.Second, func() error {
-		if stdout, stderr, _ := p.command("tenant", "limits", "default"); !strings.Contains(stdout, want) {
+	harness.Eventually(t, 10*time.Second, func() error {
+		if stdout, stderr, _ := p.Command("tenant", "limits", "default"); !strings.Contains(stdout, want) {
 			return fmt.Errorf("want %q, got %s%s", want, stdout, stderr)
 		}
 		return nil
 	})
 	for i := range 5 {
-		if _, stderr, code := p.command("delete", fmt.Sprint("k", i)); code != 0 {
+		if _, stderr, code := p.Command("delete", fmt.Sprint("k", i)); code != 0 {
 			t.Errorf("delete at the quota: %s", stderr)
 		}
 	}
-	eventually(t, 10*time.Second, func() error { return put(0) })
-	if _, page := httpGet(t, "http://"+p.ops+"/metrics"); !strings.Contains(page, `coordinator_tenant_stored_bytes_limit{tenant="default"} 100000`) {
+	harness.Eventually(t, 10*time.Second, func() error { return put(0) })
+	if _, page := harness.HTTPGet(t, "http://"+p.Ops+"/metrics"); !strings.Contains(page, `coordinator_tenant_stored_bytes_limit{tenant="default"} 100000`) {
 		t.Error("the metrics do not show the quota")
 	}
 }

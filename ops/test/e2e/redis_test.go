@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -17,6 +19,7 @@ import (
 	driver "github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 var (
@@ -24,30 +27,15 @@ var (
 	redisSeed     = flag.Uint64("redis.seed", 1, "the seed of TestLikeRedis")
 )
 
-// redisAddress returns where a coordinator in dev mode serves Redis clients.
-func (p *process) redisAddress() string {
-	p.t.Helper()
-	var address string
-	eventually(p.t, startTimeout, func() error {
-		for line := range strings.Lines(p.output()) {
-			if rest, ok := strings.CutPrefix(line, "redis "); ok {
-				address = strings.TrimSpace(rest)
-				return nil
-			}
-		}
-		return errors.New("no address for Redis clients is printed")
-	})
-	return address
-}
-
 // TestLikeRedis sends the same random commands to a coordinator and to Redis. The answers
 // must be the same, except for what the page about the Redis protocol lists.
 func TestLikeRedis(t *testing.T) {
+	t.Parallel()
 	redis := redistest.Start(t, redistest.Options{})
-	ours := startDev(t)
+	ours := harness.StartDev(t)
 	ctx := t.Context()
 	pair := [2]*driver.Client{}
-	for i, address := range []string{ours.redisAddress(), redis.Addr()} {
+	for i, address := range []string{ours.RedisAddress(), redis.Addr()} {
 		pair[i] = driver.NewClient(&driver.Options{Addr: address, Protocol: 2 + int(*redisSeed%2), MaxRetries: -1, PoolSize: 1, ReadTimeout: time.Minute})
 		t.Cleanup(func() { pair[i].Close() })
 	}
@@ -219,7 +207,8 @@ func randomCommand(rng *rand.Rand, key string) []any {
 
 // TestRedisScan checks that SCAN returns every key once, whatever the size of the pages.
 func TestRedisScan(t *testing.T) {
-	c := driver.NewClient(&driver.Options{Addr: startDev(t).redisAddress()})
+	t.Parallel()
+	c := driver.NewClient(&driver.Options{Addr: harness.StartDev(t).RedisAddress()})
 	t.Cleanup(func() { c.Close() })
 	const keys = 500
 	if _, err := c.Pipelined(t.Context(), func(p driver.Pipeliner) error {
@@ -254,6 +243,7 @@ func TestRedisScan(t *testing.T) {
 
 // TestRedisDifferences sends the commands in the table of ops/docs/redis.md.
 func TestRedisDifferences(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/redis.md")
 	must(t, err)
 	_, table, found := strings.Cut(string(page), "| you send | the response |")
@@ -261,7 +251,7 @@ func TestRedisDifferences(t *testing.T) {
 	if rows := strings.Count(table, "\n| `"); !found || rows < 5 {
 		t.Fatalf("the table has %d rows", rows)
 	}
-	c := driver.NewClient(&driver.Options{Addr: startDev(t).redisAddress()})
+	c := driver.NewClient(&driver.Options{Addr: harness.StartDev(t).RedisAddress()})
 	t.Cleanup(func() { c.Close() })
 	quoted := regexp.MustCompile("`([^`]*)`")
 	for line := range strings.Lines(table) {

@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -9,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -17,10 +20,11 @@ var restartOperations = flag.Int64("restart.operations", 5000, "least number of 
 // All processes are restarted again and again, each directly after the one before.
 // For clients this is latency: no operation fails.
 func TestRestartsCauseNoErrors(t *testing.T) {
+	t.Parallel()
 	const clients, patience = 32, 5 * time.Second
 	dir := t.TempDir()
-	p := startPair(t, func(i int, listen string) *process {
-		return startConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, quickRing)
+	p := harness.StartPair(t, func(i int, listen string) *harness.Process {
+		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, harness.QuickRing)
 	})
 	var done, failed, slowest atomic.Int64
 	ctx, stop := context.WithCancel(t.Context())
@@ -38,7 +42,7 @@ func TestRestartsCauseNoErrors(t *testing.T) {
 	}
 	var workers sync.WaitGroup
 	for w := range clients {
-		c, err := client.Dial(p.coordinators[0].grpc+","+p.coordinators[1].grpc, client.Options{})
+		c, err := client.Dial(p.Coordinators[0].GRPC+","+p.Coordinators[1].GRPC, client.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,19 +63,19 @@ func TestRestartsCauseNoErrors(t *testing.T) {
 	}
 	rounds := 0
 	for ; rounds == 0 || done.Load() < *restartOperations && failed.Load() == 0; rounds++ {
-		for i, old := range p.storage {
-			if code := old.terminate(); code != 0 {
+		for i, old := range p.Storage {
+			if code := old.Terminate(); code != 0 {
 				t.Errorf("storage node %d ended with %d", i+1, code)
 			}
-			p.storage[i] = start(t, servingLine, "storage", "-id", fmt.Sprintf("storage-%d", i+1),
-				"-data", old.dir, "-listen", old.grpc, "-ops-listen", "127.0.0.1:0", "-sync=false")
-			p.storage[i].dir = old.dir
+			p.Storage[i] = harness.Start(t, harness.ServingLine, "storage", "-id", fmt.Sprintf("storage-%d", i+1),
+				"-data", old.Dir, "-listen", old.GRPC, "-ops-listen", "127.0.0.1:0", "-sync=false")
+			p.Storage[i].Dir = old.Dir
 		}
-		for i, old := range p.coordinators {
-			if code := old.terminate(); code != 0 {
+		for i, old := range p.Coordinators {
+			if code := old.Terminate(); code != 0 {
 				t.Errorf("coordinator %d ended with %d", i+1, code)
 			}
-			p.restart[i]()
+			p.Restart[i]()
 		}
 	}
 	stop()

@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -21,33 +24,32 @@ import (
 // Two coordinators are restarted one after the other, while clients that retry
 // safe requests write and read through both. No request fails.
 func TestRollingRestartFailsNoRequest(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	p := startPair(t, func(i int, listen string) *process {
-		return startConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, quickRing)
+	p := harness.StartPair(t, func(i int, listen string) *harness.Process {
+		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, harness.QuickRing)
 	})
-	l := startLoad(t, p.coordinators)
+	l := startLoad(t, p.Coordinators)
 	l.goesOn("with both coordinators")
-	for i := range p.coordinators {
-		p.roll(i, l)
+	for i := range p.Coordinators {
+		roll(p, i, l)
 	}
 	l.end()
 }
 
-const quickRing = "hash_ring {\n update_interval = \"1s\"\n}"
-
 // roll restarts a coordinator gracefully.
-func (p *pair) roll(i int, l *load) {
-	p.t.Helper()
-	if code := p.coordinators[i].terminate(); code != 0 {
-		p.t.Errorf("coordinator %d ended with %d\n%s", i+1, code, p.coordinators[i].output())
+func roll(p *harness.Pair, i int, l *load) {
+	p.T.Helper()
+	if code := p.Coordinators[i].Terminate(); code != 0 {
+		p.T.Errorf("coordinator %d ended with %d\n%s", i+1, code, p.Coordinators[i].Output())
 	}
 	l.goesOn(fmt.Sprintf("without coordinator %d", i+1))
-	p.restart[i]()
+	p.Restart[i]()
 	// gRPC waits before it reconnects, longer each time. Until then, the
 	// other coordinator is needed.
-	eventually(p.t, 30*time.Second, func() error {
+	harness.Eventually(p.T, 30*time.Second, func() error {
 		const served = `coordinator_requests_total{method="WriteKeyValue",code="OK"}`
-		if _, page := httpGet(p.t, "http://"+p.coordinators[i].ops+"/metrics"); !strings.Contains(page, served) {
+		if _, page := harness.HTTPGet(p.T, "http://"+p.Coordinators[i].Ops+"/metrics"); !strings.Contains(page, served) {
 			return fmt.Errorf("coordinator %d has served no write since it is back", i+1)
 		}
 		return nil
@@ -64,12 +66,12 @@ type load struct {
 	workers sync.WaitGroup
 }
 
-func startLoad(t *testing.T, coordinators []*process) *load {
+func startLoad(t *testing.T, coordinators []*harness.Process) *load {
 	t.Helper()
 	all := manual.NewBuilderWithScheme("all")
 	var addresses []resolver.Address
 	for _, c := range coordinators {
-		addresses = append(addresses, resolver.Address{Addr: c.grpc})
+		addresses = append(addresses, resolver.Address{Addr: c.GRPC})
 	}
 	all.InitialState(resolver.State{Addresses: addresses})
 	conn, err := grpc.NewClient("all:///", grpc.WithResolvers(all), grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -113,7 +115,7 @@ func startLoad(t *testing.T, coordinators []*process) *load {
 func (l *load) goesOn(what string) {
 	l.t.Helper()
 	before := l.done.Load()
-	eventually(l.t, 10*time.Second, func() error {
+	harness.Eventually(l.t, 10*time.Second, func() error {
 		if n := l.done.Load() - before; n < 200 {
 			return fmt.Errorf("%d requests %s", n, what)
 		}
@@ -130,31 +132,32 @@ func (l *load) end() {
 
 // Storage nodes are restarted one after another under load. No request fails.
 func TestRollingRestartOfStorageNodesFailsNoRequest(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
-	p := startPair(t, func(i int, listen string) *process {
-		return startConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, quickRing)
+	p := harness.StartPair(t, func(i int, listen string) *harness.Process {
+		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, harness.QuickRing)
 	})
-	l := startLoad(t, p.coordinators)
-	for i, old := range p.storage {
-		if code := old.terminate(); code != 0 {
-			t.Errorf("storage node %d ended with %d\n%s", i+1, code, old.output())
+	l := startLoad(t, p.Coordinators)
+	for i, old := range p.Storage {
+		if code := old.Terminate(); code != 0 {
+			t.Errorf("storage node %d ended with %d\n%s", i+1, code, old.Output())
 		}
-		p.storage[i] = startProgram(t, binary, servingLine, "storage", "-id", fmt.Sprintf("storage-%d", i+1),
-			"-data", old.dir, "-listen", old.grpc, "-ops-listen", "127.0.0.1:0", "-sync=false")
-		p.storage[i].dir = old.dir
-		p.whole()
+		p.Storage[i] = harness.StartProgram(t, harness.Program(), harness.ServingLine, "storage", "-id", fmt.Sprintf("storage-%d", i+1),
+			"-data", old.Dir, "-listen", old.GRPC, "-ops-listen", "127.0.0.1:0", "-sync=false")
+		p.Storage[i].Dir = old.Dir
+		awaitHealthy(p)
 		l.goesOn(fmt.Sprintf("since storage node %d was restarted", i+1))
 	}
 	l.end()
 }
 
-// whole waits until both coordinators reach all storage nodes and have no pending hints.
-func (p *pair) whole() {
-	p.t.Helper()
-	for _, c := range p.coordinators {
-		client := c.dial()
-		eventually(p.t, startTimeout, func() error {
-			status, err := client.GetStatus(p.t.Context(), &pb.GetStatusRequest{})
+// awaitHealthy waits until both coordinators reach all storage nodes and have no pending hints.
+func awaitHealthy(p *harness.Pair) {
+	p.T.Helper()
+	for _, c := range p.Coordinators {
+		client := c.Dial()
+		harness.Eventually(p.T, harness.StartTimeout, func() error {
+			status, err := client.GetStatus(p.T.Context(), &pb.GetStatusRequest{})
 			if err != nil {
 				return err
 			}

@@ -6,12 +6,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // memoryLimit returns the memory limit that a process reports.
-func memoryLimit(t *testing.T, p *process) float64 {
+func memoryLimit(t *testing.T, p *harness.Process) float64 {
 	t.Helper()
-	_, page := httpGet(t, "http://"+p.ops+"/metrics")
+	_, page := harness.HTTPGet(t, "http://"+p.Ops+"/metrics")
 	for line := range strings.Lines(page) {
 		if value, ok := strings.CutPrefix(line, "go_memlimit_bytes "); ok {
 			limit, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
@@ -28,9 +30,9 @@ func memoryLimit(t *testing.T, p *process) float64 {
 // Coordinators and storage nodes set a memory limit, and
 // the environment can override it.
 func TestMemoryLimit(t *testing.T) {
-	starts := map[string]func() *process{
-		"coordinator": func() *process { return startDev(t) },
-		"storage":     func() *process { return startStorage(t, "s1", t.TempDir()) },
+	starts := map[string]func() *harness.Process{
+		"coordinator": func() *harness.Process { return harness.StartDev(t) },
+		"storage":     func() *harness.Process { return harness.StartStorage(t, "s1", t.TempDir()) },
 	}
 	for _, name := range []string{"GOMEMLIMIT", "AUTOMEMLIMIT"} {
 		t.Setenv(name, "") // so that it is restored
@@ -51,9 +53,10 @@ func TestMemoryLimit(t *testing.T) {
 
 // A storage node serves profiles only with -pprof.
 func TestStorageNodeProfiles(t *testing.T) {
+	t.Parallel()
 	for want, args := range map[int][]string{404: nil, 200: {"-pprof"}} {
-		p := startStorage(t, "s1", t.TempDir(), args...)
-		if code, _ := httpGet(t, "http://"+p.ops+"/debug/pprof/goroutine?debug=1"); code != want {
+		p := harness.StartStorage(t, "s1", t.TempDir(), args...)
+		if code, _ := harness.HTTPGet(t, "http://"+p.Ops+"/debug/pprof/goroutine?debug=1"); code != want {
 			t.Errorf("storage %v: profiles answer with %d, want %d", args, code, want)
 		}
 	}

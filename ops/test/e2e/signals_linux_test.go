@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -13,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // awaitMessage reads a server's log until it contains a message.
@@ -32,7 +36,7 @@ func limited(t *testing.T, cmd *exec.Cmd) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	late := time.AfterFunc(2*startTimeout, func() { cmd.Process.Kill() })
+	late := time.AfterFunc(2*harness.StartTimeout, func() { cmd.Process.Kill() })
 	t.Cleanup(func() {
 		late.Stop()
 		cmd.Process.Kill()
@@ -42,6 +46,7 @@ func limited(t *testing.T, cmd *exec.Cmd) {
 // A server continues when nobody reads its log. A client command ends when
 // nobody reads its output.
 func TestReaderOfOutputEnds(t *testing.T) {
+	t.Parallel()
 	for name, args := range map[string][]string{
 		"storage node": {"storage", "-id", "n1", "-listen", "127.0.0.1:0", "-data", t.TempDir()},
 		"coordinator":  {"-dev", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0", "-log-format", "json"},
@@ -50,7 +55,7 @@ func TestReaderOfOutputEnds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cmd := exec.Command(binary, args...)
+		cmd := exec.Command(harness.Program(), args...)
 		cmd.Stdout, cmd.Stderr = write, write
 		limited(t, cmd)
 		write.Close()
@@ -67,7 +72,7 @@ func TestReaderOfOutputEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	read.Close()
-	cmd := exec.Command(binary, "version")
+	cmd := exec.Command(harness.Program(), "version")
 	cmd.Stdout = write
 	err = cmd.Run()
 	write.Close()
@@ -101,6 +106,7 @@ func openTerminal(t *testing.T) (window, terminal *os.File) {
 // A server that was started from a terminal ends with it. While the terminal
 // exists, SIGHUP reloads files.
 func TestTerminalIsClosed(t *testing.T) {
+	t.Parallel()
 	// Processes inherit an ignored SIGHUP, for example from nohup, but not a
 	// handled one.
 	hangups := make(chan os.Signal, 1)
@@ -110,7 +116,7 @@ func TestTerminalIsClosed(t *testing.T) {
 	audited := fmt.Sprintf("audit { file = %q }", filepath.Join(t.TempDir(), "audit"))
 	for name, args := range map[string][]string{
 		"dev":          {"-dev", "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0", "-log-format", "json"},
-		"coordinator":  {"-config", configuration(t, "coordinator-1", t.TempDir(), "127.0.0.1:0", audited)},
+		"coordinator":  {"-config", harness.Configuration(t, "coordinator-1", t.TempDir(), "127.0.0.1:0", audited)},
 		"storage node": {"storage", "-id", "n1", "-listen", "127.0.0.1:0", "-data", t.TempDir()},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -120,7 +126,7 @@ func TestTerminalIsClosed(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer read.Close()
-			cmd := exec.Command(binary, args...)
+			cmd := exec.Command(harness.Program(), args...)
 			cmd.Env = append(os.Environ(), "TMPDIR="+temporary)
 			cmd.Stdin, cmd.Stdout, cmd.Stderr = terminal, terminal, write
 			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}

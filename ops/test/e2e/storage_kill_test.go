@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -11,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -27,14 +30,15 @@ type counterKey struct {
 // when it is back. The tenant has a single replica of each key, so no other
 // node can make up for a lost write.
 func TestKilledStorageNodesKeepWrites(t *testing.T) {
+	t.Parallel()
 	for _, sync := range []bool{true, false} {
 		t.Run(fmt.Sprintf("sync=%t", sync), func(t *testing.T) { killStorageNodes(t, sync, *storageKills) })
 	}
 }
 
 func killStorageNodes(t *testing.T, synced bool, kills int) {
-	c := startCluster(t, "consistency {\n write_timeout = \"1s\"\n read_timeout = \"2s\"\n}", fmt.Sprintf("-sync=%t", synced))
-	client := c.dial()
+	c := harness.StartCluster(t, "consistency {\n write_timeout = \"1s\"\n read_timeout = \"2s\"\n}", fmt.Sprintf("-sync=%t", synced))
+	client := c.Dial()
 	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "single", ReplicationFactor: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -73,17 +77,17 @@ func killStorageNodes(t *testing.T, synced bool, kills int) {
 		stop := make(chan struct{})
 		running := load(stop)
 		before := acked.Load()
-		eventually(t, startTimeout, func() error {
+		harness.Eventually(t, harness.StartTimeout, func() error {
 			if acked.Load()-before < int64(200+random.IntN(800)) {
 				return errors.New("too few writes were acknowledged")
 			}
 			return nil
 		})
-		victim := random.IntN(len(c.storage))
-		c.storage[victim].kill()
+		victim := random.IntN(len(c.Storage))
+		c.Storage[victim].Kill()
 		close(stop)
 		running.Wait()
-		c.restart(victim, fmt.Sprintf("-sync=%t", synced))
+		c.Restart(victim, fmt.Sprintf("-sync=%t", synced))
 		for w := range keys {
 			for i := range keys[w] {
 				k := &keys[w][i]
@@ -91,7 +95,7 @@ func killStorageNodes(t *testing.T, synced bool, kills int) {
 					continue
 				}
 				var got uint64
-				eventually(t, startTimeout, func() (err error) {
+				harness.Eventually(t, harness.StartTimeout, func() (err error) {
 					got, err = readNumber(t.Context(), client, k.name)
 					return err
 				})
@@ -113,7 +117,7 @@ func writeNumber(ctx context.Context, client pb.CoordinatorServiceClient, key st
 func readNumber(ctx context.Context, client pb.CoordinatorServiceClient, key string) (uint64, error) {
 	resp, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "single", Key: key})
 	switch {
-	case reasonOf(err) == "KEY_NOT_FOUND":
+	case harness.ReasonOf(err) == "KEY_NOT_FOUND":
 		return 0, nil
 	case err != nil:
 		return 0, err

@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -18,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -106,7 +109,7 @@ func named(name string) func(*span) bool { return func(s *span) bool { return s.
 // parent is the client's.
 func (c *collector) tree(t *testing.T, trace, rpc string, check func(spans []*span, rpc *span) error) {
 	t.Helper()
-	eventually(t, startTimeout, func() (err error) {
+	harness.Eventually(t, harness.StartTimeout, func() (err error) {
 		spans := c.of(trace)
 		clients, _ := hex.DecodeString(clientSpan)
 		top := children(spans, clients, named(rpc))
@@ -134,8 +137,9 @@ const service = "pairdb.coordinator.v1.CoordinatorService/"
 // One trace contains the client, the coordinator and the storage nodes, each
 // in its own process.
 func TestTracesGoThroughProcesses(t *testing.T) {
+	t.Parallel()
 	collector := startCollector(t)
-	c := startCluster(t, fmt.Sprintf(`
+	c := harness.StartCluster(t, fmt.Sprintf(`
 consistency {
   write_timeout = "1s"
   read_timeout  = "2s"
@@ -145,7 +149,7 @@ tracing {
   insecure     = true
   sample_ratio = 0
 }`, collector.address), "-trace-endpoint", "http://"+collector.address)
-	client := c.dial()
+	client := c.Dial()
 	traces := 0
 	sampled := func() (ctx context.Context, trace string) {
 		traces++
@@ -219,7 +223,7 @@ tracing {
 			t.Fatal(err)
 		}
 		slow := explained.Replicas[0].NodeId
-		process := c.storage[slow[len(slow)-1]-'1'].cmd.Process
+		process := c.Storage[slow[len(slow)-1]-'1'].Cmd.Process
 		if err := process.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
@@ -245,12 +249,12 @@ tracing {
 	})
 
 	t.Run("failed write", func(t *testing.T) {
-		for _, p := range c.storage[1:] {
-			p.kill()
+		for _, p := range c.Storage[1:] {
+			p.Kill()
 		}
 		ctx, trace := sampled()
 		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: "secret-cart", Value: []byte("v"), Consistency: "quorum"})
-		if reasonOf(err) != "QUORUM_NOT_REACHED" {
+		if harness.ReasonOf(err) != "QUORUM_NOT_REACHED" {
 			t.Fatalf("the write: %v", err)
 		}
 		collector.tree(t, trace, service+"WriteKeyValue", func(spans []*span, rpc *span) error {
@@ -274,8 +278,8 @@ tracing {
 	if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "default", Key: "secret-cart", Consistency: "one"}); err != nil {
 		t.Fatal(err)
 	}
-	if code := c.terminate(); code != 0 {
-		t.Errorf("exit code %d\n%s", code, c.output())
+	if code := c.Terminate(); code != 0 {
+		t.Errorf("exit code %d\n%s", code, c.Output())
 	}
 	if len(collector.of(trace)) == 0 {
 		t.Error("the last span is lost")

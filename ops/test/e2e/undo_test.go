@@ -1,3 +1,5 @@
+//go:build ci || soak
+
 package e2e
 
 import (
@@ -5,15 +7,17 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // A backup undoes a mistake: restore -as-new writes old values over newer ones. The
 // backup passes through standard streams.
 func TestRestoreUndoesAMistake(t *testing.T) {
-	p := startDev(t)
+	p := harness.StartDev(t)
 	ran := func(stdin string, args ...string) string {
 		t.Helper()
-		stdout, stderr, code := runCommand(t, strings.NewReader(stdin), append(args, "-addr", p.grpc)...)
+		stdout, stderr, code := harness.RunCommand(t, strings.NewReader(stdin), append(args, "-addr", p.GRPC)...)
 		if code != 0 {
 			t.Fatalf("%v: exit %d, %s%s", args, code, stdout, stderr)
 		}
@@ -29,7 +33,7 @@ func TestRestoreUndoesAMistake(t *testing.T) {
 	}
 	has := func(key, want string) {
 		t.Helper()
-		if value, _, code := p.command("get", key); code == 0 && value != want || code == 3 && want != "" {
+		if value, _, code := p.Command("get", key); code == 0 && value != want || code == 3 && want != "" {
 			t.Errorf("%s is %q (exit %d), want %q", key, value, code, want)
 		}
 	}
@@ -48,8 +52,8 @@ func TestRestoreUndoesAMistake(t *testing.T) {
 	ran("", "put", "cart/overwritten", "garbage")
 	ran("", "put", "cart/created", "new")
 	ran("", "put", "cart/gone", "new")
-	eventually(t, startTimeout, func() error {
-		if value, _, code := p.command("get", "cart/ended"); code != 3 {
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if value, _, code := p.Command("get", "cart/ended"); code != 3 {
 			return fmt.Errorf("the value %q has not expired: exit %d", value, code)
 		}
 		return nil
@@ -80,14 +84,14 @@ func TestRestoreUndoesAMistake(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	for _, damaged := range []string{"no backup", saved[:len(saved)-1], saved + "x"} {
-		if _, stderr, code := runCommand(t, strings.NewReader(damaged), "restore", "-as-new", "-", "-addr", p.grpc); code != 1 || !strings.Contains(stderr, "standard input") {
+		if _, stderr, code := harness.RunCommand(t, strings.NewReader(damaged), "restore", "-as-new", "-", "-addr", p.GRPC); code != 1 || !strings.Contains(stderr, "standard input") {
 			t.Errorf("restore of a damaged stream: exit %d, %s", code, stderr)
 		}
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("temporary files are left: %v, %v", left, err)
 	}
-	if _, stderr, code := p.command("restore", "-plan", "file"); code != 2 || !strings.Contains(stderr, "-plan needs -as-new") {
+	if _, stderr, code := p.Command("restore", "-plan", "file"); code != 2 || !strings.Contains(stderr, "-plan needs -as-new") {
 		t.Errorf("a plan without -as-new: exit %d, %s", code, stderr)
 	}
 }

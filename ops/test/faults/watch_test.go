@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package faults
 
 import (
 	"context"
@@ -7,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -43,7 +46,7 @@ func (w *faultWatch) run(ctx context.Context, c *client.Client) {
 				w.mu.Lock()
 				w.failed = err // no coordinator is there yet, or the test ends
 				w.mu.Unlock()
-				pause(ctx, 100*time.Millisecond)
+				harness.Pause(ctx, 100*time.Millisecond)
 				break
 			}
 			token = u.Token

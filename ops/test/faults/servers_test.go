@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package faults
 
 import (
 	"fmt"
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -33,14 +36,14 @@ type server struct {
 	bed   *testbed
 	name  string
 	role  role
-	link  *link
+	link  *harness.Link
 	kill  func()
 	start func()                 // after kill
 	busy  sync.Mutex             // held by the fault that disturbs the server
 	redis atomic.Pointer[string] // where Redis clients reach a coordinator
 
 	// The rest is for coordinators and storage nodes.
-	process *process
+	process *harness.Process
 	args    []string
 	dir     string // data of a storage node
 	skewed  string // the program with a wrong clock
@@ -50,18 +53,18 @@ type server struct {
 func (s *server) run(command ...string) {
 	s.t.Helper()
 	if len(command) == 0 {
-		command = []string{binary}
+		command = []string{harness.Program()}
 	}
-	s.process = startProgram(s.t, command[0], servingLine, slices.Concat(command[1:], s.args)...)
-	s.link.leadTo(s.process.grpc)
-	s.redis.Store(&s.process.redis)
+	s.process = harness.StartProgram(s.t, command[0], harness.ServingLine, slices.Concat(command[1:], s.args)...)
+	s.link.LeadTo(s.process.GRPC)
+	s.redis.Store(&s.process.Redis)
 }
 
 // restart stops the process in good order and calls run.
 func (s *server) restart(command ...string) {
 	s.t.Helper()
-	if code := s.process.terminate(); code != 0 {
-		s.t.Errorf("%s ended with %d\n%s", s.name, code, s.process.output())
+	if code := s.process.Terminate(); code != 0 {
+		s.t.Errorf("%s ended with %d\n%s", s.name, code, s.process.Output())
 	}
 	s.run(command...)
 }
@@ -73,8 +76,8 @@ func (s *server) mustRun() {
 		return
 	}
 	select {
-	case <-s.process.done:
-		s.t.Fatalf("%s has ended by itself: %v", s.name, s.process.err)
+	case <-s.process.Done:
+		s.t.Fatalf("%s has ended by itself: %v", s.name, s.process.Err)
 	default:
 	}
 }
@@ -115,8 +118,8 @@ func startTestbed(t *testing.T, faults []fault) *testbed {
 	}
 	b := &testbed{t: t}
 	add := func(name string, role role) *server {
-		s := &server{t: t, bed: b, name: name, role: role, link: startLink(t)}
-		s.kill = func() { s.process.kill() }
+		s := &server{t: t, bed: b, name: name, role: role, link: harness.StartLink(t)}
+		s.kill = func() { s.process.Kill() }
 		s.start = func() { s.run() }
 		b.servers = append(b.servers, s)
 		return s
@@ -126,29 +129,29 @@ func startTestbed(t *testing.T, faults []fault) *testbed {
 		skewed = buildSkewed(t)
 	}
 
-	stores := startProduction(t)
+	stores := harness.StartProduction(t)
 	p := add("postgres", rolePostgres)
-	p.link.leadTo(stores.postgres.Address())
-	p.kill, p.start = func() { stores.postgres.Kill(t) }, func() { stores.postgres.Start(t) }
-	database, err := url.Parse(stores.database)
+	p.link.LeadTo(stores.Postgres.Address())
+	p.kill, p.start = func() { stores.Postgres.Kill(t) }, func() { stores.Postgres.Start(t) }
+	database, err := url.Parse(stores.Database)
 	must(t, err)
-	database.Host = p.link.address
-	stores.database = database.String()
+	database.Host = p.link.Address
+	stores.Database = database.String()
 
 	r := add("redis", roleRedis)
-	r.link.leadTo(stores.redis.Addr())
-	r.kill = func() { must(t, stores.redis.Kill()) }
-	r.start = func() { must(t, stores.redis.Restart()) }
-	records := fmt.Sprintf("idempotency \"redis\" {\n  address = %q\n  password = %q\n}\n", r.link.address, redisPassword)
+	r.link.LeadTo(stores.Redis.Addr())
+	r.kill = func() { must(t, stores.Redis.Kill()) }
+	r.start = func() { must(t, stores.Redis.Restart()) }
+	records := fmt.Sprintf("idempotency \"redis\" {\n  address = %q\n  password = %q\n}\n", r.link.Address, harness.RedisPassword)
 
 	for i := range 2 {
 		s := add(fmt.Sprintf("coordinator-%d", i+1), roleCoordinator)
 		s.skewed = skewed
 		file := filepath.Join(t.TempDir(), "coordinator.hcl")
-		must(t, os.WriteFile(file, []byte(stores.config(s.name, "127.0.0.1:0", records, quick+quickRing+"\nredis {\n  listen = \"127.0.0.1:0\"\n}\n")), 0o600))
+		must(t, os.WriteFile(file, []byte(stores.Config(s.name, "127.0.0.1:0", records, harness.QuickMaintenance+harness.QuickRing+"\nredis {\n  listen = \"127.0.0.1:0\"\n}\n")), 0o600))
 		s.args = []string{"-config", file}
 		s.run()
-		conn, err := grpc.NewClient(s.link.address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := grpc.NewClient(s.link.Address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		must(t, err)
 		t.Cleanup(func() { conn.Close() })
 		b.conns = append(b.conns, conn)
@@ -163,32 +166,25 @@ func startTestbed(t *testing.T, faults []fault) *testbed {
 		}
 		s.dir = filepath.Join(disk, "data")
 		s.args = []string{"storage", "-id", s.name, "-data", s.dir, "-listen", "127.0.0.1:0", "-sync=false",
-			"-advertise", s.link.address, "-join", b.conns[0].Target()}
+			"-advertise", s.link.Address, "-join", b.conns[0].Target()}
 		s.run()
 	}
-	b.pair().prepare()
+	b.pair().Prepare()
 	b.client, err = client.New(b.conns, client.Options{Timeout: 5 * time.Second, Level: client.Quorum})
 	must(t, err)
 	t.Cleanup(func() { b.client.Close() })
 	return b
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // pair is the running coordinators and storage nodes.
-func (b *testbed) pair() *pair {
-	p := &pair{t: b.t}
+func (b *testbed) pair() *harness.Pair {
+	p := &harness.Pair{T: b.t}
 	for _, s := range b.servers {
 		switch s.role {
 		case roleCoordinator:
-			p.coordinators = append(p.coordinators, s.process)
+			p.Coordinators = append(p.Coordinators, s.process)
 		case roleStorage:
-			p.storage = append(p.storage, s.process)
+			p.Storage = append(p.Storage, s.process)
 		}
 	}
 	return p

@@ -1,4 +1,6 @@
-package e2e
+//go:build soak
+
+package topology
 
 import (
 	"context"
@@ -11,25 +13,26 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // Three zones are 5 ms apart. One of them is cut off under load. No quorum operation
 // fails, and the replicas agree afterwards.
 func TestZoneIsCutOff(t *testing.T) {
-	c := startConfigured(t, "coordinator-1", t.TempDir(), "zone = \"a\"\n"+quick)
-	client := c.dial()
-	links := map[string][]*link{}
+	c := harness.StartConfigured(t, "coordinator-1", t.TempDir(), "zone = \"a\"\n"+harness.QuickMaintenance)
+	client := c.Dial()
+	links := map[string][]*harness.Link{}
 	for i := range 6 {
-		zone, l := string("abc"[i%3]), startLink(t)
+		zone, l := string("abc"[i%3]), harness.StartLink(t)
 		links[zone] = append(links[zone], l)
-		node := startStorage(t, fmt.Sprintf("storage-%d", i+1), t.TempDir(), "-sync=false", "-join", c.grpc, "-zone", zone, "-advertise", l.address)
-		l.leadTo(node.grpc)
+		node := harness.StartStorage(t, fmt.Sprintf("storage-%d", i+1), t.TempDir(), "-sync=false", "-join", c.GRPC, "-zone", zone, "-advertise", l.Address)
+		l.LeadTo(node.GRPC)
 		if zone != "a" {
-			l.slow(5 * time.Millisecond / 2) // in each direction
+			l.Slow(5 * time.Millisecond / 2) // in each direction
 		}
 	}
-	eventually(t, startTimeout, func() error {
+	harness.Eventually(t, harness.StartTimeout, func() error {
 		resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
 		if err == nil && len(resp.GetNodes()) != 6 {
 			err = fmt.Errorf("%d nodes have joined", len(resp.GetNodes()))
@@ -44,7 +47,7 @@ func TestZoneIsCutOff(t *testing.T) {
 	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "default"}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, startTimeout, func() error { return write(t, client, "warm", "up", "all") })
+	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "warm", "up", "all") })
 
 	median := func(operation func(i int) error) time.Duration {
 		var took []time.Duration
@@ -57,8 +60,8 @@ func TestZoneIsCutOff(t *testing.T) {
 		return took[len(took)/2]
 	}
 	t.Logf("median of a quorum write %v, of a quorum read %v",
-		median(func(i int) error { return write(t, client, fmt.Sprint(i), "v", "quorum") }),
-		median(func(i int) error { _, err := read(t, client, fmt.Sprint(i), "quorum"); return err }))
+		median(func(i int) error { return harness.Write(t, client, fmt.Sprint(i), "v", "quorum") }),
+		median(func(i int) error { _, err := harness.Read(t, client, fmt.Sprint(i), "quorum"); return err }))
 
 	ctx, stop := context.WithCancel(t.Context())
 	var done atomic.Int64
@@ -67,10 +70,10 @@ func TestZoneIsCutOff(t *testing.T) {
 		workers.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
 				key, value := fmt.Sprintf("%d-%d", w, i%100), fmt.Sprint(i)
-				if err := write(t, client, key, value, "quorum"); err != nil {
+				if err := harness.Write(t, client, key, value, "quorum"); err != nil {
 					t.Errorf("write %s: %v", key, err)
 				}
-				if got, err := read(t, client, key, "quorum"); err != nil || got != value {
+				if got, err := harness.Read(t, client, key, "quorum"); err != nil || got != value {
 					t.Errorf("read %s: %q, %v, want %q", key, got, err, value)
 				}
 				done.Add(2)
@@ -80,7 +83,7 @@ func TestZoneIsCutOff(t *testing.T) {
 	goesOn := func(what string) {
 		t.Helper()
 		before := done.Load()
-		eventually(t, 20*time.Second, func() error {
+		harness.Eventually(t, 20*time.Second, func() error {
 			if n := done.Load() - before; n < 1000 {
 				return fmt.Errorf("%d operations %s", n, what)
 			}
@@ -89,18 +92,18 @@ func TestZoneIsCutOff(t *testing.T) {
 	}
 	goesOn("with all zones")
 	for _, l := range links["b"] {
-		l.cut()
+		l.Cut()
 	}
 	goesOn("without a zone")
 	for _, l := range links["b"] {
-		l.mend()
+		l.Mend()
 	}
 	goesOn("since the zone is back")
 	stop()
 	workers.Wait()
 
 	// What was missed is delivered. Then a comparison of all replicas finds nothing to repair.
-	eventually(t, 30*time.Second, func() error {
+	harness.Eventually(t, 30*time.Second, func() error {
 		s, err := client.GetStatus(t.Context(), &pb.GetStatusRequest{})
 		for _, n := range s.GetNodes() {
 			if !n.GetReachable() || n.GetHints() > 0 || n.GetOwedRanges() > 0 {
@@ -122,9 +125,10 @@ func TestZoneIsCutOff(t *testing.T) {
 }
 
 func TestZoneWithoutJoinIsReported(t *testing.T) {
-	node := startStorage(t, "storage-1", t.TempDir(), "-zone", "a")
-	eventually(t, startTimeout, func() error {
-		if log := node.output(); !strings.Contains(log, "no effect without -join") {
+	t.Parallel()
+	node := harness.StartStorage(t, "storage-1", t.TempDir(), "-zone", "a")
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if log := node.Output(); !strings.Contains(log, "no effect without -join") {
 			return fmt.Errorf("no warning in the log:\n%s", log)
 		}
 		return nil

@@ -1,10 +1,13 @@
-package e2e
+//go:build soak
+
+package faults
 
 import (
 	"fmt"
 	"sync"
 	"testing"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -12,9 +15,9 @@ import (
 func TestClocksAreSetBack(t *testing.T) {
 	const clients, rounds = 8, 20
 	dir := t.TempDir()
-	for run, program := range []string{buildSkewed(t), binary, binary} {
-		p := startDevProgram(t, program, "-data", dir)
-		c, err := client.Dial(p.grpc, client.Options{})
+	for run, program := range []string{buildSkewed(t), harness.Program(), harness.Program()} {
+		p := harness.StartDevProgram(t, program, "-data", dir)
+		c, err := client.Dial(p.GRPC, client.Options{})
 		must(t, err)
 		var all sync.WaitGroup
 		for w := range clients {
@@ -35,6 +38,6 @@ func TestClocksAreSetBack(t *testing.T) {
 			t.Fatalf("run %d: the counter is %q, %v; want %s", run, got, err, want)
 		}
 		must(t, c.Close())
-		p.kill()
+		p.Kill()
 	}
 }

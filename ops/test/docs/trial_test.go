@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package docs
 
 import (
 	"context"
@@ -10,10 +12,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // The commands in the documentation start a cluster with TLS and tokens.
 func TestDocumentedCluster(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)
@@ -32,17 +37,17 @@ func TestDocumentedCluster(t *testing.T) {
 		t.Fatalf("the documentation has no such commands:\n%s", section)
 	}
 
-	stores := startProduction(t)
+	stores := harness.StartProduction(t)
 	nodes, nodesOps := freePorts(t), freePorts(t)
 	for nodes == nodesOps {
 		nodesOps = freePorts(t)
 	}
 	replace := []string{
-		"postgres://coordinator:PASSWORD@localhost:5432/pairdb_metadata", stores.database,
-		"localhost:6379", stores.redis.Addr(), "700$i", nodes + "$i", "910$i", nodesOps + "$i",
+		"postgres://coordinator:PASSWORD@localhost:5432/pairdb_metadata", stores.Database,
+		"localhost:6379", stores.Redis.Addr(), "700$i", nodes + "$i", "910$i", nodesOps + "$i",
 	}
 	for _, port := range []string{"50051", "50052", "9090", "9091"} {
-		_, free, err := net.SplitHostPort(freeAddress(t))
+		_, free, err := net.SplitHostPort(harness.FreeAddress(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,11 +58,11 @@ func TestDocumentedCluster(t *testing.T) {
 
 	dir := t.TempDir()
 	stdout, log := createFile(t, dir, "stdout"), createFile(t, dir, "log")
-	ctx, cancel := context.WithTimeout(t.Context(), 3*startTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.StartTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, stdout, log // files, which Run does not wait for
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"), "REDIS_PASSWORD="+redisPassword)
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(harness.Program())+":"+os.Getenv("PATH"), "REDIS_PASSWORD="+harness.RedisPassword)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	err = cmd.Run()
 	if cmd.Process != nil {
@@ -84,7 +89,7 @@ func createFile(t *testing.T, dir, name string) *os.File {
 func freePorts(t *testing.T) string {
 	t.Helper()
 	for range 100 {
-		_, port := splitAddress(t, freeAddress(t))
+		_, port := harness.SplitAddress(t, harness.FreeAddress(t))
 		free := true
 		for i := range int32(3) {
 			l, err := net.Listen("tcp", fmt.Sprintf(":%d", port/10*10+i+1))

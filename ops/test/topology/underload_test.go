@@ -1,106 +1,27 @@
-package e2e
+//go:build soak
+
+package topology
 
 import (
-	"flag"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
-
-var topologyKeys = flag.Int("topology.keys", 2000, "keys that tests of topology changes write")
-
-// whole is the number of keys from which the logged figures are meaningful.
-const whole = 50_000
-
-// members returns the ring of these nodes.
-func members(t *testing.T, ids []string) *ring.Ring {
-	t.Helper()
-	nodes := make([]ring.Node, len(ids))
-	for i, id := range ids {
-		nodes[i] = ring.Node{ID: id, VirtualNodes: 150}
-	}
-	r, err := ring.New(1, nodes)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return r
-}
-
-// shares returns the share of all keys that each node stores.
-func shares(r *ring.Ring, rf int) map[string]float64 {
-	parts := map[string]float64{}
-	for _, span := range ring.Ranges(r, rf, r, rf) {
-		for _, n := range span.New {
-			parts[r.Nodes()[n].ID] += span.Share()
-		}
-	}
-	return parts
-}
-
-// moving estimates how many replicas a change copies to new nodes,
-// assuming that keys are spread evenly over the ring.
-func moving(before *ring.Ring, rf int, after *ring.Ring, nextRF int, keys int) (replicas float64) {
-	for _, span := range ring.Ranges(before, rf, after, nextRF) {
-		for _, n := range span.New {
-			id := after.Nodes()[n].ID
-			if !slices.ContainsFunc(span.Old, func(o uint32) bool { return before.Nodes()[o].ID == id }) {
-				replicas += span.Share() * float64(keys)
-			}
-		}
-	}
-	return replicas
-}
-
-// checkShares waits until the number of keys on each node matches its ranges within a
-// tenth, and their sum matches the total.
-func checkShares(t *testing.T, client pb.CoordinatorServiceClient, ids []string, keys, rf int) {
-	t.Helper()
-	want := shares(members(t, ids), rf)
-	worst := 0.0
-	eventually(t, 60*time.Second, func() error {
-		resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
-		if err != nil {
-			return err
-		}
-		if len(resp.GetNodes()) != len(ids) {
-			return fmt.Errorf("%d nodes, want %v", len(resp.GetNodes()), ids)
-		}
-		worst = 0
-		total := int64(0)
-		for _, n := range resp.GetNodes() {
-			if n.GetStatus() != "active" {
-				return fmt.Errorf("node %s is %s", n.GetNodeId(), n.GetStatus())
-			}
-			total += n.GetKeysCount()
-			fair := want[n.GetNodeId()] * float64(keys)
-			worst = max(worst, math.Abs(float64(n.GetKeysCount())-fair)/fair)
-			if worst > 0.1 {
-				return fmt.Errorf("node %s holds %d keys, its ranges give it %.0f", n.GetNodeId(), n.GetKeysCount(), fair)
-			}
-		}
-		if want := int64(keys * rf); total < want || total > want+want/100 {
-			return fmt.Errorf("the nodes hold %d keys together, want %d", total, want)
-		}
-		return nil
-	})
-	t.Logf("%d nodes: none is further than %.1f %% from what its ranges give it", len(ids), 100*worst)
-}
 
 // Nodes are added, removed and killed under load, also the leading coordinator. Nothing
 // is lost. With -topology.keys=100000, the logged figures are meaningful.
 func TestTopologyUnderLoad(t *testing.T) {
 	keys := *topologyKeys
 	dir := t.TempDir()
-	p := startWithSlowLeader(t, keys, func(id, listen, extra string) *process {
-		return startConfiguredAt(t, id, dir, listen, extra)
+	p := startWithSlowLeader(t, keys, func(id, listen, extra string) *harness.Process {
+		return harness.StartConfiguredAt(t, id, dir, listen, extra)
 	})
-	f := startForeground(t, slices.Clone(p.coordinators), keys)
+	f := startForeground(t, slices.Clone(p.Coordinators), keys)
 	began := time.Now()
 	f.fill()
 	t.Logf("%d keys written in %v", keys, time.Since(began).Round(time.Millisecond))
@@ -120,7 +41,7 @@ func TestTopologyUnderLoad(t *testing.T) {
 	sent := func() (n float64) {
 		for i, c := range f.coordinators {
 			if !f.killed[i].Load() {
-				n += metric(t, c, "coordinator_repairs_triggered_total")
+				n += harness.Metric(t, c, "coordinator_repairs_triggered_total")
 			}
 		}
 		return n
@@ -129,7 +50,7 @@ func TestTopologyUnderLoad(t *testing.T) {
 	change := func(what, migration string, nextIDs []string, nextRF int, counts float64) {
 		t.Helper()
 		began := time.Now()
-		m := awaitMigration(t, client(), migration, "completed")
+		m := harness.AwaitMigration(t, client(), migration, "completed")
 		took := time.Since(began)
 		f.now("between")
 		moved := sent() - counts // replicas, without those of a killed coordinator
@@ -149,14 +70,14 @@ func TestTopologyUnderLoad(t *testing.T) {
 		checkShares(t, client(), ids, keys+sampledKeys, rf)
 		f.readAll(max(1, keys/10_000))
 	}
-	add := func(id string) (*process, string) {
+	add := func(id string) (*harness.Process, string) {
 		t.Helper()
-		s := startStorage(t, id, t.TempDir(), "-sync=false")
-		out, errs, code := p.coordinators[0].command("node", "add", "-plan", id, s.grpc)
+		s := harness.StartStorage(t, id, t.TempDir(), "-sync=false")
+		out, errs, code := p.Coordinators[0].Command("node", "add", "-plan", id, s.GRPC)
 		if code != 0 || !strings.Contains(out, "would be copied") {
 			t.Errorf("plan: exit %d, %q, %q", code, out, errs)
 		}
-		host, port := splitAddress(t, s.grpc)
+		host, port := harness.SplitAddress(t, s.GRPC)
 		f.now("add " + id)
 		a, err := client().AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: port})
 		if err != nil || a.GetMigrationId() == "" {
@@ -170,12 +91,12 @@ func TestTopologyUnderLoad(t *testing.T) {
 	awaitCopying(t, client(), migration)
 	f.kill(0)
 	killed, sentBySurvivor := time.Now(), sent()
-	awaitMigration(t, client(), migration, "in_progress")
-	awaitLead(t, p.coordinators[1])
+	harness.AwaitMigration(t, client(), migration, "in_progress")
+	awaitLead(t, p.Coordinators[1])
 	t.Logf("another coordinator leads %v after the leader was killed", time.Since(killed).Round(time.Millisecond))
 	change("add storage-4", migration, append(slices.Clone(ids), "storage-4"), 3, sentBySurvivor)
-	p.restart[0]()
-	f.back(0, p.coordinators[0])
+	p.Restart[0]()
+	f.back(0, p.Coordinators[0])
 
 	counts := sent()
 	fifth, migration := add("storage-5")
@@ -193,9 +114,9 @@ func TestTopologyUnderLoad(t *testing.T) {
 		change(what, r.GetMigrationId(), without, 3, counts)
 	}
 	remove("remove storage-1", "storage-1", false)
-	p.storage[0].kill()
+	p.Storage[0].Kill()
 	f.now("storage-5 dies")
-	fifth.kill()
+	fifth.Kill()
 	time.Sleep(rest)
 	remove("give up storage-5", "storage-5", true)
 
@@ -212,9 +133,9 @@ func TestTopologyUnderLoad(t *testing.T) {
 			t.Errorf("tenant: %v, %v", g, err)
 		}
 	}
-	eventually(t, time.Minute, func() error {
-		if f.sampled.short() {
-			return fmt.Errorf("fewer than %d operations on sampled keys", minOperations)
+	harness.Eventually(t, time.Minute, func() error {
+		if f.sampled.Short() {
+			return fmt.Errorf("fewer than %d operations on sampled keys", harness.MinOperations)
 		}
 		return nil
 	})
@@ -228,8 +149,8 @@ func TestTopologyUnderLoad(t *testing.T) {
 	if f.inHand > foregroundWorkers {
 		t.Errorf("%d operations failed with the coordinator that was killed", f.inHand)
 	}
-	f.sampled.check(t)
-	out, _, code := f.coordinators[0].command("keys", "-prefix", "bulk-")
+	f.sampled.Check(t)
+	out, _, code := f.coordinators[0].Command("keys", "-prefix", "bulk-")
 	if n := strings.Count(out, "\n"); code != 0 || n != keys {
 		t.Errorf("keys lists %d, want %d", n, keys)
 	}

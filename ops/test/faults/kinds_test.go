@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package faults
 
 import (
 	"bytes"
@@ -15,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // fault is one way in which a server can be disturbed.
@@ -25,6 +28,8 @@ type fault struct {
 	serving bool
 	// orderly means that a coordinator completes the operations in flight.
 	orderly bool
+	// rebuilds means that the fault needs another build of the program, which takes minutes.
+	rebuilds bool
 	// lacks returns what the machine lacks for the fault. It may be nil.
 	lacks func(t *testing.T) error
 	// strike disturbs the server, calls hold, and then restores the server.
@@ -46,7 +51,7 @@ var allFaults = []fault{
 	{name: "cut", roles: anyServer, strike: cutLink},
 	{name: "slow", roles: anyServer, serving: true, strike: slowLink},
 	{name: "full", roles: []role{roleStorage}, lacks: mountDisks, strike: fillDisk},
-	{name: "clock", roles: anyProcess, orderly: true, strike: shiftClock},
+	{name: "clock", roles: anyProcess, orderly: true, rebuilds: true, strike: shiftClock},
 	{name: "descriptors", roles: anyProcess, orderly: true, strike: exhaustDescriptors},
 	{name: "old-disk", roles: []role{roleStorage}, strike: restoreOldDisk},
 }
@@ -59,9 +64,9 @@ func crash(s *server, hold func()) {
 }
 
 func suspend(s *server, hold func()) {
-	s.process.cmd.Process.Signal(syscall.SIGSTOP)
+	s.process.Cmd.Process.Signal(syscall.SIGSTOP)
 	hold()
-	s.process.cmd.Process.Signal(syscall.SIGCONT)
+	s.process.Cmd.Process.Signal(syscall.SIGCONT)
 }
 
 // restartQuickly restarts the server three times, each time as soon as it is up.
@@ -72,15 +77,15 @@ func restartQuickly(s *server, _ func()) {
 }
 
 func cutLink(s *server, hold func()) {
-	s.link.cut()
+	s.link.Cut()
 	hold()
-	s.link.mend()
+	s.link.Mend()
 }
 
 func slowLink(s *server, hold func()) {
-	s.link.slow(20 * time.Millisecond)
+	s.link.Slow(20 * time.Millisecond)
 	hold()
-	s.link.slow(0)
+	s.link.Slow(0)
 }
 
 // diskBytes is the size of a storage node's disk, most of which stays empty.
@@ -113,7 +118,7 @@ func fillDisk(s *server, hold func()) {
 	resize := func(bytes uint64) error {
 		return runTool("mount", "-o", fmt.Sprintf("remount,size=%d", bytes), disk)
 	}
-	eventually(s.t, 10*time.Second, func() error { // it fails if more has been written since
+	harness.Eventually(s.t, 10*time.Second, func() error { // it fails if more has been written since
 		var usage syscall.Statfs_t
 		must(s.t, syscall.Statfs(disk, &usage))
 		return resize((usage.Blocks-usage.Bfree)*uint64(usage.Bsize) + 1<<20)
@@ -138,7 +143,7 @@ func shiftClock(s *server, hold func()) {
 // program asks the kernel for the time, so no library can change its clock.
 func buildSkewed(t *testing.T) (program string) {
 	t.Helper()
-	program = binary + "-skewed"
+	program = harness.Program() + "-skewed"
 	if _, err := os.Stat(program); err == nil {
 		return program
 	}
@@ -157,7 +162,7 @@ func buildSkewed(t *testing.T) (program string) {
 	must(t, err)
 	must(t, os.WriteFile(changed, []byte(before+now+"\tsec += 2 * 60 * 60\n"+after), 0o600))
 	must(t, os.WriteFile(overlay, replace, 0o600))
-	must(t, build(program, "-overlay", overlay))
+	must(t, harness.Build(program, "-overlay", overlay))
 	return program
 }
 
@@ -165,9 +170,9 @@ func buildSkewed(t *testing.T) (program string) {
 // connections than that.
 func exhaustDescriptors(s *server, hold func()) {
 	const allowed = 128
-	s.restart("/bin/sh", "-c", fmt.Sprintf(`ulimit -n %d; exec "$0" "$@"`, allowed), binary)
+	s.restart("/bin/sh", "-c", fmt.Sprintf(`ulimit -n %d; exec "$0" "$@"`, allowed), harness.Program())
 	for range 2 * allowed {
-		if conn, err := net.DialTimeout("tcp", s.process.grpc, time.Second); err == nil {
+		if conn, err := net.DialTimeout("tcp", s.process.GRPC, time.Second); err == nil {
 			defer conn.Close()
 		}
 	}
@@ -182,7 +187,7 @@ func restoreOldDisk(s *server, hold func()) {
 	defer s.bed.rebuilding.Unlock()
 	before := s.await(func(coord.NodeDescription) error { return nil })
 	old := s.t.TempDir()
-	s.process.terminate()
+	s.process.Terminate()
 	must(s.t, os.CopyFS(old, os.DirFS(s.dir)))
 	s.start()
 	s.await(func(now coord.NodeDescription) error {
@@ -207,8 +212,8 @@ func restoreOldDisk(s *server, hold func()) {
 // await waits until the description of a storage node passes the check.
 func (s *server) await(check func(coord.NodeDescription) error) (d coord.NodeDescription) {
 	s.t.Helper()
-	eventually(s.t, 2*time.Minute, func() (err error) {
-		if d, err = s.process.describe(); err == nil {
+	harness.Eventually(s.t, 2*time.Minute, func() (err error) {
+		if d, err = s.process.Describe(); err == nil {
 			err = check(d)
 		}
 		return err

@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package faults
 
 import (
 	"context"
@@ -15,13 +17,14 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 	"google.golang.org/grpc/codes"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
 var (
-	faultsFor   = flag.Duration("faults.for", 10*time.Second, "how long TestFaults starts rounds, of a minute or, if it is shorter, this time")
+	faultsFor   = flag.Duration("faults.for", 20*time.Second, "how long TestFaults starts rounds, of a minute or, if it is shorter, this time")
 	faultsSeed  = flag.Uint64("faults.seed", 1, "the seed of the first round of TestFaults; each further round adds one")
-	faultsNames = flag.String("faults", "", "comma-separated faults of TestFaults; default: all for which the machine has what they need")
+	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; default: those except "clock"`)
 )
 
 const (
@@ -53,8 +56,8 @@ func TestFaults(t *testing.T) {
 			defer cancel()
 			go func() { // on a slow machine, a short round lasts until it is evidence
 				defer cancel()
-				for pause(ctx, *faultsFor); ctx.Err() == nil && r.seen.short(); {
-					pause(ctx, time.Second)
+				for harness.Pause(ctx, *faultsFor); ctx.Err() == nil && r.seen.Short(); {
+					harness.Pause(ctx, time.Second)
 				}
 			}()
 			defer r.watch()()
@@ -74,11 +77,15 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// chooseFaults returns the named faults, or all that the machine allows if there are no names.
+// chooseFaults returns the named faults. For "all", it returns those that the machine allows.
+// Without names, it also omits those that need another build of the program.
 func chooseFaults(t *testing.T, names string) (chosen []fault) {
 	t.Helper()
-	if names == "" {
+	if names == "" || names == "all" {
 		for _, f := range allFaults {
+			if f.rebuilds && names == "" {
+				continue
+			}
 			if f.lacks != nil {
 				if err := f.lacks(t); err != nil {
 					t.Logf("WITHOUT THE FAULT %q: %v", f.name, err)

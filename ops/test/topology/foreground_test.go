@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package topology
 
 import (
 	"context"
@@ -13,8 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/anishathalye/porcupine"
-
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -32,11 +33,11 @@ const (
 // all coordinators that are running.
 type foreground struct {
 	t            *testing.T
-	coordinators []*process
+	coordinators []*harness.Process
 	clients      []pb.CoordinatorServiceClient
 	killed       []atomic.Bool // coordinators whose requests in flight may fail
 	keys         []numbered
-	sampled      *history
+	sampled      *harness.History
 	value        func(number int32) []byte
 
 	stop    context.CancelFunc
@@ -68,16 +69,16 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-func startForeground(t *testing.T, coordinators []*process, keys int) *foreground {
+func startForeground(t *testing.T, coordinators []*harness.Process, keys int) *foreground {
 	t.Helper()
 	f := &foreground{
 		t: t, coordinators: coordinators, killed: make([]atomic.Bool, len(coordinators)), keys: make([]numbered, keys),
-		sampled: &history{operations: map[string][]porcupine.Operation{}, observed: map[string]bool{}, began: time.Now()},
+		sampled: harness.NewHistory(),
 		took:    map[string][]time.Duration{},
 		value:   func(n int32) []byte { return []byte(bulkValue(n)) },
 	}
 	for _, c := range coordinators {
-		f.clients = append(f.clients, c.dial())
+		f.clients = append(f.clients, c.Dial())
 	}
 	return f
 }
@@ -85,7 +86,7 @@ func startForeground(t *testing.T, coordinators []*process, keys int) *foregroun
 // each calls do for every step'th key, many in parallel, with a pipelined client.
 func (f *foreground) each(step int, do func(c *client.Client, i int) error) {
 	f.t.Helper()
-	c, err := client.Dial(f.coordinators[f.living(0)].grpc, client.Options{MaxAttempts: 1})
+	c, err := client.Dial(f.coordinators[f.living(0)].GRPC, client.Options{MaxAttempts: 1})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -167,7 +168,7 @@ func (f *foreground) run() {
 		f.workers.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				f.one(rng, w, n)
-				pause(ctx, time.Duration(rng.IntN(4_000))*time.Microsecond)
+				harness.Pause(ctx, time.Duration(rng.IntN(4_000))*time.Microsecond)
 			}
 		})
 	}
@@ -194,14 +195,14 @@ func (f *foreground) living(i int) int {
 // kill kills a coordinator. Its requests in flight may fail.
 func (f *foreground) kill(i int) {
 	f.killed[i].Store(true)
-	f.coordinators[i].kill()
+	f.coordinators[i].Kill()
 }
 
 // back records that a coordinator is running again, once the load can reach it.
-func (f *foreground) back(i int, p *process) {
+func (f *foreground) back(i int, p *harness.Process) {
 	f.t.Helper()
-	eventually(f.t, startTimeout, func() error {
-		_, err := read(f.t, f.clients[i], bulkKey(0), "quorum")
+	harness.Eventually(f.t, harness.StartTimeout, func() error {
+		_, err := harness.Read(f.t, f.clients[i], bulkKey(0), "quorum")
 		return err
 	})
 	f.coordinators[i] = p
@@ -222,14 +223,14 @@ func (f *foreground) one(rng *rand.Rand, w, n int) {
 			return
 		}
 		number := f.keys[i].issued.Add(1)
-		if err = write(f.t, c, bulkKey(i), bulkValue(number), "quorum"); err == nil {
+		if err = harness.Write(f.t, c, bulkKey(i), bulkValue(number), "quorum"); err == nil {
 			f.keys[i].acknowledged.Store(number)
 		}
 	default:
 		i := rng.IntN(len(f.keys))
 		acknowledged := f.keys[i].acknowledged.Load()
 		var value string
-		if value, err = read(f.t, c, bulkKey(i), "quorum"); err == nil {
+		if value, err = harness.Read(f.t, c, bulkKey(i), "quorum"); err == nil {
 			if wrong := f.plausible(i, acknowledged, value); wrong != nil {
 				f.t.Errorf("%s: %v", bulkKey(i), wrong)
 			}
@@ -241,7 +242,7 @@ func (f *foreground) one(rng *rand.Rand, w, n int) {
 	switch {
 	case err == nil:
 		f.took[f.during] = append(f.took[f.during], took)
-	case f.killed[at].Load() && reasonOf(err) == "":
+	case f.killed[at].Load() && harness.ReasonOf(err) == "":
 		f.inHand++
 	default:
 		f.failed++
@@ -256,28 +257,28 @@ func (f *foreground) sample(rng *rand.Rand, c pb.CoordinatorServiceClient, w, n 
 	key := fmt.Sprint("sample-", rng.IntN(sampledKeys))
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	in, out := register{}, register{}
+	in, out := harness.Register{}, harness.Register{}
 	var err error
 	call := time.Now()
 	switch kind := rng.IntN(10); {
 	case kind < 4:
-		in = register{write: true, value: fmt.Sprintf("%d-%d", w, n)}
-		_, err = c.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: key, Value: []byte(in.value), Consistency: "quorum"})
+		in = harness.Register{Write: true, Value: fmt.Sprintf("%d-%d", w, n)}
+		_, err = c.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: key, Value: []byte(in.Value), Consistency: "quorum"})
 	case kind < 5:
-		in = register{write: true}
+		in = harness.Register{Write: true}
 		_, err = c.DeleteKeyValue(ctx, &pb.DeleteKeyValueRequest{TenantId: "default", Key: key, Consistency: "quorum"})
 	default:
-		out.value, err = read(f.t, c, key, "quorum")
-		if reasonOf(err) == "KEY_NOT_FOUND" {
+		out.Value, err = harness.Read(f.t, c, key, "quorum")
+		if harness.ReasonOf(err) == "KEY_NOT_FOUND" {
 			err = nil
 		}
 	}
-	_, outcome := infoOf(err)
+	_, outcome := harness.InfoOf(err)
 	switch {
 	case err == nil:
-		f.sampled.add(w, key, in, call, time.Since(f.sampled.began).Nanoseconds(), out)
-	case in.write && outcome != "not_applied":
-		f.sampled.add(w, key, in, call, open, out)
+		f.sampled.Add(w, key, in, call, time.Since(f.sampled.Began).Nanoseconds(), out)
+	case in.Write && outcome != "not_applied":
+		f.sampled.Add(w, key, in, call, harness.InDoubt, out)
 	}
 	return err
 }
@@ -298,17 +299,4 @@ func (f *foreground) percentile(during string, p int) (took time.Duration, of in
 		return 0, 0
 	}
 	return all[len(all)*p/100], len(all)
-}
-
-// metric returns the value of a metric without labels.
-func metric(t *testing.T, p *process, name string) float64 {
-	t.Helper()
-	_, page := httpGet(t, "http://"+p.ops+"/metrics")
-	_, rest, found := strings.Cut(page, "\n"+name+" ")
-	text, _, _ := strings.Cut(rest, "\n")
-	v, err := strconv.ParseFloat(text, 64)
-	if !found || err != nil {
-		t.Fatalf("metric %s of %s is %q, %v", name, p.ops, text, err)
-	}
-	return v
 }

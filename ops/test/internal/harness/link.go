@@ -1,4 +1,4 @@
-package e2e
+package harness
 
 import (
 	"net"
@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// link is a TCP proxy in front of a server. It keeps its address when the server
+// Link is a TCP proxy in front of a server. It keeps its address when the server
 // returns at another one, and can break connections or delay what they carry.
-type link struct {
-	address  string
+type Link struct {
+	Address  string
 	listener net.Listener
 
 	mu      sync.Mutex
@@ -20,13 +20,14 @@ type link struct {
 	clients map[net.Conn]bool
 }
 
-func startLink(t *testing.T) *link {
+// StartLink starts a link that leads nowhere until LeadTo is called.
+func StartLink(t *testing.T) *Link {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &link{address: listener.Addr().String(), listener: listener, clients: map[net.Conn]bool{}}
+	l := &Link{Address: listener.Addr().String(), listener: listener, clients: map[net.Conn]bool{}}
 	var forwarding sync.WaitGroup
 	forwarding.Go(func() {
 		for {
@@ -39,14 +40,14 @@ func startLink(t *testing.T) *link {
 	})
 	t.Cleanup(func() {
 		listener.Close()
-		l.cut()
+		l.Cut()
 		forwarding.Wait()
 	})
 	return l
 }
 
 // forward connects a client with the server until either of them closes.
-func (l *link) forward(client net.Conn) {
+func (l *Link) forward(client net.Conn) {
 	defer client.Close()
 	l.mu.Lock()
 	address, refuses := l.server, l.refuses
@@ -73,7 +74,7 @@ func (l *link) forward(client net.Conn) {
 	back.Wait()
 }
 
-func (l *link) copy(to, from net.Conn) {
+func (l *Link) copy(to, from net.Conn) {
 	defer to.Close()
 	defer from.Close()
 	buffer := make([]byte, 32<<10)
@@ -89,15 +90,15 @@ func (l *link) copy(to, from net.Conn) {
 	}
 }
 
-// leadTo sets the server of new connections.
-func (l *link) leadTo(server string) {
+// LeadTo sets the server of new connections.
+func (l *Link) LeadTo(server string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.server = server
 }
 
-// cut breaks all connections and refuses new ones until mend is called.
-func (l *link) cut() {
+// Cut breaks all connections and refuses new ones until Mend is called.
+func (l *Link) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refuses = true
@@ -106,13 +107,15 @@ func (l *link) cut() {
 	}
 }
 
-func (l *link) mend() {
+// Mend accepts connections again.
+func (l *Link) Mend() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refuses = false
 }
 
-func (l *link) slow(delay time.Duration) {
+// Slow delays each piece that is forwarded.
+func (l *Link) Slow(delay time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.delay = delay

@@ -1,8 +1,7 @@
-package e2e
+package harness
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"sort"
@@ -14,89 +13,95 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// register is an operation on a register for porcupine. Values are unique, so the
+// Register is an operation on a register for porcupine. Values are unique, so the
 // empty one can represent an absent key.
-type register struct {
-	write bool   // a delete if value is empty
-	value string // written, or read
+type Register struct {
+	Write bool   // a delete if value is empty
+	Value string // written, or read
 	// A conditional write takes effect only if the register has the expected value.
-	conditional bool
-	expected    string
-	applied     bool // in the output of a conditional write: it has taken effect
+	Conditional bool
+	Expected    string
+	Applied     bool // in the output of a conditional write: it has taken effect
 }
 
 var registerModel = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
-		switch in := input.(register); {
-		case in.conditional && state.(string) != in.expected:
-			return !output.(register).applied, state // one that is in doubt may have no effect
-		case in.write:
-			return true, in.value
+		switch in := input.(Register); {
+		case in.Conditional && state.(string) != in.Expected:
+			return !output.(Register).Applied, state // one that is in doubt may have no effect
+		case in.Write:
+			return true, in.Value
 		}
-		return output.(register).value == state.(string), state
+		return output.(Register).Value == state.(string), state
 	},
 	DescribeOperation: func(input, output any) string {
-		if in := input.(register); in.write {
-			return fmt.Sprintf("write %q", in.value)
+		if in := input.(Register); in.Write {
+			return fmt.Sprintf("write %q", in.Value)
 		}
-		return fmt.Sprintf("read %q", output.(register).value)
+		return fmt.Sprintf("read %q", output.(Register).Value)
 	},
 }
 
-// history holds the operations of all clients by key.
-type history struct {
+// History holds the operations of all clients by key.
+type History struct {
 	mu         sync.Mutex
-	operations map[string][]porcupine.Operation
+	Operations map[string][]porcupine.Operation
 	observed   map[string]bool // values that some read returned
-	began      time.Time
+	Began      time.Time
 	inDoubt    int
 }
 
-// open is the end of an operation that may take effect at any later time.
-const open = int64(1) << 62
+// NewHistory returns an empty history that begins now. It is safe for concurrent use.
+func NewHistory() *History {
+	return &History{Operations: map[string][]porcupine.Operation{}, observed: map[string]bool{}, Began: time.Now()}
+}
 
-func (h *history) add(client int, key string, in register, call time.Time, returned int64, out register) {
+// InDoubt is the end of an operation that may take effect at any later time.
+const InDoubt = int64(1) << 62
+
+// Add records an operation. It returned that many nanoseconds after Began, or is InDoubt.
+func (h *History) Add(client int, key string, in Register, call time.Time, returned int64, out Register) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.operations[key] = append(h.operations[key], porcupine.Operation{
-		ClientId: client, Input: in, Call: call.Sub(h.began).Nanoseconds(), Output: out, Return: returned,
+	h.Operations[key] = append(h.Operations[key], porcupine.Operation{
+		ClientId: client, Input: in, Call: call.Sub(h.Began).Nanoseconds(), Output: out, Return: returned,
 	})
-	if !in.write {
-		h.observed[out.value] = true
+	if !in.Write {
+		h.observed[out.Value] = true
 	}
-	if out.applied {
-		h.observed[in.expected] = true
+	if out.Applied {
+		h.observed[in.Expected] = true
 	}
-	if returned == open {
+	if returned == InDoubt {
 		h.inDoubt++
 	}
 }
 
-// minOperations is the size of the shortest history that is evidence.
-const minOperations = 1000
+// MinOperations is the size of the shortest history that is evidence.
+const MinOperations = 1000
 
-// short reports whether too few operations have ended for a check.
-func (h *history) short() bool {
+// Short reports whether too few operations have ended for a check.
+func (h *History) Short() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	ended := -h.inDoubt
-	for _, operations := range h.operations {
+	for _, operations := range h.Operations {
 		ended += len(operations)
 	}
-	return ended < minOperations
+	return ended < MinOperations
 }
 
-// check verifies each key with porcupine. Writes in doubt that were never read
+// Check verifies each key with porcupine. Writes in doubt that were never read
 // are omitted. They may have taken effect after all other operations, so they
 // cannot change the result, but only the effort.
-func (h *history) check(t *testing.T) {
+func (h *History) Check(t *testing.T) {
 	t.Helper()
 	total := 0
-	for key, operations := range h.operations {
+	for key, operations := range h.Operations {
 		var kept []porcupine.Operation
 		for _, op := range operations {
-			if in := op.Input.(register); op.Return == open && in.value != "" && !h.observed[in.value] {
+			if in := op.Input.(Register); op.Return == InDoubt && in.Value != "" && !h.observed[in.Value] {
 				continue
 			}
 			kept = append(kept, op)
@@ -109,8 +114,8 @@ func (h *history) check(t *testing.T) {
 			t.Errorf("the history of %s could not be decided: %d operations", key, len(kept))
 		}
 	}
-	t.Logf("%d operations on %d keys, %d writes in doubt", total, len(h.operations), h.inDoubt)
-	if total < minOperations {
+	t.Logf("%d operations on %d keys, %d writes in doubt", total, len(h.Operations), h.inDoubt)
+	if total < MinOperations {
 		t.Errorf("only %d operations: the run says nothing", total)
 	}
 }
@@ -124,8 +129,8 @@ func firstViolation(operations []porcupine.Operation) string {
 			switch {
 			case op.Return <= end:
 				seen = append(seen, op)
-			case op.Call <= end && op.Input.(register).write: // it may have taken effect
-				op.Return, op.Output = open, register{}
+			case op.Call <= end && op.Input.(Register).Write: // it may have taken effect
+				op.Return, op.Output = InDoubt, Register{}
 				seen = append(seen, op)
 			}
 		}
@@ -142,18 +147,9 @@ func firstViolation(operations []porcupine.Operation) string {
 		fmt.Fprintf(&text, "client %d, %v to %v: %+v, %+v\n", op.ClientId, time.Duration(op.Call), time.Duration(op.Return), op.Input, op.Output)
 	}
 	for _, op := range operations {
-		if op.Return == open {
+		if op.Return == InDoubt {
 			fmt.Fprintf(&text, "client %d, from %v, in doubt: %+v\n", op.ClientId, time.Duration(op.Call), op.Input)
 		}
 	}
 	return text.String()
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }

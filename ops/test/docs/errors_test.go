@@ -1,4 +1,4 @@
-package e2e
+package docs
 
 import (
 	"bytes"
@@ -12,39 +12,41 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // All errors of the documented table that a test can provoke in a running process,
 // under both names of the service.
 func TestErrorTable(t *testing.T) {
-	c := startCluster(t, "")
-	conn, err := grpc.NewClient(c.grpc, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	t.Parallel()
+	c := harness.StartCluster(t, "")
+	conn, err := grpc.NewClient(c.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(32<<20)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	client := c.dial()
-	if err := write(t, client, "k", "v", "all"); err != nil {
+	client := c.Dial()
+	if err := harness.Write(t, client, "k", "v", "all"); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "k", Value: []byte("v"), IdempotencyKey: "once"}); err != nil {
 		t.Fatal(err)
 	}
-	spare := startStorage(t, "storage-9", t.TempDir())
-	host, port := splitAddress(t, spare.grpc)
+	spare := harness.StartStorage(t, "storage-9", t.TempDir())
+	host, port := harness.SplitAddress(t, spare.GRPC)
 	// A finished migration.
 	resized, err := client.UpdateReplicationFactor(t.Context(), &pb.UpdateReplicationFactorRequest{TenantId: "default", NewReplicationFactor: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
 	done := resized.GetMigrationId()
-	awaitMigration(t, client, done, "completed")
+	harness.AwaitMigration(t, client, done, "completed")
 	if resized, err = client.UpdateReplicationFactor(t.Context(), &pb.UpdateReplicationFactorRequest{TenantId: "default", NewReplicationFactor: 3}); err != nil {
 		t.Fatal(err)
 	}
-	awaitMigration(t, client, resized.GetMigrationId(), "completed")
+	harness.AwaitMigration(t, client, resized.GetMigrationId(), "completed")
 	w := func(change func(*pb.WriteKeyValueRequest)) *pb.WriteKeyValueRequest {
 		req := &pb.WriteKeyValueRequest{TenantId: "default", Key: "k", Value: []byte("v")}
 		change(req)
@@ -95,7 +97,7 @@ func TestErrorTable(t *testing.T) {
 		t.Helper()
 		for _, service := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
 			err := conn.Invoke(context.WithoutCancel(t.Context()), "/"+service+"/"+method, request, new(pb.WriteKeyValueResponse))
-			gotReason, gotOutcome := infoOf(err)
+			gotReason, gotOutcome := harness.InfoOf(err)
 			if status.Code(err) != code || gotReason != reason || gotOutcome != outcome || !strings.Contains(strings.ToLower(status.Convert(err).Message()), strings.ToLower(word)) {
 				t.Errorf("%s: %v, reason %q, outcome %q; want %v, %q, %q, and the word %q", service, err, gotReason, gotOutcome, code, reason, outcome, word)
 			}
@@ -104,8 +106,8 @@ func TestErrorTable(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) { check(t, r.method, r.request, r.code, r.reason, r.outcome, r.word) })
 	}
-	c.storage[0].kill()
-	c.storage[1].kill()
+	c.Storage[0].Kill()
+	c.Storage[1].Kill()
 	t.Run("no quorum, write", func(t *testing.T) {
 		check(t, "WriteKeyValue", w(func(*pb.WriteKeyValueRequest) {}), codes.Unavailable, "QUORUM_NOT_REACHED", notApplied, "storage-1")
 	})

@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package docs
 
 import (
 	"bytes"
@@ -16,6 +18,8 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // defaultAddress is where examples expect a coordinator. Tests replace it.
@@ -65,6 +69,7 @@ func runIn(dir, name string, args ...string) error {
 
 // The examples for other languages work, also with TLS and a token.
 func TestClientsPage(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile(filepath.FromSlash("../../docs/clients.md"))
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +82,7 @@ func TestClientsPage(t *testing.T) {
 		t.Fatalf("%d texts that the examples print, want 1", len(blocks["text"]))
 	}
 	want := blocks["text"][0]
-	plain := startDev(t)
+	plain := harness.StartDev(t)
 	secure, ca, bearer := startSecure(t)
 	for _, l := range languages {
 		t.Run(l.name, func(t *testing.T) {
@@ -86,9 +91,9 @@ func TestClientsPage(t *testing.T) {
 				t.Fatalf("%d code blocks, want a program with the line %q and what replaces it", len(code), l.plain)
 			}
 			dir := t.TempDir()
-			copyFile(t, "../../../rpc/coordinatorpb/coordinator.proto", filepath.Join(dir, "coordinator.proto"))
-			copyFile(t, ca, filepath.Join(dir, "ca.pem"))
-			copyFile(t, bearer, filepath.Join(dir, "token"))
+			harness.CopyFile(t, "../../../rpc/coordinatorpb/coordinator.proto", filepath.Join(dir, "coordinator.proto"))
+			harness.CopyFile(t, ca, filepath.Join(dir, "ca.pem"))
+			harness.CopyFile(t, bearer, filepath.Join(dir, "token"))
 			interpreter, err := l.prepare(dir)
 			if err != nil {
 				if os.Getenv("CI") == "true" {
@@ -97,7 +102,7 @@ func TestClientsPage(t *testing.T) {
 				t.Skipf("NOT CHECKED: this needs %s: %v", l.needs, err)
 			}
 			for address, program := range map[string]string{
-				plain.grpc: code[0], secure.grpc: strings.Replace(code[0], l.plain, code[1], 1),
+				plain.GRPC: code[0], secure.GRPC: strings.Replace(code[0], l.plain, code[1], 1),
 			} {
 				program = strings.ReplaceAll(program, defaultAddress, address)
 				if err := os.WriteFile(filepath.Join(dir, l.script), []byte(program), 0o600); err != nil {
@@ -123,9 +128,9 @@ func expect(t *testing.T, cmd *exec.Cmd, want, program string) {
 
 // startSecure starts a coordinator that requires TLS and tokens. It returns files with the
 // authority and with a token for the tenant "default".
-func startSecure(t *testing.T) (c *process, ca, bearer string) {
+func startSecure(t *testing.T) (c *harness.Process, ca, bearer string) {
 	t.Helper()
-	cert, dir := makeCerts(t), t.TempDir()
+	cert, dir := harness.MakeCerts(t), t.TempDir()
 	const secret = "0123456789abcdef0123456789abcdef"
 	made := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{
 		"tenant_id": "default", "roles": "admin", "exp": time.Now().Add(time.Hour).Unix(),
@@ -141,7 +146,7 @@ func startSecure(t *testing.T) (c *process, ca, bearer string) {
 			t.Fatal(err)
 		}
 	}
-	c = startConfiguredAt(t, "coordinator-1", t.TempDir(), "127.0.0.1:0", fmt.Sprintf(`
+	c = harness.StartConfiguredAt(t, "coordinator-1", t.TempDir(), "127.0.0.1:0", fmt.Sprintf(`
 storage { embedded = 3 }
 auth {
   jwt {
@@ -157,7 +162,7 @@ auth {
     key_file  = %q
   }
 `, cert("server"), cert("server-key")))
-	if out, stderr, code := c.command("tenant", "create", "default", "-ca", cert("ca"), "-token-file", bearer); code != 0 {
+	if out, stderr, code := c.Command("tenant", "create", "default", "-ca", cert("ca"), "-token-file", bearer); code != 0 {
 		t.Fatalf("create a tenant: exit %d\n%s%s", code, out, stderr)
 	}
 	return c, cert("ca"), bearer
@@ -165,6 +170,7 @@ auth {
 
 // The first example of the Go client works with "coordinator -dev" when it is copied.
 func TestFirstGoExample(t *testing.T) {
+	t.Parallel()
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, filepath.FromSlash("../../../rpc/client/example_test.go"), nil, parser.ParseComments)
 	if err != nil {
@@ -186,7 +192,7 @@ func TestFirstGoExample(t *testing.T) {
 	if !strings.Contains(program.String(), `client.Dial("`+defaultAddress+`"`) {
 		t.Errorf("the example does not use the default address:\n%s", &program)
 	}
-	text := strings.ReplaceAll(program.String(), defaultAddress, startDev(t).grpc)
+	text := strings.ReplaceAll(program.String(), defaultAddress, harness.StartDev(t).GRPC)
 	path := filepath.Join(t.TempDir(), "main.go")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,6 @@
-package e2e
+//go:build ci || soak
+
+package faults
 
 import (
 	"context"
@@ -14,10 +16,10 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/anishathalye/porcupine"
 	"github.com/bsm/redislock"
 	driver "github.com/redis/go-redis/v9"
 
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -35,7 +37,7 @@ type round struct {
 	*testbed
 	seed   uint64
 	faults []fault
-	seen   *history
+	seen   *harness.History
 
 	watches []*faultWatch
 
@@ -75,7 +77,7 @@ type failure struct {
 
 func newRound(b *testbed, faults []fault, seed uint64) *round {
 	return &round{testbed: b, seed: seed, faults: faults, once: map[string]string{},
-		seen: &history{operations: map[string][]porcupine.Operation{}, observed: map[string]bool{}, began: time.Now()}}
+		seen: harness.NewHistory()}
 }
 
 // run disturbs servers under load until ctx ends, and then restores them.
@@ -98,7 +100,7 @@ func (r *round) disturb(ctx context.Context, rng *rand.Rand) {
 		s := candidates[rng.IntN(len(candidates))]
 		lasts, rest := time.Duration(rng.IntN(1500))*time.Millisecond, time.Duration(rng.IntN(1000))*time.Millisecond
 		r.strike(ctx, f, s, lasts)
-		pause(ctx, rest)
+		harness.Pause(ctx, rest)
 	}
 }
 
@@ -113,7 +115,7 @@ func (r *round) strike(ctx context.Context, f fault, s *server, lasts time.Durat
 	r.mu.Lock()
 	r.outages = append(r.outages, o)
 	r.mu.Unlock()
-	f.strike(s, func() { pause(ctx, lasts) })
+	f.strike(s, func() { harness.Pause(ctx, lasts) })
 	r.mu.Lock()
 	o.to = time.Now()
 	r.mu.Unlock()
@@ -169,7 +171,7 @@ func (r *round) use(ctx context.Context, id int) {
 				r.mu.Unlock()
 			}
 		}
-		pause(ctx, time.Duration(rng.IntN(10))*time.Millisecond)
+		harness.Pause(ctx, time.Duration(rng.IntN(10))*time.Millisecond)
 	}
 }
 
@@ -181,18 +183,18 @@ func (r *round) change(id int, key, value string) {
 	}
 	began := time.Now()
 	_, err = r.client.Write(context.Background(), client.WriteRequest{Key: key, Value: []byte(value), IfAbsent: found.Version == "", IfVersion: found.Version})
-	in := register{write: true, value: value, conditional: true, expected: string(found.Value)}
-	now := time.Since(r.seen.began).Nanoseconds()
+	in := harness.Register{Write: true, Value: value, Conditional: true, Expected: string(found.Value)}
+	now := time.Since(r.seen.Began).Nanoseconds()
 	failed := (*client.Error)(nil)
 	switch {
 	case err == nil:
-		r.seen.add(id, key, in, began, now, register{applied: true})
+		r.seen.Add(id, key, in, began, now, harness.Register{Applied: true})
 	case errors.Is(err, client.ErrConditionNotMet) && errors.As(err, &failed):
-		r.seen.add(id, key, register{}, began, now, register{value: string(failed.Current.Value)})
+		r.seen.Add(id, key, harness.Register{}, began, now, harness.Register{Value: string(failed.Current.Value)})
 		err = nil
 	default:
-		if _, outcome := infoOf(err); outcome != string(client.NotApplied) {
-			r.seen.add(id, key, in, began, open, register{})
+		if _, outcome := harness.InfoOf(err); outcome != string(client.NotApplied) {
+			r.seen.Add(id, key, in, began, harness.InDoubt, harness.Register{})
 		}
 	}
 	r.count(failure{from: began, write: true, err: err})
@@ -206,7 +208,7 @@ func (r *round) increment(idempotencyKey string) {
 	defer r.mu.Unlock()
 	if err == nil {
 		r.counted++
-	} else if _, outcome := infoOf(err); outcome != string(client.NotApplied) {
+	} else if _, outcome := harness.InfoOf(err); outcome != string(client.NotApplied) {
 		r.uncertain++
 	}
 }
@@ -231,7 +233,7 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 			r.t.Errorf("two clients hold the lease, with the fencing tokens %d and %d", last.Token(), lease.Token())
 		}
 	}
-	pause(ctx, time.Duration(rng.IntN(2000))*time.Millisecond)
+	harness.Pause(ctx, time.Duration(rng.IntN(2000))*time.Millisecond)
 	lease.Release()
 }
 
@@ -255,7 +257,7 @@ func (r *round) lock(ctx context.Context, rng *rand.Rand) {
 	}
 	r.locked = began.Add(lockTime)
 	r.mu.Unlock()
-	pause(ctx, time.Duration(rng.IntN(1500))*time.Millisecond)
+	harness.Pause(ctx, time.Duration(rng.IntN(1500))*time.Millisecond)
 	r.mu.Lock()
 	if time.Until(r.locked) > 0 && r.locked.Equal(began.Add(lockTime)) {
 		r.locked = time.Time{}
@@ -271,7 +273,7 @@ func (r *round) read(id int, key string) error {
 		err = nil
 	}
 	if err == nil {
-		r.seen.add(id, key, register{}, began, time.Since(r.seen.began).Nanoseconds(), register{value: string(value)})
+		r.seen.Add(id, key, harness.Register{}, began, time.Since(r.seen.Began).Nanoseconds(), harness.Register{Value: string(value)})
 	}
 	r.count(failure{from: began, err: err})
 	return err
@@ -280,11 +282,11 @@ func (r *round) read(id int, key string) error {
 func (r *round) write(id int, req client.WriteRequest) (client.WriteResult, error) {
 	began := time.Now()
 	result, err := r.client.Write(context.Background(), req)
-	in := register{write: true, value: string(req.Value)}
+	in := harness.Register{Write: true, Value: string(req.Value)}
 	if err == nil {
-		r.seen.add(id, req.Key, in, began, time.Since(r.seen.began).Nanoseconds(), register{})
-	} else if _, outcome := infoOf(err); outcome != string(client.NotApplied) {
-		r.seen.add(id, req.Key, in, began, open, register{})
+		r.seen.Add(id, req.Key, in, began, time.Since(r.seen.Began).Nanoseconds(), harness.Register{})
+	} else if _, outcome := harness.InfoOf(err); outcome != string(client.NotApplied) {
+		r.seen.Add(id, req.Key, in, began, harness.InDoubt, harness.Register{})
 	}
 	r.count(failure{from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
 	return result, err
@@ -321,7 +323,7 @@ func (r *round) excused(f failure) bool {
 		case roleCoordinator:
 			// Without an idempotency key, a write that a coordinator had received when it
 			// died cannot be repeated.
-			if _, outcome := infoOf(f.err); f.write && !f.keyed && !o.fault.orderly && outcome != string(client.NotApplied) {
+			if _, outcome := harness.InfoOf(f.err); f.write && !f.keyed && !o.fault.orderly && outcome != string(client.NotApplied) {
 				return true
 			}
 		}
@@ -353,20 +355,20 @@ func (r *round) judge() {
 	for _, s := range r.servers {
 		s.mustRun()
 	}
-	keys, values := slices.Sorted(maps.Keys(r.seen.operations)), map[string]string{}
+	keys, values := slices.Sorted(maps.Keys(r.seen.Operations)), map[string]string{}
 	for _, key := range keys {
-		eventually(r.t, startTimeout, func() error { return r.read(faultClients, key) })
-		operations := r.seen.operations[key]
-		last := operations[len(operations)-1].Output.(register).value
+		harness.Eventually(r.t, harness.StartTimeout, func() error { return r.read(faultClients, key) })
+		operations := r.seen.Operations[key]
+		last := operations[len(operations)-1].Output.(harness.Register).Value
 		values[key] = last
 		if want, ok := r.once[key]; ok && last != want {
 			r.t.Errorf("%s holds %q: the acknowledged write of %q is lost", key, last, want)
 		}
 	}
-	r.seen.check(r.t)
+	r.seen.Check(r.t)
 	if r.counted > 0 {
 		var value []byte
-		eventually(r.t, startTimeout, func() (err error) {
+		harness.Eventually(r.t, harness.StartTimeout, func() (err error) {
 			value, err = r.client.Get(context.Background(), sumKey)
 			return err
 		})
@@ -375,9 +377,9 @@ func (r *round) judge() {
 		}
 	}
 	for _, w := range r.watches {
-		eventually(r.t, time.Minute, func() error { return w.knows(values, r.client) })
+		harness.Eventually(r.t, time.Minute, func() error { return w.knows(values, r.client) })
 	}
-	eventually(r.t, time.Minute, func() error { return r.pair().converged(keys...) })
+	harness.Eventually(r.t, time.Minute, func() error { return r.pair().Converged(keys...) })
 }
 
 // tally adds up rounds.

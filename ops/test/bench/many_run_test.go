@@ -1,0 +1,36 @@
+//go:build ci || soak
+
+package main
+
+import (
+	"math"
+	"strings"
+	"testing"
+)
+
+func TestMany(t *testing.T) {
+	o, err := parseMany([]string{"-tenants", "3", "-keys", "300", "-length", "100ms", "-idle", "100ms"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.dir = t.TempDir()
+	if o.binaries[0].path, err = compile(t.Context(), o.dir); err != nil {
+		t.Fatal(err)
+	}
+	figures, err := o.measure(t.Context(), 4)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range figures {
+		if math.IsNaN(f.value) || f.value < 0 {
+			t.Errorf("%s: %v", f.name, f.value)
+		}
+		if f.name == "add a node: examined keys" && f.value < 100 {
+			t.Errorf("the new node got a part of %v keys", f.value)
+		}
+	}
+	var table strings.Builder
+	if err := printFigures(&table, []int{4, 8}, [][]figure{figures, figures}); err != nil || !strings.Contains(table.String(), "1.00") {
+		t.Errorf("%v\n%s", err, &table)
+	}
+}

@@ -1,0 +1,212 @@
+package harness
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// StartTimeout limits how long a process may take to start on a machine that
+// also runs other builds and tests.
+const StartTimeout = 20 * time.Second
+
+// shownOnFailure limits how much of each process's log a failed test prints, in bytes.
+const shownOnFailure = 4 << 10
+
+// Process is a running coordinator or storage node.
+type Process struct {
+	T     *testing.T
+	Cmd   *exec.Cmd
+	GRPC  string
+	Ops   string // HOST:PORT
+	Redis string // likewise; empty: Redis clients cannot connect
+	HTTP  string // likewise
+	Dir   string
+	Done  chan struct{}
+	Err   error // exit error, valid after Done is closed
+
+	mu  sync.Mutex
+	log bytes.Buffer
+}
+
+// Write appends to the log of the process.
+func (p *Process) Write(b []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.log.Write(b)
+}
+
+// Output returns what the process has printed so far.
+func (p *Process) Output() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.log.String()
+}
+
+// Start runs the binary. The function up gets the lines of its standard output and log,
+// until it returns true.
+func Start(t *testing.T, up func(p *Process, line string) bool, args ...string) *Process {
+	t.Helper()
+	return StartProgram(t, Program(), up, args...)
+}
+
+// StartProgram is like Start, with another build of the binary.
+func StartProgram(t *testing.T, program string, up func(p *Process, line string) bool, args ...string) *Process {
+	t.Helper()
+	p := &Process{T: t, Cmd: exec.Command(program, args...), Done: make(chan struct{})}
+	// A process that is killed leaves its temporary files behind. Main removes them.
+	p.Cmd.Env = append(os.Environ(), "TMPDIR="+filepath.Dir(binary))
+	lines, w := io.Pipe()
+	p.Cmd.Stdout = io.MultiWriter(w, p)
+	p.Cmd.Stderr = io.MultiWriter(w, p)
+	if err := p.Cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		p.Err = p.Cmd.Wait()
+		w.Close()
+		close(p.Done)
+	}()
+	t.Cleanup(func() {
+		p.kill()
+		if t.Failed() {
+			log := p.Output()
+			t.Logf("the end of what %v printed:\n%s", args, log[max(0, len(log)-shownOnFailure):])
+		}
+	})
+	ready := make(chan struct{})
+	go func() {
+		isUp := false
+		for scan := bufio.NewScanner(lines); scan.Scan(); {
+			if !isUp && up(p, scan.Text()) {
+				isUp = true
+				close(ready)
+			}
+		}
+		io.Copy(io.Discard, lines)
+	}()
+	select {
+	case <-ready:
+	case <-p.Done:
+		t.Fatalf("%v ended early: %v\n%s", args, p.Err, p.Output())
+	case <-time.After(StartTimeout):
+		t.Fatalf("%v is not up after %v\n%s", args, StartTimeout, p.Output())
+	}
+	return p
+}
+
+// Kill ends the process with SIGKILL. Its address stays reserved for a restart.
+func (p *Process) Kill() {
+	p.kill()
+	reserve(p.T, p.GRPC)
+}
+
+func (p *Process) kill() {
+	p.Cmd.Process.Signal(syscall.SIGCONT)
+	p.Cmd.Process.Kill()
+	<-p.Done
+}
+
+// Terminate asks the process to end and returns its exit code.
+func (p *Process) Terminate() int {
+	p.T.Helper()
+	p.Cmd.Process.Signal(syscall.SIGTERM)
+	select {
+	case <-p.Done:
+	case <-time.After(StartTimeout):
+		p.T.Fatalf("still running %v after SIGTERM\n%s", StartTimeout, p.Output())
+	}
+	reserve(p.T, p.GRPC)
+	return p.Cmd.ProcessState.ExitCode()
+}
+
+// Dial returns a client of a coordinator.
+func (p *Process) Dial() pb.CoordinatorServiceClient {
+	p.T.Helper()
+	conn, err := grpc.NewClient(p.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(32<<20)))
+	if err != nil {
+		p.T.Fatal(err)
+	}
+	p.T.Cleanup(func() { conn.Close() })
+	return pb.NewCoordinatorServiceClient(conn)
+}
+
+// Command runs a client command and returns what it printed and its exit code.
+func (p *Process) Command(args ...string) (stdout, stderr string, code int) {
+	flags := slices.Index(args, "--") // ends them
+	if flags < 0 {
+		flags = len(args)
+	}
+	return RunCommand(p.T, nil, slices.Insert(slices.Clone(args), flags, "-addr", p.GRPC)...)
+}
+
+// RunCommand runs the program, and returns what it printed and its exit code.
+func RunCommand(t *testing.T, stdin io.Reader, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	var out, errs bytes.Buffer
+	cmd := exec.Command(Program(), args...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
+	if err := cmd.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {
+		t.Fatal(err)
+	}
+	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+}
+
+// Logged returns a check for Eventually: the process has printed the text.
+func (p *Process) Logged(text string) func() error {
+	return func() error {
+		if !strings.Contains(p.Output(), text) {
+			return fmt.Errorf("the log does not hold %q:\n%s", text, p.Output())
+		}
+		return nil
+	}
+}
+
+// HTTPAddress returns the URL at which a coordinator in dev mode serves the HTTP API.
+func (p *Process) HTTPAddress() string {
+	p.T.Helper()
+	var address string
+	Eventually(p.T, StartTimeout, func() error {
+		for line := range strings.Lines(p.Output()) {
+			if rest, ok := strings.CutPrefix(line, "http "); ok {
+				address = strings.TrimSpace(rest)
+				return nil
+			}
+		}
+		return errors.New("no address of the HTTP API is printed")
+	})
+	return address
+}
+
+// RedisAddress returns where a coordinator in dev mode serves Redis clients.
+func (p *Process) RedisAddress() string {
+	p.T.Helper()
+	var address string
+	Eventually(p.T, StartTimeout, func() error {
+		for line := range strings.Lines(p.Output()) {
+			if rest, ok := strings.CutPrefix(line, "redis "); ok {
+				address = strings.TrimSpace(rest)
+				return nil
+			}
+		}
+		return errors.New("no address for Redis clients is printed")
+	})
+	return address
+}

@@ -1,0 +1,158 @@
+//go:build soak
+
+package topology
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// Deleted keys do not come back with a node that missed their deletion,
+// and their tombstones are finally removed from all disks. So are values
+// that have expired.
+func TestTombstonesAreForgotten(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, `
+idempotency "badger" {
+  ttl = "2s"
+}
+consistency {
+  write_timeout = "1s"
+  read_timeout  = "1s"
+}
+`+strings.Replace(harness.QuickMaintenance, "repair_interval", "hint_lifetime = \"2s\"\n  repair_interval", 1))
+	api := c.Dial()
+	keys := *topologyKeys
+	f := startForeground(t, []*harness.Process{c.Process}, keys)
+	f.value = func(n int32) []byte { return append([]byte(bulkValue(n)), randomBytes(1<<10)...) }
+	f.fill()
+	const brief = 500
+	for i := range brief {
+		if _, err := api.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: fmt.Sprint("brief-", i), Value: []byte("v"), TtlSeconds: 2}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	full := diskUsed(c)
+	c.Storage[1].Kill()
+	f.each(1, func(c *client.Client, i int) error {
+		_, err := c.Write(t.Context(), client.WriteRequest{Key: bulkKey(i), Delete: true, Level: client.Quorum})
+		return err
+	})
+	for i := range brief {
+		harness.Eventually(t, 5*time.Second, func() error {
+			if _, err := harness.Read(t, api, fmt.Sprint("brief-", i), "quorum"); harness.ReasonOf(err) != "KEY_NOT_FOUND" {
+				return fmt.Errorf("brief-%d after its time: %w", i, err)
+			}
+			return nil
+		})
+	}
+	c.Restart(1)
+	began := time.Now()
+	harness.Eventually(t, 4*time.Minute, func() error {
+		l, err := api.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
+		if err != nil {
+			return err
+		}
+		for _, n := range l.GetNodes() {
+			if n.GetKeysCount() > 1 { // startCluster writes one key
+				return fmt.Errorf("node %s holds %d keys", n.GetNodeId(), n.GetKeysCount())
+			}
+		}
+		return nil
+	})
+	t.Logf("%d deleted keys and %d expired ones were forgotten %v after the node was back", keys, brief, time.Since(began).Round(time.Millisecond))
+	f.each(1, func(c *client.Client, i int) error {
+		if _, err := c.Read(t.Context(), client.ReadRequest{Key: bulkKey(i), Level: client.All}); !errors.Is(err, client.ErrKeyNotFound) {
+			return fmt.Errorf("came back: %w", err)
+		}
+		return nil
+	})
+	if keys < whole {
+		return // the stores still have all of it in memory
+	}
+	// The disk space is freed without further writes.
+	began = time.Now()
+	harness.Eventually(t, 2*time.Minute, func() error {
+		if now := diskUsed(c); now > full/4 {
+			return fmt.Errorf("%d MiB are used, %d MiB were before the deletion", now>>20, full>>20)
+		}
+		return nil
+	})
+	t.Logf("%d MiB of disks were used before the deletion, %d MiB are, %v after the last was forgotten", full>>20, diskUsed(c)>>20, time.Since(began).Round(time.Second))
+}
+
+// diskUsed returns the disk space that the storage nodes use, in bytes.
+func diskUsed(c *harness.Cluster) (bytes int64) {
+	c.T.Helper()
+	for _, s := range c.Storage {
+		err := filepath.WalkDir(s.Dir, func(path string, _ fs.DirEntry, err error) error {
+			var st syscall.Stat_t
+			if err == nil {
+				err = syscall.Lstat(path, &st)
+			}
+			if errors.Is(err, fs.ErrNotExist) {
+				return nil // it was just replaced
+			}
+			bytes += 512 * st.Blocks
+			return err
+		})
+		if err != nil {
+			c.T.Fatal(err)
+		}
+	}
+	return bytes
+}
+
+// A deleted tenant is gone immediately and its data soon after. A new tenant with the
+// same ID does not see its data.
+func TestDeletedTenantsDataIsRemoved(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.QuickMaintenance)
+	client := c.Dial()
+	const keys = 500
+	for i := range keys {
+		if err := harness.Write(t, client, fmt.Sprint("key-", i), "v", "all"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := client.DeleteTenant(t.Context(), &pb.DeleteTenantRequest{TenantId: "default"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := harness.Read(t, client, "key-1", "quorum"); harness.ReasonOf(err) != "TENANT_NOT_FOUND" {
+		t.Errorf("a key of a deleted tenant: %v", err)
+	}
+	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "default"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := harness.Read(t, client, "key-1", "quorum"); harness.ReasonOf(err) != "KEY_NOT_FOUND" {
+		t.Errorf("a key of the tenant before: %v", err)
+	}
+	if err := harness.Write(t, client, "key-1", "mine", "all"); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, 30*time.Second, func() error {
+		l, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
+		if err != nil {
+			return err
+		}
+		for _, n := range l.GetNodes() {
+			if n.GetKeysCount() != 1 {
+				return fmt.Errorf("node %s holds %d keys", n.GetNodeId(), n.GetKeysCount())
+			}
+		}
+		return nil
+	})
+	if v, err := harness.Read(t, client, "key-1", "all"); err != nil || v != "mine" {
+		t.Errorf("the key of the new tenant: %q, %v", v, err)
+	}
+}
