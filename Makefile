@@ -2,15 +2,23 @@
 # module proxy.
 
 GO ?= go
+# Every other setting would compile all dependencies once more.
 export CGO_ENABLED = 0
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 BUF         = github.com/bufbuild/buf/cmd/buf@v1.75.0
 
-FUZZTIME ?= 30s
+# `make lint` runs vet. The tests that start processes share the program of `make build`.
+TEST    = $(GO) test -vet=off
+PROCESS = PAIRDB_TEST_PROGRAM="$(CURDIR)/coordinator" $(TEST)
+SIM     = ./coord/internal/sim
+CLUSTER = ./ops/test/cluster
+DOCS    = ./ops/test/docs
 
-.PHONY: build release dev test race lint vuln golden proto fuzz sim faults planted mutants overload hostile scale bench many image clean
+.PHONY: build release dev test test-ci test-soak test-docs soak race lint vuln golden proto fuzz sim cluster faults \
+	planted mutants overload hostile scale bench many image clean
 
 build: ## one static binary, ./coordinator
 	$(GO) build -buildvcs=true -trimpath -o coordinator .
@@ -35,53 +43,101 @@ image: build ## the container image; without Docker, set BUILDER=buildah
 dev: build ## a whole cluster in one process, on your machine
 	./coordinator -dev
 
-test: ## every test
-	$(GO) test -timeout 20m ./...
+# ops/docs/testing.md describes the tiers. A file belongs to a higher tier if it starts with
+# "//go:build ci || soak" or "//go:build soak". $(call tier,TAG) runs only the tests of
+# such files, one package at a time, because most of them start several processes.
+tier_files = $(filter-out $(DOCS)/%,$(shell grep -rlE --include='*_test.go' '^//go:build $(1)( |$$)' .))
+tier_tests = $(shell sed -n 's/^func \(Test[A-Za-z0-9_]*\).t .*/\1/p' $(call tier_files,$(1)) | paste -sd '|' -)
+tier       = $(PROCESS) -tags $(1) -p 1 -parallel $(PARALLEL) -timeout 30m -run '^($(call tier_tests,$(1)))$$' \
+	$(sort $(dir $(call tier_files,$(1))))
+PARALLEL  ?= 3
 
-race: ## tests with the race detector, except ops/test/e2e; needs a C compiler
-	CGO_ENABLED=1 $(GO) test -race $$($(GO) list ./... | grep -v /ops/test/e2e)
+test: build ## the quick tier: unit, conformance, simulator and cluster tests, and a few process tests
+	$(PROCESS) -timeout 20m ./...
 
-lint: ## formatting, vet, staticcheck, imports
+test-docs: build ## the links, tables and examples of the documentation
+	$(PROCESS) -tags ci $(DOCS)
+
+test-ci: build ## the tests that CI adds: the other process tests, outages of stores, and 20 s of faults
+	@$(call tier,ci)
+
+test-soak: build ## the process tests that are too slow for CI
+	@$(call tier,soak)
+
+# Each step that passes leaves a stamp, so an interrupted soak continues with the next one.
+STAMPS = .soak/$(VERSION)
+SOAK   = test-soak sim $(addprefix cluster-,$(shell seq 1 100 2000)) planted fuzz scale hostile \
+	$(addprefix faults-,$(shell seq 1 100 600)) race
+
+soak: ## the slowest tier, for hours; can be resumed
+	@$(MAKE) -j1 $(addprefix $(STAMPS)/,$(SOAK))
+
+$(STAMPS)/%:
+	$(MAKE) $(or $(soak_$(firstword $(subst -, ,$*))),$*)
+	@mkdir -p $(@D) && touch $@
+
+soak_cluster = cluster RUNS=100 SEED=$(lastword $(subst -, ,$*))
+soak_faults  = faults FOR=10m FAULTS=all SEED=$(lastword $(subst -, ,$*))
+soak_fuzz    = fuzz FUZZTIME=2m FUZZSTAMPS=$(STAMPS)/fuzzed
+soak_race    = race RACE=./...
+
+RACE ?= ./coord/... ./rpc/... ./backends/pebble
+
+race: build ## the quick tests of the packages RACE, with the race detector; needs a C compiler
+	CGO_ENABLED=1 $(PROCESS) -race -timeout 30m $(RACE)
+
+lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
-	$(GO) vet ./...
-	$(GO) vet -tags overload,mutant ./coord/... ./ops/guard
-	$(GO) run $(STATICCHECK) ./...
+	$(GO) vet -tags soak,overload ./...
+	$(GO) vet -tags mutant ./coord/... $(CLUSTER)
+	$(GO) run $(STATICCHECK) -tags soak ./...
 
 vuln: ## known vulnerabilities in dependencies; needs the network
 	$(GO) run $(GOVULNCHECK) ./...
 
 golden: ## rewrite the expected output of the scenarios; review the diff as code
-	$(GO) test ./coord/engine -run TestScenarios -rewrite
+	$(TEST) $(SIM) -run TestScenarios -rewrite
 
 proto: ## regenerate the code from rpc/*pb/*.proto
 	cd rpc && $(GO) run $(BUF) generate
 
-fuzz: ## all fuzz targets, each for FUZZTIME; FUZZRESULTS=file stores results and continues from them
-	$(GO) run ./ops/fuzz -for $(FUZZTIME) $(if $(FUZZRESULTS),-results $(abspath $(FUZZRESULTS)))
+FUZZTIME ?= 30s
+
+fuzz: ## all fuzz targets, each for FUZZTIME; FUZZSTAMPS=directory omits those that passed in an earlier run
+	@grep -rEo --include='*_test.go' '^func Fuzz[A-Za-z0-9_]*' . | sed 's|/[^/]*:func | |' | sort | \
+	while read -r package target; do \
+		$(if $(FUZZSTAMPS),stamp="$(FUZZSTAMPS)/$$package/$$target"; test -d "$$stamp" && continue;) \
+		echo "$$package $$target"; \
+		$(TEST) $$package -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) </dev/null || exit 1; \
+		$(if $(FUZZSTAMPS),mkdir -p "$$stamp";) \
+	done
 
 sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (in 500s); can be resumed
-	$(GO) test ./coord/engine -run 'TestSimulation$$' -v -timeout 0 \
+	$(TEST) $(SIM) -run 'TestSimulation$$' -v -timeout 0 \
 		$(if $(SEED),-sim.seed=$(SEED),-sim.runs=$(or $(RUNS),100000) -sim.results=$(CURDIR)/sim-results.tsv)
 
-faults: ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... the kinds
-	$(GO) test ./ops/test/e2e -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
+cluster: ## the real engine in virtual time with random faults; RUNS=n sets the number of runs, SEED=n the first seed
+	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults -cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
+
+faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds
+	$(PROCESS) -tags ci ./ops/test/faults -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
-planted: ## show that the simulator finds planted bugs
-	$(GO) test -tags mutant -run TestPlantedBugs -timeout 30m ./coord/engine
+planted: ## show that the simulator and cluster runs find planted bugs
+	$(TEST) -tags mutant -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER)
 
-mutants: ## the same, with more checks; keeps the seeds that find them in testdata
-	$(GO) test -tags mutant -v -run 'TestPlantedBugs|TestDirections|TestHistoriesFindBugs' -timeout 1h ./coord/engine -sim.record
+mutants: ## the same for the simulator, with more checks; keeps the seeds that find them in testdata
+	$(TEST) -tags mutant -v -run 'TestPlantedBugs|TestDirections|TestHistoriesFindBugs' -timeout 1h $(SIM) -sim.record
 
 overload: ## ten times the possible load, and a noisy tenant; needs an idle machine
-	$(GO) test -tags overload -run TestOverloadAndFairness -v -timeout 0 ./ops/guard
+	$(TEST) -tags overload -run TestOverloadAndFairness -v -timeout 0 ./ops/process
 
 hostile: ## hostile clients, at full size
-	$(GO) test -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders|TestAnswersThatNobodyReads' -v ./rpc/api \
+	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders|TestAnswersThatNobodyReads' -v ./rpc/api \
 		-hostile.connections=10000 -hostile.resets=500000 -hostile.streams=1000
 
-scale: ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes
-	$(GO) test ./ops/test/e2e -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
+scale: build ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes
+	$(PROCESS) -tags soak ./ops/test/topology -parallel 1 -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
 		-run 'TestTopologyUnderLoad|TestReplacedDiskIsRebuilt|TestReplicasConverge|TestEqualReplicas|TestTombstonesAreForgotten'
 
 bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another build, BENCH=-h lists all flags
