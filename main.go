@@ -10,7 +10,6 @@ import (
 
 	"github.com/mattn/go-isatty"
 
-	"github.com/pairdb/coordinator/ops/build"
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/process"
@@ -24,7 +23,7 @@ func main() {
 
 	env := cli.Env{
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, IsTerminal: isTerminal,
-		Version: build.Version(), Commit: build.Commit(),
+		Version: process.Version(), Commit: process.Commit(),
 		Coordinator: func(ctx context.Context, source config.Source) error {
 			return process.RunCoordinator(ctx, source, os.Stdout, os.Stderr)
 		},

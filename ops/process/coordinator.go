@@ -12,10 +12,7 @@ import (
 	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
-	"github.com/pairdb/coordinator/ops/build"
 	"github.com/pairdb/coordinator/ops/config"
-	"github.com/pairdb/coordinator/ops/guard"
-	"github.com/pairdb/coordinator/ops/httpd"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
@@ -30,7 +27,7 @@ type coordinator struct {
 	cfg                *config.Config
 	clients, operators net.Addr // where it listens
 	dev                bool
-	guard              *guard.Guard
+	guard              *guard
 	metrics            *metrics.Set
 	requests           *requestLog
 	console            *console.Console
@@ -78,15 +75,15 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 		return err
 	}
 	c.clients, c.operators = clients.Addr(), operators.Addr()
-	if c.guard, err = guard.Open(c.cfg, c.reloads()); err != nil {
+	if c.guard, err = openGuard(c.cfg, c.reloads()); err != nil {
 		return err
 	}
 	c.protect(c.guard)
-	c.metrics = metrics.New(build.Version(), build.Commit())
+	c.metrics = metrics.New(Version(), Commit())
 	c.measureHealth(&c.metrics.Page, "coordinator")
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
 	c.console = console.New(console.Options{
-		Version: build.Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent,
+		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent,
 		Stores: products(c.cfg), TenantLimits: coord.TenantLimits(c.cfg.Limits.Tenant), TraceMessage: api.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev, Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
 	})
@@ -113,7 +110,7 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 		return err
 	}
 	server.Ready()
-	where := []any{"node_id", c.stores.Identity.Writer.ID, "grpc", clients.Addr().String(), "ops", operators.Addr().String(), "version", build.Version()}
+	where := []any{"node_id", c.stores.Identity.Writer.ID, "grpc", clients.Addr().String(), "ops", operators.Addr().String(), "version", Version()}
 	if others.redis != nil {
 		where = append(where, "redis", others.redis.Addr().String())
 	}
@@ -155,8 +152,8 @@ func (c *coordinator) authorizeOperator() func(*http.Request) error {
 	return authorize
 }
 
-func (c *coordinator) opsOptions() httpd.Options {
-	o := httpd.Options{
+func (c *coordinator) opsOptions() opsOptions {
+	o := opsOptions{
 		Title: "PairDB coordinator " + c.cfg.NodeID, Console: c.console, OnShutdown: c.console.Close, PProf: c.cfg.Metrics.PProf,
 	}
 	if !config.IsLoopback(c.cfg.Metrics.Listen) {
@@ -176,7 +173,7 @@ func (c *coordinator) serveClients(l net.Listener) (*api.Server, error) {
 		return nil, err
 	}
 	measureLimits(c.metrics, c.gate.Limiter())
-	o := api.Options{Gate: c.gate, Version: build.Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: c.maxConnections(c.cfg.Server.MaxConnections)}
+	o := api.Options{Gate: c.gate, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: c.maxConnections(c.cfg.Server.MaxConnections)}
 	if c.traces != nil {
 		o.Spans = c.traces.Handler()
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
-	"github.com/pairdb/coordinator/ops/build"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -52,7 +51,7 @@ func (c *coordinator) startEngine(ctx context.Context) error {
 		Hints:            c.stores.Metadata,
 		Connect:          func(n coord.StorageNode) (coord.Replica, error) { return c.nodes.connect(n, remote) },
 		Zone:             c.cfg.Zone,
-		Version:          build.Version(),
+		Version:          Version(),
 		GRPCAddress:      clients,
 		OpsAddress:       operators,
 		DefaultLevel:     c.cfg.Consistency.DefaultLevel,

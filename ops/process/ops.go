@@ -7,8 +7,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/pairdb/coordinator/ops/guard"
-	"github.com/pairdb/coordinator/ops/httpd"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
@@ -21,17 +19,17 @@ const (
 )
 
 // serveOps starts the HTTP server for operators: health, and what o adds.
-func (p *process) serveOps(l net.Listener, o httpd.Options) {
+func (p *process) serveOps(l net.Listener, o opsOptions) {
 	o.Live, o.Ready = p.health.ServeLive, p.health.ServeReady
 	o.ErrorLog = p.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
 	o.MaxConnections = min(maxOperators, p.descriptors.operators)
-	server := httpd.New(o)
+	server := newOpsServer(o)
 	p.serve(func() error { return server.Serve(l) })
 	p.onCloseWithin(opsShutdownTimeout, "ops server", server.Shutdown)
 }
 
 // protect keeps certificates and keys current until the process ends.
-func (p *process) protect(g *guard.Guard) {
+func (p *process) protect(g *guard) {
 	p.onClose("audit log", g.Close)
 	ctx, stop := context.WithCancel(context.Background())
 	wait := g.Watch(ctx, p.reload)
@@ -43,8 +41,8 @@ func (p *process) protect(g *guard.Guard) {
 }
 
 // reloads logs the outcome of reading changed files again.
-func (p *process) reloads() guard.Events {
-	return guard.Events{
+func (p *process) reloads() reloadEvents {
+	return reloadEvents{
 		Loaded: func(what string) { p.log.Info("configuration reloaded", "what", what) },
 		Failed: func(what string, err error) {
 			p.log.Error("configuration not reloaded; the previous one stays in use", "what", what, "error", err)

@@ -6,7 +6,6 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/pairdb/coordinator/ops/build"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/rpc/http"
 	"github.com/pairdb/coordinator/rpc/redis"
@@ -42,7 +41,7 @@ func (c *coordinator) serveOthers(o others) (stop func(context.Context) error, e
 	var stops []func(context.Context) error
 	connections := c.maxConnections(c.cfg.Server.MaxConnections)
 	if o.redis != nil {
-		server, err := redis.New(redis.Options{Gate: c.gate, Version: build.Version(), Secure: c.guard.Redis, MaxConnections: connections})
+		server, err := redis.New(redis.Options{Gate: c.gate, Version: Version(), Secure: c.guard.Redis, MaxConnections: connections})
 		if err != nil {
 			return nil, err
 		}
@@ -52,7 +51,7 @@ func (c *coordinator) serveOthers(o others) (stop func(context.Context) error, e
 	}
 	if o.http != nil {
 		server, err := http.New(http.Options{
-			Gate: c.gate, Version: build.Version(), Secure: c.guard.HTTP, MaxConnections: connections, Live: c.health.ServeLive, Ready: c.health.ServeReady,
+			Gate: c.gate, Version: Version(), Secure: c.guard.HTTP, MaxConnections: connections, Live: c.health.ServeLive, Ready: c.health.ServeReady,
 		})
 		if err != nil {
 			return nil, err

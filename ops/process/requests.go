@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/audit"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
@@ -55,7 +54,7 @@ func isFault(c entry.Code) bool {
 // audit records an administrator's operation in the audit file. Without one, or
 // if it cannot be written, the entry goes to the log.
 func (c *coordinator) audit(a *entry.Admin) {
-	e := audit.Entry{
+	e := logging.AuditEntry{
 		Time: time.Now().UTC(), Subject: a.Subject, KeyID: a.KeyID, Peer: a.Peer,
 		Operation: a.Method.Name, Target: a.Target, Outcome: a.Outcome(), RequestID: a.RequestID(),
 	}

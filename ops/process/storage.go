@@ -5,10 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble"
-	"github.com/pairdb/coordinator/ops/build"
 	"github.com/pairdb/coordinator/ops/cli"
-	"github.com/pairdb/coordinator/ops/guard"
-	"github.com/pairdb/coordinator/ops/httpd"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/storage"
@@ -61,14 +58,14 @@ func (s *storageNode) start(ctx context.Context, env cli.Env) error {
 	if err := s.opts.Join.Check(advertise); err != nil {
 		return err
 	}
-	protection, err := guard.OpenStorage(s.opts.TLS, s.opts.Tracing, s.reloads())
+	protection, err := openStorageGuard(s.opts.TLS, s.opts.Tracing, s.reloads())
 	if err != nil {
 		return err
 	}
 	s.protect(protection)
 
 	page := new(metrics.Page)
-	page.Process(build.Version(), build.Commit())
+	page.Process(Version(), Commit())
 	page.Node(s.opts.ID)
 	s.measureHealth(page, "storage")
 	opsAddress := ""
@@ -78,7 +75,7 @@ func (s *storageNode) start(ctx context.Context, env cli.Env) error {
 			return err
 		}
 		opsAddress = operators.Addr().String()
-		s.serveOps(operators, httpd.Options{
+		s.serveOps(operators, opsOptions{
 			Title: "PairDB storage node " + s.opts.ID, Metrics: page, MetricsPath: "/metrics", PProf: s.opts.PProf,
 		})
 	}
@@ -103,7 +100,7 @@ func (s *storageNode) start(ctx context.Context, env cli.Env) error {
 	s.serve(func() error { return server.Serve(coordinators) })
 	s.health.Opened()
 	s.health.RingLoaded()
-	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "version", build.Version())
+	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "version", Version())
 
 	s.join(ctx, env, advertise)
 	return s.run(ctx, storageShutdownTimeout, func(ctx context.Context) error {

@@ -11,14 +11,13 @@ import (
 	"github.com/pairdb/coordinator/backends/redis"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/ops/config"
-	"github.com/pairdb/coordinator/ops/guard"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // storeOptions are the stores that the configuration names.
-func storeOptions(cfg *config.Config, protection *guard.Guard, state *health.Health, log hclog.Logger) backends.Options {
+func storeOptions(cfg *config.Config, protection *guard, state *health.Health, log hclog.Logger) backends.Options {
 	warn := func(message string) { log.Warn(message, "store", "idempotency") }
 	o := backends.Options{
 		NodeID:  cfg.NodeID,

@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/pairdb/coordinator/ops/build"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
@@ -22,7 +21,7 @@ func (p *process) trace(t *config.Tracing, kind, id string, tls credentials.Tran
 		return nil, nil
 	}
 	o := tracing.Options{
-		Service: "pairdb-" + kind, Instance: id, Version: build.Version(), Endpoint: t.Endpoint, TLS: tls, Headers: map[string]string{},
+		Service: "pairdb-" + kind, Instance: id, Version: Version(), Endpoint: t.Endpoint, TLS: tls, Headers: map[string]string{},
 		Timeout: t.Timeout, QueueSize: t.QueueSize, SampleRatio: t.SampleRatio, Keys: t.RecordKeys,
 		Warn: func(message string, err error) { p.log.Warn(message, "endpoint", t.Endpoint, "error", err) },
 	}

@@ -1,4 +1,4 @@
-// Package logging creates the process's logger.
+// Package logging creates the process's logger, the request log and the audit log.
 package logging
 
 import (

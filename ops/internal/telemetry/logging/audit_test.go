@@ -1,4 +1,4 @@
-package audit
+package logging
 
 import (
 	"bufio"
@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-func entries(t *testing.T, path string) []Entry {
+func entries(t *testing.T, path string) []AuditEntry {
 	t.Helper()
 	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	var all []Entry
+	var all []AuditEntry
 	for scan := bufio.NewScanner(f); scan.Scan(); {
-		var e Entry
+		var e AuditEntry
 		if err := json.Unmarshal(scan.Bytes(), &e); err != nil {
 			t.Fatalf("line %q: %v", scan.Text(), err)
 		}
@@ -29,13 +29,13 @@ func entries(t *testing.T, path string) []Entry {
 	return all
 }
 
-func TestLog(t *testing.T) {
+func TestAuditLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
-	l, err := Open(path)
+	l, err := OpenAudit(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := Entry{Time: time.Unix(1, 5).UTC(), Subject: "line\nbreak", Operation: "DeleteTenant", Target: "a\"b", Outcome: "ok"}
+	want := AuditEntry{Time: time.Unix(1, 5).UTC(), Subject: "line\nbreak", Operation: "DeleteTenant", Target: "a\"b", Outcome: "ok"}
 	var wait sync.WaitGroup
 	for range 100 {
 		wait.Go(func() {
@@ -62,7 +62,7 @@ func TestLog(t *testing.T) {
 		t.Errorf("to a closed log: %v", err)
 	}
 	// Existing entries are kept.
-	if l, err = Open(path); err != nil {
+	if l, err = OpenAudit(path); err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
@@ -83,7 +83,7 @@ func TestLog(t *testing.T) {
 			t.Errorf("mode of %s is %v, %v", file, info.Mode(), err)
 		}
 	}
-	if _, err := Open(filepath.Join(path, "x")); err == nil {
+	if _, err := OpenAudit(filepath.Join(path, "x")); err == nil {
 		t.Error("a path below a file is opened")
 	}
 }

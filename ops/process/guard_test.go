@@ -1,4 +1,4 @@
-package guard
+package process
 
 import (
 	"crypto/ecdsa"
@@ -16,7 +16,7 @@ import (
 // Pages for administrators require an administrator's token.
 func TestAuthorizeAdmin(t *testing.T) {
 	forbidden := errors.New("no")
-	if open := new(Guard).AuthorizeAdmin(forbidden); open != nil {
+	if open := new(guard).AuthorizeAdmin(forbidden); open != nil {
 		t.Error("somebody is asked for a token though nobody needs one")
 	}
 	dir := t.TempDir()
@@ -26,10 +26,10 @@ func TestAuthorizeAdmin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := Open(&config.Config{Auth: &config.Auth{JWT: config.JWT{
+	g, err := openGuard(&config.Config{Auth: &config.Auth{JWT: config.JWT{
 		Issuer: issuer, Audience: audience, TenantClaim: "tenant_id", RolesClaim: "roles",
 		Keys: []config.JWTKey{{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)}},
-	}}}, Events{})
+	}}}, reloadEvents{})
 	if err != nil {
 		t.Fatal(err)
 	}

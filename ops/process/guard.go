@@ -1,23 +1,25 @@
-// Package guard loads the certificates and keys that protect a coordinator or a storage
-// node, as configured. It reloads the files when they change.
-package guard
+package process
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
+	"strings"
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/pairdb/coordinator/ops/audit"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// Guard holds what the configuration asks for. The other fields are nil.
-type Guard struct {
+// guard holds the certificates and keys that protect a process, and reloads them
+// when their files change. Fields that are not configured are nil.
+type guard struct {
 	Clients credentials.TransportCredentials // for connections from clients
 	Storage credentials.TransportCredentials // for connections to storage nodes
 	Redis   func(net.Conn) net.Conn          // secures connections from Redis clients
@@ -29,13 +31,13 @@ type Guard struct {
 	// Tokens verifies bearer tokens.
 	Tokens *auth.Verifier
 	// Audit is the audit log, if it has its own file.
-	Audit *audit.Log
+	Audit *logging.AuditLog
 
 	watcher certs.Watcher
 }
 
-// Open reads the files that cfg names.
-func Open(cfg *config.Config, events Events) (*Guard, error) {
+// openGuard reads the files that cfg names.
+func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 	g := newGuard(events)
 	if t := cfg.Server.TLS; t != nil {
 		c, err := g.server("server.tls", serverFiles(t))
@@ -87,7 +89,7 @@ func Open(cfg *config.Config, events Events) (*Guard, error) {
 		g.Tokens = v
 	}
 	if cfg.Audit.File != "" {
-		l, err := watched(g, "audit", audit.Open, cfg.Audit.File)
+		l, err := watched(g, "audit", logging.OpenAudit, cfg.Audit.File)
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +103,7 @@ func serverFiles(t *config.ServerTLS) certs.Files {
 }
 
 // Close closes the audit log.
-func (g *Guard) Close() error {
+func (g *guard) Close() error {
 	if g.Audit == nil {
 		return nil
 	}
@@ -119,9 +121,9 @@ func verifierOptions(j *config.JWT) auth.Options {
 	return o
 }
 
-// OpenStorage reads the files of a storage node. Traces is nil without
+// openStorageGuard reads the files of a storage node. Traces is nil without
 // tracing.
-func OpenStorage(files certs.Files, traces *config.Tracing, events Events) (*Guard, error) {
+func openStorageGuard(files certs.Files, traces *config.Tracing, events reloadEvents) (*guard, error) {
 	g := newGuard(events)
 	if traces != nil && !traces.Insecure {
 		c, err := g.client("-trace-ca", &traces.TLS)
@@ -141,26 +143,26 @@ func OpenStorage(files certs.Files, traces *config.Tracing, events Events) (*Gua
 	return g, nil
 }
 
-// Events are called after files were reloaded. They may be nil.
-type Events struct {
+// reloadEvents are called after files were reloaded. They may be nil.
+type reloadEvents struct {
 	Loaded func(what string)
 	Failed func(what string, err error) // the previous contents stay in use
 }
 
-func newGuard(e Events) *Guard {
-	return &Guard{watcher: certs.Watcher{Loaded: e.Loaded, Failed: e.Failed}}
+func newGuard(e reloadEvents) *guard {
+	return &guard{watcher: certs.Watcher{Loaded: e.Loaded, Failed: e.Failed}}
 }
 
-func (g *Guard) server(what string, files certs.Files) (*certs.Credentials, error) {
+func (g *guard) server(what string, files certs.Files) (*certs.Credentials, error) {
 	return watched(g, what, certs.NewServer, files)
 }
 
-func (g *Guard) client(what string, t *config.ClientTLS) (*certs.Credentials, error) {
+func (g *guard) client(what string, t *config.ClientTLS) (*certs.Credentials, error) {
 	return watched(g, what, certs.NewClient, certs.Files{Cert: t.CertFile, Key: t.KeyFile, CA: t.CAFile})
 }
 
 // watched opens something, and reloads it when its files change.
-func watched[O any, R certs.Reloader](g *Guard, what string, open func(O) (R, error), options O) (R, error) {
+func watched[O any, R certs.Reloader](g *guard, what string, open func(O) (R, error), options O) (R, error) {
 	r, err := open(options)
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", what, err)
@@ -171,11 +173,36 @@ func watched[O any, R certs.Reloader](g *Guard, what string, open func(O) (R, er
 
 // Watch reloads files when they change, and all files for each value from now,
 // until ctx ends. The returned function waits for that.
-func (g *Guard) Watch(ctx context.Context, now <-chan os.Signal) (wait func()) {
+func (g *guard) Watch(ctx context.Context, now <-chan os.Signal) (wait func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		g.watcher.Run(ctx, now)
 	}()
 	return func() { <-done }
+}
+
+var errNoToken = errors.New("the header Authorization: Bearer TOKEN is required")
+
+// AuthorizeAdmin returns a function that accepts only administrators, by the token
+// of an HTTP request. Its error wraps forbidden if the token is valid but lacks the role.
+// The function is nil if no token is needed.
+func (g *guard) AuthorizeAdmin(forbidden error) func(*http.Request) error {
+	if g.Tokens == nil {
+		return nil
+	}
+	return func(r *http.Request) error {
+		scheme, token, ok := strings.Cut(r.Header.Get("Authorization"), " ")
+		if !ok || !strings.EqualFold(scheme, "bearer") {
+			return errNoToken
+		}
+		p, err := g.Tokens.Verify(token)
+		if err != nil {
+			return err
+		}
+		if !p.Admin() {
+			return fmt.Errorf("%w: the token lacks the role admin", forbidden)
+		}
+		return nil
+	}
 }

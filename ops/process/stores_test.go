@@ -1,4 +1,4 @@
-package guard
+package process
 
 import (
 	"context"
@@ -219,10 +219,10 @@ func TestRedisOverTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	open := func(address string, i identity) (*Guard, *redis.Store) {
+	open := func(address string, i identity) (*guard, *redis.Store) {
 		t.Helper()
 		cfg := configured(t, fmt.Sprintf("metadata \"sqlite\" {}\nidempotency \"redis\" {\n  address = %q\n%s}\n", address, i.block()))
-		g, err := Open(cfg, Events{})
+		g, err := openGuard(cfg, reloadEvents{})
 		if err != nil {
 			t.Fatal(err)
 		}

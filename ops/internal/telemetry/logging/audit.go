@@ -1,5 +1,4 @@
-// Package audit writes the audit log of administrators' operations, one JSON object per line.
-package audit
+package logging
 
 import (
 	"encoding/json"
@@ -10,8 +9,8 @@ import (
 	"time"
 )
 
-// Entry is an operation that has ended or was refused.
-type Entry struct {
+// AuditEntry is an operation that has ended or was refused.
+type AuditEntry struct {
 	Time      time.Time `json:"time"`
 	Subject   string    `json:"subject"`   // of the token; empty without authentication
 	KeyID     string    `json:"key_id"`    // of the key that signed the token
@@ -22,18 +21,19 @@ type Entry struct {
 	RequestID string    `json:"request_id"`
 }
 
-// Log is an audit log in a file. It is safe for concurrent use.
-type Log struct {
+// AuditLog is a file that records administrative operations, one JSON object per
+// line. It is safe for concurrent use.
+type AuditLog struct {
 	path string
 
 	mu   sync.Mutex
 	file *os.File
 }
 
-// Open opens a file for appending. If it does not exist, it is created,
+// OpenAudit opens a file for appending. If it does not exist, it is created,
 // readable only by its owner.
-func Open(path string) (*Log, error) {
-	l := &Log{path: path}
+func OpenAudit(path string) (*AuditLog, error) {
+	l := &AuditLog{path: path}
 	if err := l.Reload(); err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func Open(path string) (*Log, error) {
 }
 
 // Reload opens the file again, so that another program can rotate it.
-func (l *Log) Reload() error {
+func (l *AuditLog) Reload() error {
 	file, err := os.OpenFile(l.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return fmt.Errorf("open audit log: %w", err)
@@ -58,17 +58,17 @@ func (l *Log) Reload() error {
 
 // Paths returns no files to watch, because the file
 // changes with every line. It is reopened only on SIGHUP.
-func (l *Log) Paths() []string { return nil }
+func (l *AuditLog) Paths() []string { return nil }
 
 // Write appends an entry. Unless the machine crashes, it is written completely or not at all.
-func (l *Log) Write(e Entry) error {
+func (l *AuditLog) Write(e AuditEntry) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return write(l.file, e)
+	return writeEntry(l.file, e)
 }
 
-// write calls w.Write once.
-func write(w io.Writer, e Entry) error {
+// writeEntry calls w.Write once.
+func writeEntry(w io.Writer, e AuditEntry) error {
 	line, err := json.Marshal(e)
 	if err == nil {
 		_, err = w.Write(append(line, '\n'))
@@ -80,7 +80,7 @@ func write(w io.Writer, e Entry) error {
 }
 
 // Close closes the file.
-func (l *Log) Close() error {
+func (l *AuditLog) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.file.Close()

@@ -1,12 +1,14 @@
-package httpd
+package process
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,8 +18,8 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
 
-// start runs a server until the test ends, and returns its base URL.
-func start(t *testing.T, o Options) string {
+// startOps runs a server until the test ends, and returns its base URL.
+func startOps(t *testing.T, o opsOptions) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -27,7 +29,7 @@ func start(t *testing.T, o Options) string {
 		h := health.New(nil)
 		o.Live, o.Ready = h.ServeLive, h.ServeReady
 	}
-	s := New(o)
+	s := newOpsServer(o)
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	t.Cleanup(func() {
@@ -45,7 +47,7 @@ func start(t *testing.T, o Options) string {
 	return "http://" + l.Addr().String()
 }
 
-func get(t *testing.T, url string) (status int, body string) {
+func httpGet(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	resp, err := http.Get(url)
 	if err != nil {
@@ -60,7 +62,7 @@ func get(t *testing.T, url string) (status int, body string) {
 }
 
 func TestRoutes(t *testing.T) {
-	base := start(t, Options{Title: "coordinator-1 <dev>", Metrics: &metrics.New("1", "c").Page, MetricsPath: "/m"})
+	base := startOps(t, opsOptions{Title: "coordinator-1 <dev>", Metrics: &metrics.New("1", "c").Page, MetricsPath: "/m"})
 	for _, test := range []struct {
 		path   string
 		status int
@@ -75,7 +77,7 @@ func TestRoutes(t *testing.T) {
 		{"/debug/pprof/", 404, ""},
 		{"/health", 404, ""},
 	} {
-		status, body := get(t, base+test.path)
+		status, body := httpGet(t, base+test.path)
 		if status != test.status || !strings.Contains(body, test.holds) {
 			t.Errorf("%s: %d %.200s, want %d with %s", test.path, status, body, test.status, test.holds)
 		}
@@ -91,14 +93,14 @@ func TestRoutes(t *testing.T) {
 }
 
 func TestProfilesAndNoMetrics(t *testing.T) {
-	base := start(t, Options{PProf: true, MetricsPath: "/metrics"})
-	if status, body := get(t, base+"/debug/pprof/"); status != 200 || !strings.Contains(body, "goroutine") {
+	base := startOps(t, opsOptions{PProf: true, MetricsPath: "/metrics"})
+	if status, body := httpGet(t, base+"/debug/pprof/"); status != 200 || !strings.Contains(body, "goroutine") {
 		t.Errorf("pprof: %d %.200s", status, body)
 	}
-	if status, _ := get(t, base+"/metrics"); status != 404 {
+	if status, _ := httpGet(t, base+"/metrics"); status != 404 {
 		t.Errorf("metrics: %d, want 404 where they are off", status)
 	}
-	if status, body := get(t, base+"/"); status != 200 || strings.Contains(body, "/metrics") {
+	if status, body := httpGet(t, base+"/"); status != 200 || strings.Contains(body, "/metrics") {
 		t.Errorf("index: %d %s", status, body)
 	}
 }
@@ -114,7 +116,7 @@ func TestShutdownWaitsForRequestsAndThenCuts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(Options{Live: slow, Ready: slow})
+	s := newOpsServer(opsOptions{Live: slow, Ready: slow})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	answers := make(chan error, 1)
@@ -156,7 +158,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 		close(entered)
 		<-release
 	}
-	s := New(Options{Live: alive, Ready: slow, MaxConnections: limit})
+	s := newOpsServer(opsOptions{Live: alive, Ready: slow, MaxConnections: limit})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	fresh := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
@@ -197,5 +199,43 @@ func TestConnectionsAreBounded(t *testing.T) {
 	}
 	if err := <-served; err != nil {
 		t.Error(err)
+	}
+}
+
+// The console serves / and /console/. Its streams may be longer than the timeouts
+// of other requests, but end with the server.
+func TestConsoleIsServedAndItsStreamsEnd(t *testing.T) {
+	closed := make(chan struct{})
+	console := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, r.Method+" "+r.URL.Path+"\n")
+		if r.URL.Path == "/console/events" {
+			_ = http.NewResponseController(w).Flush()
+			<-closed
+		}
+	})
+	base := startOps(t, opsOptions{Title: "unused", Console: console, OnShutdown: sync.OnceFunc(func() { close(closed) })})
+	for path, want := range map[string]string{"/": "GET /\n", "/console/app.js": "GET /console/app.js\n", "/health/live": `"alive"`} {
+		if status, body := httpGet(t, base+path); status != 200 || !strings.Contains(body, want) {
+			t.Errorf("%s: %d %q", path, status, body)
+		}
+	}
+	if status, _ := httpGet(t, base+"/other"); status != http.StatusNotFound {
+		t.Errorf("/other: %d", status)
+	}
+	// The stream stays open. The shutdown at the end of the test must end it gracefully.
+	response, err := http.Get(base + "/console/events")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if line, err := bufio.NewReader(response.Body).ReadString('\n'); err != nil || line != "GET /console/events\n" {
+		t.Errorf("%q, %v", line, err)
+	}
+	go func() {
+		_, _ = io.Copy(io.Discard, response.Body)
+		response.Body.Close()
+	}()
+	_, body := httpGet(t, base+"/health/ready")
+	if !strings.Contains(body, "not_ready") {
+		t.Errorf("during an open stream: %s", body)
 	}
 }

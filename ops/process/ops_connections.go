@@ -1,4 +1,4 @@
-package httpd
+package process
 
 import (
 	"net"
@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// connections bounds the open connections of a server. At the limit, a new one takes
+// connectionLimit bounds the open connections of a server. At the limit, a new one takes
 // the place of the one that has been idle for longest, so a health probe is always
 // answered. A new connection is idle until its first request has begun.
-type connections struct {
+type connectionLimit struct {
 	max int
 
 	mu     sync.Mutex
@@ -17,12 +17,12 @@ type connections struct {
 	idle   map[net.Conn]int // the event with which it became idle; 0 while it is active
 }
 
-func newConnections(max int) *connections {
-	return &connections{max: max, idle: map[net.Conn]int{}}
+func newConnectionLimit(max int) *connectionLimit {
+	return &connectionLimit{max: max, idle: map[net.Conn]int{}}
 }
 
 // changed is the server's http.Server.ConnState.
-func (c *connections) changed(conn net.Conn, state http.ConnState) {
+func (c *connectionLimit) changed(conn net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.events++
@@ -46,7 +46,7 @@ func (c *connections) changed(conn net.Conn, state http.ConnState) {
 
 // closeOldest closes the connection that has been idle for longest: the new one if
 // all others are active.
-func (c *connections) closeOldest() {
+func (c *connectionLimit) closeOldest() {
 	var oldest net.Conn
 	for conn, since := range c.idle {
 		if since != 0 && (oldest == nil || since < c.idle[oldest]) {

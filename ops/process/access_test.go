@@ -1,4 +1,4 @@
-package guard
+package process
 
 import (
 	"context"
@@ -379,7 +379,7 @@ func TestAccessMatrix(t *testing.T) {
 		{ID: "now", Algorithm: "ES256", File: keyFile("now.pem", key)},
 		{ID: "before", Algorithm: "ES256", File: keyFile("before.pem", revoked)},
 	}
-	g, err := Open(&config.Config{
+	g, err := openGuard(&config.Config{
 		Server: config.Server{TLS: &config.ServerTLS{
 			CertFile:     writePEM(t, at("cert.pem"), "CERTIFICATE", server.Certificate[0]),
 			KeyFile:      writePEM(t, at("key.pem"), "PRIVATE KEY", serverKey),
@@ -387,7 +387,7 @@ func TestAccessMatrix(t *testing.T) {
 			ClientNames:  []string{"app"},
 		}},
 		Auth: &config.Auth{JWT: config.JWT{Issuer: issuer, Audience: audience, Keys: jwtKeys, TenantClaim: "tenant_id", RolesClaim: "roles"}},
-	}, Events{})
+	}, reloadEvents{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,4 @@
-// Package build returns the version of this program.
-package build
+package process
 
 import (
 	"runtime/debug"
@@ -8,8 +7,8 @@ import (
 
 type stamp struct{ version, commit string }
 
-// read runs once, because the result cannot change.
-var read = sync.OnceValue(func() stamp {
+// readStamp runs once, because the result cannot change.
+var readStamp = sync.OnceValue(func() stamp {
 	s := stamp{"unknown", "unknown"}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -28,7 +27,7 @@ var read = sync.OnceValue(func() stamp {
 
 // Version returns the module's version as set by the Go tool: a tag, or a
 // pseudo-version with time and commit.
-func Version() string { return read().version }
+func Version() string { return readStamp().version }
 
 // Commit returns the full hash of the commit, or "unknown".
-func Commit() string { return read().commit }
+func Commit() string { return readStamp().commit }

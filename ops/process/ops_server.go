@@ -1,6 +1,4 @@
-// Package httpd is the HTTP server for operators: health,
-// metrics, profiles and the console.
-package httpd
+package process
 
 import (
 	"cmp"
@@ -18,8 +16,8 @@ import (
 
 const maxHeaderBytes = 16 << 10
 
-// Options of a Server.
-type Options struct {
+// opsOptions configure an opsServer.
+type opsOptions struct {
 	Title       string           // title of the page at /
 	Live, Ready http.HandlerFunc // at /health/live and /health/ready
 	Metrics     http.Handler     // nil: none
@@ -35,33 +33,34 @@ type Options struct {
 	MaxConnections int
 }
 
-// Server is an HTTP server. Serve and Shutdown are called once.
-type Server struct {
+// opsServer is the HTTP server for operators: health, metrics, profiles and the
+// console. Serve and Shutdown are called once.
+type opsServer struct {
 	http *http.Server
 }
 
-// New returns a server that is not listening yet.
-func New(o Options) *Server {
+// newOpsServer returns a server that is not listening yet.
+func newOpsServer(o opsOptions) *opsServer {
 	if o.ErrorLog == nil {
 		o.ErrorLog = log.New(io.Discard, "", 0)
 	}
 	server := &http.Server{
-		Handler:           newMux(o),
+		Handler:           newOpsMux(o),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      10 * time.Second, // profiles extend it by their duration
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          o.ErrorLog,
-		ConnState:         newConnections(cmp.Or(o.MaxConnections, 256)).changed,
+		ConnState:         newConnectionLimit(cmp.Or(o.MaxConnections, 256)).changed,
 	}
 	if o.OnShutdown != nil {
 		server.RegisterOnShutdown(o.OnShutdown)
 	}
-	return &Server{server}
+	return &opsServer{server}
 }
 
-func newMux(o Options) http.Handler {
+func newOpsMux(o opsOptions) http.Handler {
 	mux := http.NewServeMux()
 	links := []string{"/health/live", "/health/ready"}
 	mux.HandleFunc("GET /health/live", o.Live)
@@ -123,7 +122,7 @@ var indexPage = template.Must(template.New("index").Parse(`<!doctype html>
 `))
 
 // Serve accepts connections on l until Shutdown, and then returns nil.
-func (s *Server) Serve(l net.Listener) error {
+func (s *opsServer) Serve(l net.Listener) error {
 	err := s.http.Serve(l)
 	if err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve HTTP on %s: %w", l.Addr(), err)
@@ -133,7 +132,7 @@ func (s *Server) Serve(l net.Listener) error {
 
 // Shutdown stops listening and waits for requests in flight until ctx ends.
 // Then it closes their connections.
-func (s *Server) Shutdown(ctx context.Context) error {
+func (s *opsServer) Shutdown(ctx context.Context) error {
 	if err := s.http.Shutdown(ctx); err != nil {
 		return fmt.Errorf("shut down HTTP: %w", errors.Join(err, s.http.Close()))
 	}

@@ -1,6 +1,6 @@
 //go:build overload
 
-package guard
+package process
 
 import (
 	"context"
