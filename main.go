@@ -27,8 +27,10 @@ func main() {
 		Coordinator: func(ctx context.Context, source config.Source) error {
 			return process.RunCoordinator(ctx, source, os.Stdout, os.Stderr)
 		},
+		Storage: func(ctx context.Context, opts config.StorageProcess) error {
+			return process.RunStorage(ctx, opts, os.Stderr)
+		},
 	}
-	env.Storage = func(ctx context.Context, opts cli.StorageNode) error { return process.RunStorage(ctx, opts, env) }
 	os.Exit(cli.Run(ctx, os.Args[1:], env))
 }
 

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/agext/levenshtein"
 	"github.com/urfave/cli/v3"
@@ -21,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
 // Exit codes.
@@ -45,7 +45,7 @@ type Env struct {
 
 	// Coordinator and Storage run a process until it ends.
 	Coordinator func(context.Context, config.Source) error
-	Storage     func(context.Context, StorageNode) error
+	Storage     func(context.Context, config.StorageProcess) error
 }
 
 func (e *Env) terminal(stream any) bool { return e.IsTerminal != nil && e.IsTerminal(stream) }
@@ -226,7 +226,7 @@ func (in *invocation) report(ctx context.Context, err error) int {
 		return ExitDone
 	}
 	if usage := (*usageError)(nil); errors.As(err, &usage) {
-		in.print(problem{Message: err.Error()})
+		in.print(remote.Problem{Message: err.Error()})
 		if !in.json {
 			fmt.Fprintf(in.Stderr, "Usage: %s (-h for details)\n", usageLine(in.command))
 		}
@@ -237,7 +237,7 @@ func (in *invocation) report(ctx context.Context, err error) int {
 		return own.code
 	}
 	if ctx.Err() != nil {
-		in.print(problem{Message: "interrupted"})
+		in.print(remote.Problem{Message: "interrupted"})
 	} else {
 		in.print(in.explain(err))
 	}
@@ -247,7 +247,7 @@ func (in *invocation) report(ctx context.Context, err error) int {
 	if status.Code(err) == codes.NotFound {
 		return ExitNotFound
 	}
-	switch reason, _ := details(status.Convert(err)); reason {
+	switch reason, _ := remote.Details(status.Convert(err)); reason {
 	case "CONDITION_NOT_MET", "OUT_OF_BOUNDS", "LEASE_HELD":
 		return ExitCondition
 	}
@@ -275,12 +275,4 @@ func printVersion(_ context.Context, in *invocation) error {
 		Go      string `json:"go"`
 	}{in.Version, in.Commit, runtime.Version()}
 	return in.answerObject(v, printf("coordinator %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
-}
-
-// moment formats Unix seconds.
-func moment(unix int64) string {
-	if unix == 0 {
-		return "-"
-	}
-	return time.Unix(unix, 0).UTC().Format(time.RFC3339)
 }

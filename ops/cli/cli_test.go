@@ -27,6 +27,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/bulk"
+	"github.com/pairdb/coordinator/ops/internal/loadgen"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -119,7 +123,7 @@ func (s *server) answer(ctx context.Context, op *pb.PipelineOperation) *pb.Pipel
 	}
 	if err != nil {
 		told := status.Convert(err)
-		reason, outcome := details(told)
+		reason, outcome := remote.Details(told)
 		a.Status = &pb.OperationStatus{Code: int32(told.Code()), Reason: reason, Message: told.Message(), Outcome: outcome}
 	}
 	return a
@@ -132,7 +136,7 @@ func (s *server) start(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := grpc.NewServer(grpc.MaxRecvMsgSize(maxMessageBytes), grpc.UnaryInterceptor(
+	g := grpc.NewServer(grpc.MaxRecvMsgSize(remote.MaxMessageBytes), grpc.UnaryInterceptor(
 		func(ctx context.Context, q any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 			if s.other != nil {
 				return s.other(q)
@@ -774,13 +778,13 @@ func TestLoadNamesBadLines(t *testing.T) {
 		``,                        // 2: skipped
 		`{"key":"b"}`,             // 3
 		`{"key":"","value":"1"}`,  // 4
-		`{"key":"c","value":"1","value_base64":"MQ=="}`,                   // 5
-		`{"key":"d","value_base64":"!"}`,                                  // 6
-		`not json`,                                                        // 7
-		`{"key":"e","value":"1"} x`,                                       // 8
-		"{\"key\":\"f\",\"value\":\"\xff\"}",                              // 9
-		`{"key":"g","value":"` + strings.Repeat("x", maxLineBytes) + `"}`, // 10
-		`{"key":"h","value":"last"}`,                                      // 11, without a newline
+		`{"key":"c","value":"1","value_base64":"MQ=="}`, // 5
+		`{"key":"d","value_base64":"!"}`,                // 6
+		`not json`,                                      // 7
+		`{"key":"e","value":"1"} x`,                     // 8
+		"{\"key\":\"f\",\"value\":\"\xff\"}",            // 9
+		`{"key":"g","value":"` + strings.Repeat("x", bulk.MaxLineBytes) + `"}`, // 10
+		`{"key":"h","value":"last"}`, // 11, without a newline
 	}, "\n")
 	o := run(t, s.server().start(t), input, "load", "-concurrency", "1", "-")
 	if o.code != 1 || len(s.values) != 2 || string(s.values["h"]) != "last" {
@@ -858,8 +862,8 @@ func TestLoadStopsAfterTooManyErrors(t *testing.T) {
 	if o.code != 1 || !strings.Contains(o.stderr, "error: stopped after ") || len(s.all()) != 0 {
 		t.Errorf("%+v", o)
 	}
-	if n := strings.Count(o.stderr, "\nline ") + 1; n != printedErrors {
-		t.Errorf("%d errors printed, want %d", n, printedErrors)
+	if n := strings.Count(o.stderr, "\nline ") + 1; n != bulk.MaxReportedErrors {
+		t.Errorf("%d errors printed, want %d", n, bulk.MaxReportedErrors)
 	}
 }
 
@@ -875,7 +879,7 @@ func TestLoadStopsAtAnErrorOfAllRecords(t *testing.T) {
 
 func TestLoadReportsAsJSON(t *testing.T) {
 	o := run(t, newStore().server().start(t), "{\"key\":\"k\",\"value\":\"v\"}\n{}\n", "load", "-", "-json")
-	var got loadResult
+	var got bulk.LoadResult
 	if err := json.Unmarshal([]byte(o.out), &got); err != nil || got.Records != 1 || got.Failed != 1 || got.Bytes != 2 || got.Seconds <= 0 {
 		t.Errorf("%v: %+v", err, o)
 	}
@@ -885,8 +889,8 @@ func TestProgressOnATerminal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		in := &invocation{Env: Env{Stderr: &out, IsTerminal: func(any) bool { return true }}}
-		counts := &tally{start: time.Now()}
-		counts.records.Store(7)
+		counts := &progress.Tally{Start: time.Now()}
+		counts.Records.Store(7)
 		stop := in.show(counts)
 		<-time.After(2500 * time.Millisecond)
 		stop()
@@ -909,8 +913,8 @@ func TestBench(t *testing.T) {
 			t.Errorf("%s: %d operations were pipelined", mix, srv.pipelined.Load()-before)
 		}
 		var report struct {
-			Seconds    float64     `json:"seconds"`
-			Operations []benchLine `json:"operations"`
+			Seconds    float64             `json:"seconds"`
+			Operations []loadgen.Operation `json:"operations"`
 		}
 		if err := json.Unmarshal([]byte(o.out), &report); err != nil || o.code != 0 {
 			t.Fatalf("%s: %v: %+v", mix, err, o)
@@ -967,39 +971,3 @@ func TestOutputThatCannotBeWrittenIsAFailure(t *testing.T) {
 type brokenPipe struct{}
 
 func (brokenPipe) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }
-
-func FuzzRecord(f *testing.F) {
-	for i := 0; i < len(weird)-2; i += 2 {
-		f.Add(weird[i], []byte(weird[i+1]))
-	}
-	f.Fuzz(func(t *testing.T, key string, value []byte) {
-		var line bytes.Buffer
-		key = strings.ToValidUTF8(key, "?")
-		if err := encodeRecord(&line, key, value); err != nil {
-			t.Fatal(err)
-		}
-		if n := bytes.Count(line.Bytes(), []byte("\n")); n != 1 {
-			t.Fatalf("%d lines", n)
-		}
-		gotKey, gotValue, err := decodeRecord(bytes.TrimSpace(line.Bytes()))
-		if key == "" {
-			if err == nil {
-				t.Fatal("an empty key was taken")
-			}
-			return
-		}
-		if err != nil || gotKey != key || !bytes.Equal(gotValue, value) {
-			t.Fatalf("%q %q came back as %q %q, %v", key, value, gotKey, gotValue, err)
-		}
-	})
-}
-
-func FuzzDecodeRecord(f *testing.F) {
-	f.Add([]byte(`{"key":"k","value":"v"}`))
-	f.Add([]byte(`{"key":"k","value_base64":"AA=="}`))
-	f.Fuzz(func(t *testing.T, line []byte) {
-		if key, _, err := decodeRecord(line); err == nil && key == "" {
-			t.Fatal("neither a key nor an error")
-		}
-	})
-}

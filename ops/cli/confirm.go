@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/pairdb/coordinator/ops/internal/ctxio"
 )
 
 func yesFlag(yes *bool) cli.Flag {
@@ -25,7 +27,7 @@ func (in *invocation) confirm(yes bool, question string) error {
 		return nil
 	}
 	fmt.Fprintf(in.Stderr, "%s [yes/no] ", question)
-	answer, err := bufio.NewReader(interruptible(in.ctx, in.Stdin)).ReadString('\n')
+	answer, err := bufio.NewReader(ctxio.Reader(in.ctx, in.Stdin)).ReadString('\n')
 	switch strings.ToLower(strings.TrimSpace(answer)) {
 	case "y", "yes":
 		return nil

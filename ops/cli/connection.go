@@ -2,10 +2,6 @@ package cli
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"errors"
-	"fmt"
 	"net"
 	"os"
 	"slices"
@@ -14,24 +10,12 @@ import (
 
 	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/resolver"
-	"google.golang.org/grpc/resolver/manual"
 
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-const (
-	defaultAddr = "127.0.0.1:50051"
-	// maxMessageBytes leaves room for the largest value, 10 MiB, and its message.
-	maxMessageBytes = 32 << 20
-	// keepaliveInterval is the shortest that coordinators allow.
-	keepaliveInterval = 10 * time.Second
-	// maxTokenBytes limits the size of a token file.
-	maxTokenBytes = 64 << 10
-)
+const defaultAddr = "127.0.0.1:50051"
 
 // connection holds the common flags, which say how to reach a coordinator.
 type connection struct {
@@ -119,115 +103,32 @@ func (c *connection) check() error {
 	return nil
 }
 
+func (c *connection) endpoint() *remote.Endpoint {
+	return &remote.Endpoint{
+		Addr: c.addr, Timeout: c.timeout, TokenFile: c.tokenFile, CA: c.ca, Cert: c.cert, Key: c.key, SystemTLS: c.systemTLS,
+	}
+}
+
 // dial returns a connection. It connects on first use.
-func (in *invocation) dial() (*grpc.ClientConn, error) {
-	transport, secure, err := in.transport()
+func (in *invocation) dial() (*remote.Conn, error) {
+	e := in.endpoint()
+	e.Version, e.Warnings = in.Version, in.Stderr
+	return e.Dial()
+}
+
+// connected returns an action that runs with a connection.
+func (in *invocation) connected(run func(context.Context, *remote.Conn) error) cli.ActionFunc {
+	return func(ctx context.Context, _ *cli.Command) error { return in.withConn(ctx, run) }
+}
+
+func (in *invocation) withConn(ctx context.Context, run func(context.Context, *remote.Conn) error) error {
+	conn, err := in.dial()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(transport),
-		grpc.WithNoProxy(),
-		grpc.WithUserAgent("coordinator-cli/" + in.Version),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: 5 * time.Second}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
-	}
-	token, err := in.readToken()
-	if err != nil {
-		return nil, err
-	}
-	if token != "" {
-		if !secure && !isLoopback(in.addr) {
-			fmt.Fprintf(in.Stderr, "warning: the token is sent to %s unencrypted; use -ca or -tls\n", in.addr)
-		}
-		options = append(options, grpc.WithPerRPCCredentials(bearer(token)))
-	}
-	target := in.addr
-	if all := strings.Split(in.addr, ","); len(all) > 1 {
-		target, options = "several:///", append(options, grpc.WithResolvers(oneOf(all)))
-	}
-	conn, err := grpc.NewClient(target, options...)
-	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", in.addr, err)
-	}
-	return conn, nil
+	defer conn.Close()
+	return run(ctx, conn)
 }
-
-// oneOf resolves the target "several:///" to addresses, which gRPC tries in order.
-func oneOf(addrs []string) resolver.Builder {
-	r, state := manual.NewBuilderWithScheme("several"), resolver.State{}
-	for _, addr := range addrs {
-		host, _, _ := net.SplitHostPort(addr) // check has accepted it
-		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: addr, ServerName: host}}})
-	}
-	r.InitialState(state)
-	return r
-}
-
-func (in *invocation) transport() (_ credentials.TransportCredentials, secure bool, err error) {
-	if in.ca == "" && in.cert == "" && !in.systemTLS {
-		return insecure.NewCredentials(), false, nil
-	}
-	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	if in.ca != "" {
-		pem, err := os.ReadFile(in.ca)
-		if err != nil {
-			return nil, false, fmt.Errorf("read -ca: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, false, fmt.Errorf("read -ca: no PEM certificate in %s", in.ca)
-		}
-	}
-	if in.cert != "" {
-		pair, err := tls.LoadX509KeyPair(in.cert, in.key)
-		if err != nil {
-			return nil, false, fmt.Errorf("read -cert and -key: %w", err)
-		}
-		config.Certificates = []tls.Certificate{pair}
-	}
-	return credentials.NewTLS(config), true, nil
-}
-
-func (in *invocation) readToken() (string, error) {
-	if in.tokenFile == "" {
-		return os.Getenv("COORDINATOR_TOKEN"), nil
-	}
-	text, err := os.ReadFile(in.tokenFile)
-	if err != nil {
-		return "", fmt.Errorf("read -token-file: %w", err)
-	}
-	token := strings.TrimSpace(string(text))
-	switch {
-	case len(token) > maxTokenBytes:
-		return "", fmt.Errorf("read -token-file: %s holds more than %d bytes", in.tokenFile, maxTokenBytes)
-	case token == "":
-		return "", errors.New("read -token-file: " + in.tokenFile + " is empty")
-	}
-	return token, nil
-}
-
-// isLoopback reports whether nothing that is sent to the addresses leaves the machine.
-func isLoopback(addrs string) bool {
-	for addr := range strings.SplitSeq(addrs, ",") {
-		host, _, err := net.SplitHostPort(addr)
-		if ip := net.ParseIP(host); err != nil || host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-			return false
-		}
-	}
-	return true
-}
-
-// bearer sends a token with every call.
-type bearer string
-
-func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	return map[string]string{"authorization": "Bearer " + string(b)}, nil
-}
-
-// RequireTransportSecurity is false: a token may cross a trusted network, and
-// dial warns.
-func (b bearer) RequireTransportSecurity() bool { return false }
 
 // ask makes one call on its own connection.
 func ask[Q, A any](
@@ -241,5 +142,5 @@ func ask[Q, A any](
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, in.timeout)
 	defer cancel()
-	return method(pb.NewCoordinatorServiceClient(conn), ctx, request)
+	return method(conn, ctx, request)
 }

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/pairdb/coordinator/ops/internal/bulk"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -81,7 +82,7 @@ func TestInterruptedImportContinues(t *testing.T) {
 		t.Errorf("exit %d, %q, %q", code, out.String(), stderr.String())
 	}
 	o := run(t, addr, "", "import", "redis", "-json", file)
-	var got importResult
+	var got bulk.ImportResult
 	if err := json.Unmarshal([]byte(o.out), &got); err != nil || o.code != 0 {
 		t.Fatalf("%v: %+v", err, o)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/ctxio"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -62,7 +63,7 @@ func put(ctx context.Context, in *invocation, ttl int64, condition *pb.Condition
 	value := []byte(in.args[1])
 	if in.args[1] == "-" {
 		var err error
-		if value, err = io.ReadAll(io.LimitReader(interruptible(ctx, in.Stdin), coord.MaxValueBytes+1)); err != nil {
+		if value, err = io.ReadAll(io.LimitReader(ctxio.Reader(ctx, in.Stdin), coord.MaxValueBytes+1)); err != nil {
 			return fmt.Errorf("read the value from standard input: %w", err)
 		}
 		if len(value) > coord.MaxValueBytes {
@@ -163,16 +164,4 @@ func duplicate(is bool) string {
 		return ", by an earlier attempt"
 	}
 	return ""
-}
-
-// interruptible reads from r until ctx ends. A read in progress at that time
-// continues in the background, because reads from a terminal cannot be cancelled.
-func interruptible(ctx context.Context, r io.Reader) io.Reader {
-	out, in := io.Pipe()
-	go func() {
-		_, err := io.Copy(in, r)
-		in.CloseWithError(err)
-	}()
-	context.AfterFunc(ctx, func() { out.CloseWithError(ctx.Err()) })
-	return out
 }

@@ -127,7 +127,7 @@ func runWithLease(ctx context.Context, in *invocation, request client.LeaseReque
 		return err
 	}
 	defer conn.Close()
-	c, err := client.New([]*grpc.ClientConn{conn}, client.Options{Tenant: in.tenant, Timeout: in.timeout})
+	c, err := client.New([]*grpc.ClientConn{conn.GRPC}, client.Options{Tenant: in.tenant, Timeout: in.timeout})
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -24,7 +25,7 @@ func getLimits(ctx context.Context, in *invocation) error {
 		if err := table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())); err != nil || a.StoredBytes == nil {
 			return err
 		}
-		_, err := fmt.Fprintf(w, "\n%s stores %d bytes (%s)\n", a.GetTenantId(), a.GetStoredBytes(), size(a.GetStoredBytes()))
+		_, err := fmt.Fprintf(w, "\n%s stores %d bytes (%s)\n", a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()))
 		return err
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -30,7 +31,7 @@ func showMigration(ctx context.Context, in *invocation) error {
 		all := []string{
 			"migration", a.GetMigrationId(), "type", a.GetType(), "of", a.GetNodeId() + a.GetTenantId(), "status", a.GetStatus(),
 			"keys", fmt.Sprintf("%d of %d, %s", p.GetKeysMigrated(), p.GetTotalKeys(), percent(p.GetPercentage())),
-			"started", moment(a.GetStartedAt()), "ends", moment(a.GetEstimatedCompletion()),
+			"started", human.Time(a.GetStartedAt()), "ends", human.Time(a.GetEstimatedCompletion()),
 		}
 		if a.GetErrorMessage() == "" {
 			return properties(w, all...)

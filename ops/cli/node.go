@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -50,7 +51,7 @@ func (in *invocation) addNodeCommand() *cli.Command {
 				return showPlan(ctx, in, &pb.PlanNodeChangeRequest{Add: req})
 			}
 			a, err := ask(ctx, in, pb.CoordinatorServiceClient.AddStorageNode, req)
-			if reason, _ := details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
+			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
 				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", in.args[1], err)
 			}
 			if err != nil {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strconv"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -16,13 +17,13 @@ func showPlan(ctx context.Context, in *invocation, req *pb.PlanNodeChangeRequest
 		return err
 	}
 	return in.answer(a, func(w io.Writer) error {
-		if _, err := fmt.Fprintf(w, "%d ranges would move; %d keys (%s) would be copied\n\n", a.GetRanges(), a.GetKeys(), size(a.GetBytes())); err != nil {
+		if _, err := fmt.Fprintf(w, "%d ranges would move; %d keys (%s) would be copied\n\n", a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes())); err != nil {
 			return err
 		}
 		moves := [][]string{{"FROM", "TO", "RANGES", "KEYS", "BYTES"}}
 		for _, m := range a.GetMoves() {
 			moves = append(moves, []string{m.GetFromNodeId(), m.GetToNodeId(), strconv.FormatInt(m.GetRanges(), 10),
-				strconv.FormatInt(m.GetKeys(), 10), size(m.GetBytes())})
+				strconv.FormatInt(m.GetKeys(), 10), human.Size(m.GetBytes())})
 		}
 		if len(moves) > 1 {
 			if err := table(w, moves); err != nil {

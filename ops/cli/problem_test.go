@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -26,15 +26,15 @@ func TestErrorsAsJSON(t *testing.T) {
 	for _, test := range []struct {
 		addr, line string
 		code       int
-		want       problem
+		want       remote.Problem
 	}{
-		{refusing(failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt", "1 of 2")), "put k v", 1, problem{"1 of 2", "QUORUM_NOT_REACHED", "in_doubt"}},
-		{refusing(failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "no tenant")), "put k v", 3, problem{"no tenant", "TENANT_NOT_FOUND", "not_applied"}},
-		{"127.0.0.1:1", "put k", 2, problem{"put takes the arguments KEY VALUE, got 1", "", ""}},
-		{"127.0.0.1:1", "load no/such/file", 1, problem{"open no/such/file: no such file or directory", "", ""}},
+		{refusing(failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt", "1 of 2")), "put k v", 1, remote.Problem{Message: "1 of 2", Reason: "QUORUM_NOT_REACHED", Outcome: "in_doubt"}},
+		{refusing(failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "no tenant")), "put k v", 3, remote.Problem{Message: "no tenant", Reason: "TENANT_NOT_FOUND", Outcome: "not_applied"}},
+		{"127.0.0.1:1", "put k", 2, remote.Problem{Message: "put takes the arguments KEY VALUE, got 1"}},
+		{"127.0.0.1:1", "load no/such/file", 1, remote.Problem{Message: "open no/such/file: no such file or directory"}},
 	} {
 		o := run(t, test.addr, "", append(strings.Fields(test.line), "-json")...)
-		var got problem
+		var got remote.Problem
 		if err := json.Unmarshal([]byte(o.stderr), &got); err != nil || got != test.want || o.code != test.code {
 			t.Errorf("%s: %v, exit %d: %s", test.line, err, o.code, o.stderr)
 		}
@@ -92,17 +92,6 @@ func TestConnectionsThatFail(t *testing.T) {
 	expect(page.Listener.Addr().String(), "an HTTP server answers there, perhaps the ops port")
 	t.Setenv("HTTPS_PROXY", "http://proxy.example:3128")
 	expect("coordinator.invalid:1", "The proxy proxy.example:3128 of $HTTPS_PROXY is not used")
-
-	// A storage node that joins says so, too.
-	ctx, cancel := context.WithCancel(t.Context())
-	join := Join{Coordinator: secure, connection: connection{timeout: joinTimeout}}
-	var said error
-	if err := errors.Join(join.Check("h:1"), join.Run(ctx, Env{}, "n", "h:1", func(err error) { said = err; cancel() })); !errors.Is(err, context.Canceled) {
-		t.Error(err)
-	}
-	if said == nil || !strings.Contains(said.Error(), "does it want TLS?") {
-		t.Errorf("join: %v", said)
-	}
 
 	// With the files in the environment, no flag is needed.
 	t.Setenv("COORDINATOR_CA", files.CA)

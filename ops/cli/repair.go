@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -48,7 +49,7 @@ func repair(ctx context.Context, in *invocation, req *pb.RepairReplicasRequest) 
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := pb.NewCoordinatorServiceClient(conn).RepairReplicas(ctx, req)
+	stream, err := conn.RepairReplicas(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -103,7 +104,7 @@ func (l *repairLine) String() string {
 		return "nothing compared yet"
 	}
 	s := fmt.Sprintf("compared %d of %d ranges, %d differed; repaired %d keys (%s)",
-		p.GetCompared(), p.GetSpans(), p.GetDiffered(), p.GetKeysRepaired(), size(p.GetBytesRepaired()))
+		p.GetCompared(), p.GetSpans(), p.GetDiffered(), p.GetKeysRepaired(), human.Size(p.GetBytesRepaired()))
 	if n := p.GetSkipped(); n > 0 {
 		s += fmt.Sprintf("; in %d ranges a replica did not answer", n)
 	}

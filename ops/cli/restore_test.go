@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 
@@ -127,22 +126,6 @@ func TestPlanShowsValues(t *testing.T) {
 `, "")
 }
 
-func TestExcerpts(t *testing.T) {
-	long := strings.Repeat("ä", 500)
-	for _, test := range []struct{ a, b, wantA, wantB string }{
-		{"", "text\n", `""`, `"text\n"`},
-		{"\x00\x01", "\xff", "2 bytes", "1 bytes"},
-		{long + "1", long + "2", `…"` + strings.Repeat("ä", 9) + `1"`, `…"` + strings.Repeat("ä", 9) + `2"`},
-		{"x" + long, "y", `"x` + strings.Repeat("ä", 65) + `"…`, `"y"`},
-		{strings.Repeat("\n", 500), "", `"` + strings.Repeat(`\n`, 33) + `"…`, `""`},
-	} {
-		a, b := excerpts([]byte(test.a), []byte(test.b))
-		if a != test.wantA || b != test.wantB || utf8.RuneCountInString(a) > excerptWidth {
-			t.Errorf("%.20q and %.20q: %s and %s, want %s and %s", test.a, test.b, a, b, test.wantA, test.wantB)
-		}
-	}
-}
-
 func TestRestoreSelectsKeys(t *testing.T) {
 	t.Chdir(t.TempDir())
 	stored(t, "a", saved(t, "1", "a,b1", "a2", "b3", "c4"))
@@ -172,26 +155,6 @@ func TestRestoreSuggestsAPlan(t *testing.T) {
 -as-new replaces newer values with those of the backup. To see what would change:
   coordinator restore -as-new -plan -tenant shop -prefix 'it'\''s' 'my shop'
 `, "")
-}
-
-func TestInterruptedRestore(t *testing.T) {
-	for _, test := range []struct {
-		done int64
-		plan bool
-		code codes.Code
-		want string
-	}{
-		{0, false, codes.Unavailable, "no"},
-		{2, false, codes.NotFound, "no (2 of 5 versions were restored)"},
-		{2, false, codes.Unavailable, "no (2 of 5 versions were restored; run it again to continue)"},
-		{2, true, codes.Unavailable, "no"},
-	} {
-		r := &restoring{versions: 5, restoreOptions: restoreOptions{plan: test.plan}}
-		r.records.Store(test.done)
-		if got := new(invocation).explain(r.interrupted(failure(test.code, "REASON", "", "no"))).Message; got != test.want {
-			t.Errorf("%+v: %q", test, got)
-		}
-	}
 }
 
 func TestWrongFilesAreNamed(t *testing.T) {
@@ -252,17 +215,6 @@ func TestFailedBackupLeavesNoEmptyFile(t *testing.T) {
 		}
 		if _, err := os.Stat("a.partial"); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("a.partial is left: %v", err)
-		}
-	}
-}
-
-func TestEnumerate(t *testing.T) {
-	for want, words := range map[string][]string{
-		"": nil, "a": {"a"}, "a and b": {"a", "b"}, "a, b and c": {"a", "b", "c"},
-		"1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 2 more": {"1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12"},
-	} {
-		if got := enumerate("and", words...); got != want {
-			t.Errorf("%q: %q, want %q", words, got, want)
 		}
 	}
 }

@@ -85,7 +85,7 @@ func scaleDown(ctx context.Context, in *invocation, name string, count int) (rem
 // the removal did not succeed.
 func migrating(ctx context.Context, in *invocation, removal string, of func(node string) bool) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
-	err = in.retry(ctx, func(ctx context.Context) (err error) {
+	err = in.endpoint().Retry(ctx, func(ctx context.Context) (err error) {
 		all, err = ask(ctx, in, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
 		return err
 	})
@@ -105,7 +105,7 @@ func migrating(ctx context.Context, in *invocation, removal string, of func(node
 // lastNode returns the greatest number of a node with this name, or -1.
 func lastNode(ctx context.Context, in *invocation, name string) (last int, err error) {
 	last = -1
-	err = in.retry(ctx, func(ctx context.Context) error {
+	err = in.endpoint().Retry(ctx, func(ctx context.Context) error {
 		all, err := ask(ctx, in, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
 		for _, n := range all.GetNodes() {
 			last = max(last, number(n.GetNodeId(), name))

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,26 +69,8 @@ func (in *invocation) validateCommand() *cli.Command {
 	}
 }
 
-// StorageNode holds the flags of a storage node.
-type StorageNode struct {
-	ID        string
-	Listen    string
-	DataDir   string
-	Advertise string // empty: the listen address
-	OpsListen string // empty: none
-	PProf     bool   // serve profiles at OpsListen
-	Sync      bool
-	WatchLog  int64 // MiB for remembered changes
-	LogLevel  string
-	LogFormat string
-	TLS       certs.Files // of connections to it; zero: no TLS
-	Insecure  bool        // others may connect without a client certificate
-	Join      Join
-	Tracing   *config.Tracing // nil: nothing is traced
-}
-
 func (in *invocation) storageCommand() *cli.Command {
-	var s StorageNode
+	var s config.StorageProcess
 	var names, traces, traceCA string
 	return &cli.Command{
 		Name: "storage", Usage: "Run a storage node", UsageText: "coordinator storage -id ID -listen ADDR -data DIR [flags]",
@@ -105,46 +86,27 @@ func (in *invocation) storageCommand() *cli.Command {
 			&cli.StringFlag{Name: "log-level", Destination: &s.LogLevel, Value: "info", Usage: "`LEVEL`: trace, debug, info, warn or error"},
 			&cli.StringFlag{Name: "log-format", Destination: &s.LogFormat, Value: "json", Usage: "`FORMAT`: json or text"},
 			&cli.BoolFlag{Name: "insecure", Destination: &s.Insecure, Usage: "allow addresses that others can reach without client certificates; everyone who can reach them can read and change all data"},
-			&cli.StringFlag{Name: "tls-cert", Destination: &s.TLS.Cert, Sources: fromEnv("STORAGE_TLS_CERT"), Usage: "PEM `FILE`: server certificate, which enables TLS"},
-			&cli.StringFlag{Name: "tls-key", Destination: &s.TLS.Key, Sources: fromEnv("STORAGE_TLS_KEY"), Usage: "PEM `FILE`: private key of -tls-cert"},
-			&cli.StringFlag{Name: "tls-client-ca", Destination: &s.TLS.CA, Sources: fromEnv("STORAGE_TLS_CLIENT_CA"), Usage: "PEM `FILE`: require client certificates signed by these authorities"},
+			&cli.StringFlag{Name: "tls-cert", Destination: &s.TLS.CertFile, Sources: fromEnv("STORAGE_TLS_CERT"), Usage: "PEM `FILE`: server certificate, which enables TLS"},
+			&cli.StringFlag{Name: "tls-key", Destination: &s.TLS.KeyFile, Sources: fromEnv("STORAGE_TLS_KEY"), Usage: "PEM `FILE`: private key of -tls-cert"},
+			&cli.StringFlag{Name: "tls-client-ca", Destination: &s.TLS.ClientCAFile, Sources: fromEnv("STORAGE_TLS_CLIENT_CA"), Usage: "PEM `FILE`: require client certificates signed by these authorities"},
 			&cli.StringFlag{Name: "tls-client-names", Destination: &names, Value: certs.CoordinatorName, Sources: fromEnv("STORAGE_TLS_CLIENT_NAMES"),
 				Usage: "comma-separated DNS `NAMES`; a client certificate must be valid for one of them; empty: any name"},
 			&cli.StringFlag{Name: "trace-endpoint", Destination: &traces, Usage: "`HOST:PORT` of an OpenTelemetry collector (OTLP over gRPC) for spans of traced operations; http://HOST:PORT means no TLS; $OTEL_EXPORTER_OTLP_HEADERS sets headers; empty: no traces"},
 			&cli.StringFlag{Name: "trace-ca", Destination: &traceCA, Usage: "PEM `FILE`: certificate authorities for -trace-endpoint; default: the system's"},
-		}, s.Join.flags()...),
+		}, joinFlags(&s.Join)...),
 		Action: in.does(func(ctx context.Context, in *invocation) (err error) {
 			if s.Tracing, err = tracing(traces, traceCA); err != nil {
 				return wrongUsage("-trace-endpoint: %w", err)
 			}
-			if s.TLS.CA != "" && names != "" {
-				s.TLS.Names = strings.Split(names, ",")
+			if s.TLS.ClientCAFile != "" && names != "" {
+				s.TLS.ClientNames = strings.Split(names, ",")
 			}
-			if err := s.check(); err != nil {
-				return err
+			if err := s.Check(); err != nil {
+				return &usageError{err}
 			}
 			return in.ended(in.Storage(ctx, s))
 		}),
 	}
-}
-
-func (s *StorageNode) check() error {
-	if s.ID == "" || s.Listen == "" || s.DataDir == "" {
-		return wrongUsage("-id, -listen and -data are required")
-	}
-	if (s.TLS.Cert == "") != (s.TLS.Key == "") || s.TLS.CA != "" && s.TLS.Cert == "" {
-		return wrongUsage("-tls-cert and -tls-key need each other, and -tls-client-ca needs both")
-	}
-	if s.WatchLog < 1 {
-		return wrongUsage("-watch-log is %d, want at least 1", s.WatchLog)
-	}
-	if s.PProf && s.OpsListen == "" {
-		return wrongUsage("-pprof needs -ops-listen")
-	}
-	if err := s.Join.Check(cmp.Or(s.Advertise, "localhost:1")); err != nil { // otherwise it is known after listening
-		return &usageError{err}
-	}
-	return nil
 }
 
 // tracing returns where spans go, nil without an endpoint.
@@ -164,4 +126,16 @@ func tracing(endpoint, ca string) (*config.Tracing, error) {
 		return nil, errors.New("http:// cannot be combined with -trace-ca")
 	}
 	return t, nil
+}
+
+func joinFlags(j *config.Join) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "join", Destination: &j.Coordinator, Usage: "register with the coordinator at `HOST:PORT`, or with one of several with commas between; retried until it succeeds"},
+		&cli.Int32Flag{Name: "virtual-nodes", Destination: &j.VirtualNodes, Usage: "weight of this node when it joins, as a `NUMBER` of virtual nodes; 0 means 150"},
+		&cli.StringFlag{Name: "zone", Destination: &j.Zone, Sources: fromEnv("STORAGE_ZONE"), Usage: "`ZONE` where this node runs, for -join; replicas of a key are in distinct zones"},
+		&cli.StringFlag{Name: "token-file", Destination: &j.TokenFile, Usage: "`FILE` with the bearer token for -join; default: the token in $COORDINATOR_TOKEN"},
+		&cli.StringFlag{Name: "ca", Destination: &j.CA, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS for -join and trust these certificate authorities"},
+		&cli.StringFlag{Name: "cert", Destination: &j.Cert, Sources: fromEnv("COORDINATOR_CERT"), Usage: "PEM `FILE`: client certificate for -join; needs -key"},
+		&cli.StringFlag{Name: "key", Destination: &j.Key, Sources: fromEnv("COORDINATOR_KEY"), Usage: "PEM `FILE`: private key of -cert"},
+	}
 }

@@ -39,7 +39,7 @@ func TestProcessesStart(t *testing.T) {
 				}
 				return errors.New(s.Path + ": started")
 			},
-			Storage: func(_ context.Context, s StorageNode) error { return errors.New(s.ID + ": started") },
+			Storage: func(_ context.Context, s config.StorageProcess) error { return errors.New(s.ID + ": started") },
 		})
 		if code != want.code || !strings.Contains(said.String(), want.says) {
 			t.Errorf("%q: exit %d, %s", line, code, said.String())
@@ -53,13 +53,13 @@ func TestStorageReadsTheEnvironment(t *testing.T) {
 	t.Setenv("STORAGE_TLS_KEY", "k")
 	t.Setenv("STORAGE_TLS_CLIENT_CA", "a")
 	t.Setenv("STORAGE_TLS_CLIENT_NAMES", "")
-	var got StorageNode
+	var got config.StorageProcess
 	if code := Run(t.Context(), strings.Fields("storage -id a -listen :1 -data d -tls-key other"), Env{
-		Storage: func(_ context.Context, s StorageNode) error { got = s; return nil },
+		Storage: func(_ context.Context, s config.StorageProcess) error { got = s; return nil },
 	}); code != ExitDone {
 		t.Fatalf("exit %d", code)
 	}
-	if f := got.TLS; f.Cert != "c" || f.Key != "other" || f.CA != "a" || strings.Join(f.Names, " ") != "coordinator" || !got.Sync {
+	if f := got.TLS; f.CertFile != "c" || f.KeyFile != "other" || f.ClientCAFile != "a" || strings.Join(f.ClientNames, " ") != "coordinator" || !got.Sync {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -31,7 +32,7 @@ func showStatus(ctx context.Context, in *invocation) error {
 	return in.answer(a, func(w io.Writer) error {
 		coordinators := [][]string{{"COORDINATOR", "VERSION", "STARTED"}}
 		for _, c := range all.GetCoordinators() {
-			coordinators = append(coordinators, []string{c.GetNodeId(), c.GetVersion(), moment(c.GetStartedAt())})
+			coordinators = append(coordinators, []string{c.GetNodeId(), c.GetVersion(), human.Time(c.GetStartedAt())})
 		}
 		if err := table(w, coordinators); err != nil {
 			return err

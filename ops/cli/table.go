@@ -8,10 +8,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/mitchellh/go-wordwrap"
-)
 
-// screenWidth is the width that all output fits into, unless names are long.
-const screenWidth = 80
+	"github.com/pairdb/coordinator/ops/internal/human"
+)
 
 // colours is a terminal on which tables may use colours.
 type colours struct{ io.Writer }
@@ -30,7 +29,7 @@ func table(w io.Writer, rows [][]string) error {
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i := range row {
-			row[i] = oneLine(row[i]) // errors may contain newlines
+			row[i] = human.OneLine(row[i]) // errors may contain newlines
 			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
 		}
 	}
@@ -70,7 +69,7 @@ func paragraphs(w io.Writer, texts ...string) error {
 		if i == 0 {
 			b.WriteByte('\n')
 		}
-		b.WriteString(wordwrap.WrapString(oneLine(text), screenWidth) + "\n")
+		b.WriteString(wordwrap.WrapString(human.OneLine(text), human.ScreenWidth) + "\n")
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

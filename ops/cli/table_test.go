@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -39,18 +40,18 @@ func TestOutputFitsTheScreen(t *testing.T) {
 	addr := troubled().start(t)
 	for _, line := range []string{"status", "migration list", "explain k"} {
 		o := run(t, addr, "", strings.Fields(line)...)
-		if o.code != 0 || !strings.Contains(oneLine(o.out), "connect: connection refused") {
+		if o.code != 0 || !strings.Contains(human.OneLine(o.out), "connect: connection refused") {
 			t.Errorf("%s: no reason: %+v", line, o)
 		}
 		for text := range strings.Lines(o.out) {
-			if utf8.RuneCountInString(text) > screenWidth+1 {
+			if utf8.RuneCountInString(text) > human.ScreenWidth+1 {
 				t.Errorf("%s: %d columns: %s", line, utf8.RuneCountInString(text)-1, text)
 			}
 		}
 	}
 	out := run(t, addr, "", "status").out
 	for _, want := range []string{"1996 writes", "7 ranges", "1m30s ahead", "other coordinators: the metadata store does not answer", "storage-1.stor…:50052"} {
-		if !strings.Contains(oneLine(out), want) {
+		if !strings.Contains(human.OneLine(out), want) {
 			t.Errorf("status lacks %q:\n%s", want, out)
 		}
 	}

@@ -8,11 +8,9 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
-
-// tenantPage is the number of tenants requested at once.
-const tenantPage = 500
 
 func (in *invocation) tenantCommands() *cli.Command {
 	return &cli.Command{Name: "tenant", Usage: "Create, show, change and delete tenants", Commands: []*cli.Command{
@@ -59,7 +57,7 @@ func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
 	rows := [][]string{{"TENANT", "REPLICAS", "CREATED", "UPDATED"}}
 	for _, t := range tenants {
 		rows = append(rows, []string{t.GetTenantId(), strconv.Itoa(int(t.GetReplicationFactor())),
-			moment(t.GetCreatedAt()), moment(t.GetUpdatedAt())})
+			human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
 	}
 	return rows
 }
@@ -70,10 +68,9 @@ func listTenants(ctx context.Context, in *invocation) error {
 		return err
 	}
 	defer conn.Close()
-	client := pb.NewCoordinatorServiceClient(conn)
 	all := &pb.ListTenantsResponse{}
 	for token := ""; ; {
-		page, err := in.tenantPage(ctx, client, token)
+		page, err := conn.TenantPage(ctx, token)
 		if err != nil {
 			return err
 		}
@@ -83,12 +80,6 @@ func listTenants(ctx context.Context, in *invocation) error {
 		}
 	}
 	return in.answer(all, func(w io.Writer) error { return table(w, tenantRows(all.GetTenants())) })
-}
-
-func (in *invocation) tenantPage(ctx context.Context, client pb.CoordinatorServiceClient, token string) (*pb.ListTenantsResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, in.timeout)
-	defer cancel()
-	return client.ListTenants(ctx, &pb.ListTenantsRequest{PageSize: tenantPage, PageToken: token})
 }
 
 func setReplicationFactor(ctx context.Context, in *invocation) error {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/timeline"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -71,8 +72,8 @@ func drawTrace(w io.Writer, t *pb.Trace) error {
 	}
 	for _, r := range rows {
 		line, note := fmt.Sprintf("%-*s  %-*s  %s", node, r.Node, what, r.What, bar(r, end)), "  "+r.Note
-		if utf8.RuneCountInString(line+note) > screenWidth {
-			note = "\n" + wordwrap.WrapString(r.Note, screenWidth-4)
+		if utf8.RuneCountInString(line+note) > human.ScreenWidth {
+			note = "\n" + wordwrap.WrapString(r.Note, human.ScreenWidth-4)
 			note = strings.ReplaceAll(note, "\n", "\n    ")
 		}
 		fmt.Fprintln(&b, strings.TrimRight(line+note, " "))

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc"
 
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -35,7 +36,7 @@ func watchKeys(ctx context.Context, in *invocation, request client.WatchRequest)
 		return err
 	}
 	defer conn.Close()
-	c, err := client.New([]*grpc.ClientConn{conn}, client.Options{Tenant: in.tenant, Timeout: in.timeout, MaxAttempts: attempts})
+	c, err := client.New([]*grpc.ClientConn{conn.GRPC}, client.Options{Tenant: in.tenant, Timeout: in.timeout, MaxAttempts: remote.Attempts})
 	if err != nil {
 		return err
 	}

@@ -112,8 +112,8 @@ func TestStorageNodesStartWithFlagsThatExist(t *testing.T) {
 			args[i] = placeholders.ReplaceAllString(args[i], "x")
 		}
 		var said strings.Builder
-		var node cli.StorageNode
-		if code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Storage: func(_ context.Context, n cli.StorageNode) error {
+		var node config.StorageProcess
+		if code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Storage: func(_ context.Context, n config.StorageProcess) error {
 			node = n
 			return nil
 		}}); code != cli.ExitDone {

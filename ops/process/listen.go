@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/config"
 )
 
@@ -42,11 +41,11 @@ func (e *addressInUse) Unwrap() error { return syscall.EADDRINUSE }
 // checkExposure refuses a storage node that others can reach and that does not
 // require client certificates. Storage nodes know no tokens, so their profiles must
 // not be reachable at all.
-func checkExposure(o cli.StorageNode) error {
+func checkExposure(o config.StorageProcess) error {
 	if o.Insecure {
 		return nil
 	}
-	if o.TLS.CA == "" && !config.IsLoopback(o.Listen) {
+	if o.TLS.ClientCAFile == "" && !config.IsLoopback(o.Listen) {
 		return fmt.Errorf("others can reach -listen %s: require client certificates with -tls-cert, -tls-key and -tls-client-ca, or allow everyone to read and change all data with -insecure", o.Listen)
 	}
 	if o.PProf && !config.IsLoopback(o.OpsListen) {

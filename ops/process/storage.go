@@ -2,10 +2,11 @@ package process
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble"
-	"github.com/pairdb/coordinator/ops/cli"
+	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/storage"
@@ -22,23 +23,23 @@ const (
 // storageNode is a storage node's process.
 type storageNode struct {
 	*process
-	opts cli.StorageNode
+	opts config.StorageProcess
 }
 
 // RunStorage runs a storage node until ctx ends, or until its store fails in a
 // way that only a restart repairs.
-func RunStorage(ctx context.Context, opts cli.StorageNode, env cli.Env) error {
-	log, err := logging.New(logging.Options{Level: opts.LogLevel, Format: opts.LogFormat, Output: env.Stderr})
+func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Writer) error {
+	log, err := logging.New(logging.Options{Level: opts.LogLevel, Format: opts.LogFormat, Output: stderr})
 	if err != nil {
 		return err
 	}
 	limitMemory(log)
 	s := &storageNode{process: newProcess(log), opts: opts}
-	return s.close(s.start(s.handleSignals(ctx, false), env))
+	return s.close(s.start(s.handleSignals(ctx, false), stderr))
 }
 
 // start opens everything in the order in which it is needed, and serves.
-func (s *storageNode) start(ctx context.Context, env cli.Env) error {
+func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	if err := checkExposure(s.opts); err != nil {
 		return err
 	}
@@ -58,7 +59,7 @@ func (s *storageNode) start(ctx context.Context, env cli.Env) error {
 	if err := s.opts.Join.Check(advertise); err != nil {
 		return err
 	}
-	protection, err := openStorageGuard(s.opts.TLS, s.opts.Tracing, s.reloads())
+	protection, err := openStorageGuard(serverFiles(&s.opts.TLS), s.opts.Tracing, s.reloads())
 	if err != nil {
 		return err
 	}
@@ -102,7 +103,7 @@ func (s *storageNode) start(ctx context.Context, env cli.Env) error {
 	s.health.RingLoaded()
 	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "version", Version())
 
-	s.join(ctx, env, advertise)
+	s.join(ctx, stderr, advertise)
 	return s.run(ctx, storageShutdownTimeout, func(ctx context.Context) error {
 		server.Stop(ctx)
 		return nil
@@ -126,7 +127,7 @@ func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 }
 
 // join registers the node with a coordinator in the background, if it was told to.
-func (s *storageNode) join(ctx context.Context, env cli.Env, advertise string) {
+func (s *storageNode) join(ctx context.Context, stderr io.Writer, advertise string) {
 	if s.opts.Join.Coordinator == "" {
 		if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
 			s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")
@@ -137,7 +138,7 @@ func (s *storageNode) join(ctx context.Context, env cli.Env, advertise string) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		err := s.opts.Join.Run(ctx, env, s.opts.ID, advertise, func(err error) { s.log.Warn("cannot join yet; trying again", "error", err) })
+		err := join(ctx, s.opts.Join, stderr, s.opts.ID, advertise, func(err error) { s.log.Warn("cannot join yet; trying again", "error", err) })
 		if err == nil {
 			s.log.Info("joined", "coordinator", s.opts.Join.Coordinator)
 		}

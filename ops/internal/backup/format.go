@@ -1,4 +1,4 @@
-// Package backup reads and writes backup files. They contain the data of tenants,
+// Package backup backs up and restores tenants. Backup files contain their data
 // version by version, and can be checked, resumed and restored.
 //
 // A file consists of a header and blocks. Integers are little-endian. Checksums are CRC-32C.

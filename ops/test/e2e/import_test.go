@@ -24,7 +24,7 @@ func TestImportRedis(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	file := "../../internal/imports/testdata/rdb/redis-7.0.15.rdb"
+	file := "../../internal/bulk/testdata/rdb/redis-7.0.15.rdb"
 	for _, step := range []struct {
 		args    []string
 		out     string
@@ -57,7 +57,7 @@ func TestImportPairDB(t *testing.T) {
 	postgres.Administer(t, url, `CREATE TABLE tenants (tenant_id VARCHAR(255) PRIMARY KEY, replication_factor INTEGER NOT NULL, version BIGINT);
 INSERT INTO tenants VALUES ('default', 3, 1), ('shop', 2, 1), ('blog', 3, 1);
 GRANT SELECT ON tenants TO PUBLIC`)
-	nodes, err := filepath.Glob("../../internal/imports/testdata/pairdb/*")
+	nodes, err := filepath.Glob("../../internal/bulk/testdata/pairdb/*")
 	if err != nil {
 		t.Fatal(err)
 	}

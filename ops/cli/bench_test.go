@@ -1,0 +1,94 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/internal/loadgen"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+func TestBenchCountsRequests(t *testing.T) {
+	s := newStore()
+	addr := s.server().start(t)
+	o := run(t, addr, "", "bench", "-count", "300", "-workers", "4", "-mix", "write", "-keys", "20", "-distribution", "zipfian",
+		"-value-size", "5-50", "-interval", "10ms", "-json")
+	var report struct {
+		Distribution string              `json:"distribution"`
+		Least        int                 `json:"value_size_min"`
+		Operations   []loadgen.Operation `json:"operations"`
+		Series       []loadgen.Interval  `json:"series"`
+	}
+	if err := json.Unmarshal([]byte(o.out), &report); err != nil || o.code != ExitDone {
+		t.Fatalf("%v: %+v", err, o)
+	}
+	if report.Operations[0].Count != 300 || report.Distribution != "zipfian" || report.Least != 5 {
+		t.Errorf("got %+v", report)
+	}
+	counted := int64(0)
+	for i, l := range report.Series {
+		counted += l.Count
+		if i > 0 && l.Seconds <= report.Series[i-1].Seconds {
+			t.Errorf("line %d is not later than the one before", i)
+		}
+	}
+	if counted != 300 {
+		t.Errorf("%d requests in %d lines", counted, len(report.Series))
+	}
+	for key, value := range s.all() {
+		if len(value) < 5 || len(value) > 50 {
+			t.Errorf("%s has %d bytes", key, len(value))
+		}
+	}
+}
+
+// Bench leaves no keys behind, and people see that it works.
+func TestBenchKeysExpire(t *testing.T) {
+	srv := newStore().server()
+	write := srv.write
+	var written, forever atomic.Int64
+	srv.write = func(ctx context.Context, q *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
+		written.Add(1)
+		if q.GetTtlSeconds() < 3600 {
+			forever.Add(1)
+		}
+		return write(ctx, q)
+	}
+	t.Setenv("COORDINATOR_ADDR", srv.start(t))
+	for _, flags := range []string{"", " -pipeline"} {
+		var stderr bytes.Buffer
+		line := "bench -duration 3s -workers 2 -keys 10 -rate 100" + flags
+		code := Run(t.Context(), strings.Fields(line), Env{Stdout: io.Discard, Stderr: &stderr, IsTerminal: func(any) bool { return true }})
+		if code != ExitDone || written.Swap(0) == 0 || forever.Load() > 0 {
+			t.Errorf("%s: exit %d, %d writes without an expiry: %s", line, code, forever.Load(), stderr.String())
+		}
+		if !strings.Contains(stderr.String(), "s of 3s") {
+			t.Errorf("%s: no progress: %q", line, stderr.String())
+		}
+	}
+}
+
+func TestBenchReportsAsItGoes(t *testing.T) {
+	o := run(t, newStore().server().start(t), "", "bench", "-duration", "250ms", "-workers", "2", "-mix", "write", "-rate", "200", "-interval", "50ms")
+	if o.code != ExitDone || !strings.HasPrefix(o.out, "# ") {
+		t.Errorf("no line for an interval: %+v", o)
+	}
+}
+
+func TestWrongWorkloads(t *testing.T) {
+	for flags, want := range map[string]string{
+		"-distribution normal": "-distribution must be uniform or zipfian",
+		"-value-size 9-3":      "-value-size \"9-3\" is neither a number of bytes nor a range",
+		"-count -1":            "-rate and -count must not be negative",
+		"-interval 1ms":        "-interval must be 0, or at least 10ms",
+	} {
+		if o := run(t, "127.0.0.1:1", "", append([]string{"bench"}, strings.Fields(flags)...)...); o.code != ExitUsage || !strings.Contains(o.stderr, want) {
+			t.Errorf("%s: exit %d, %s", flags, o.code, o.stderr)
+		}
+	}
+}

@@ -1,0 +1,177 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v3"
+
+	"github.com/pairdb/coordinator/ops/internal/bulk"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+)
+
+func (in *invocation) dumpCommand() *cli.Command {
+	var opts bulk.DumpOptions
+	var output string
+	return &cli.Command{
+		Name: "dump", Usage: "Print all keys and values of a tenant as JSON lines",
+		Description: `The command load reads these lines. They are in the order of the keys' tokens.
+Each value is read at -consistency. A dump is not a snapshot: it may include
+writes made during the dump, and omits keys deleted during it. With -out the
+file appears when it is complete.`,
+		Flags: in.flags("tenant consistency", prefixFlag(&opts.Prefix), concurrencyFlag(&opts.Concurrency),
+			&cli.StringFlag{Name: "out", Aliases: []string{"o"}, Destination: &output, Usage: "write to `FILE` instead of standard output"}),
+		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
+			opts.Tenant, opts.Consistency = in.tenant, in.consistency
+			var totals *progress.Tally
+			var err error
+			if output == "" {
+				totals, err = bulk.Dump(ctx, conn, in.Stdout, opts, in.reporter())
+			} else {
+				totals, err = bulk.DumpFile(ctx, conn, output, opts, in.reporter())
+			}
+			if err == nil && (output != "" || in.terminal(in.Stderr)) {
+				fmt.Fprintln(in.Stderr, totals)
+			}
+			return err
+		}),
+	}
+}
+
+func (in *invocation) loadCommand() *cli.Command {
+	var opts bulk.LoadOptions
+	return &cli.Command{
+		Name: "load", ArgsUsage: "FILE", Usage: "Write keys and values from a file of JSON lines",
+		Description: `Each line of FILE is {"key":"...","value":"..."} or
+{"key":"...","value_base64":"..."}. With - as FILE, load reads standard input.
+If a key occurs twice, the later line wins. Writes that fail because of overload
+or a missing quorum are retried. Loading the same file again is safe if nobody
+else writes the same keys.`,
+		Flags: in.flags("tenant consistency idempotency-key", concurrencyFlag(&opts.Concurrency),
+			&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
+		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
+			opts.Tenant, opts.Consistency, opts.IdempotencyKey = in.tenant, in.consistency, in.idempotencyKey
+			input := in.Stdin
+			if path := in.args[0]; path != "-" {
+				f, err := os.Open(path)
+				if err != nil {
+					return err
+				}
+				defer f.Close()
+				input = f
+			}
+			result, err := bulk.Load(ctx, conn, input, opts, in.reporter())
+			if result != nil && in.json {
+				return errors.Join(err, in.answerObject(result, nil))
+			}
+			return err
+		}),
+	}
+}
+
+func concurrencyFlag(n *int) cli.Flag {
+	return &cli.IntFlag{Name: "concurrency", Destination: n, Value: 64, Usage: "`NUMBER` of requests in flight", Validator: func(n int) error {
+		if n < 1 || n > 10_000 {
+			return errors.New("must be between 1 and 10000")
+		}
+		return nil
+	}}
+}
+
+func (in *invocation) importCommands() *cli.Command {
+	return &cli.Command{Name: "import", Usage: "Import the data of Redis or of the earlier PairDB", Commands: []*cli.Command{
+		in.importRedisCommand(), in.importPairDBCommand(),
+	}}
+}
+
+// importFlags returns the flags of an import.
+func (in *invocation) importFlags(opts *bulk.ImportOptions, uses string, own ...cli.Flag) []cli.Flag {
+	return in.flags(uses, append(own,
+		&cli.BoolFlag{Name: "overwrite", Destination: &opts.Overwrite, Usage: "replace the values of existing keys"},
+		concurrencyFlag(&opts.Concurrency),
+		&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed writes; 0: never"})...)
+}
+
+func (in *invocation) importRedisCommand() *cli.Command {
+	var opts bulk.ImportOptions
+	var db int
+	return &cli.Command{
+		Name: "redis", ArgsUsage: "FILE|ADDR", Usage: "Import strings from a Redis server or its RDB file",
+		Description: `Reads an RDB file, or a running server at HOST:PORT, redis://HOST:PORT or
+rediss://HOST:PORT (with TLS). $REDIS_PASSWORD is the server's password. Works
+with Redis, Valkey and KeyDB. Of a Redis Cluster, import each primary.
+
+Values keep the time when they expire. Lists, hashes and other types are
+counted, but not imported. Existing keys keep their values, unless -overwrite is
+given. If an import was interrupted, run the command again to continue it.`,
+		Flags: in.importFlags(&opts, "tenant", &cli.IntFlag{Name: "db", Destination: &db, Usage: "`NUMBER` of the database to import", Validator: func(n int) error {
+			if n < 0 {
+				return errors.New("must not be negative")
+			}
+			return nil
+		}}),
+		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
+			opts.Tenant, opts.Consistency = in.tenant, in.consistency
+			source := bulk.RedisSource{Location: in.args[0], Password: os.Getenv("REDIS_PASSWORD"), DB: db}
+			return in.imported(bulk.ImportRedis(ctx, conn, source, opts, in.reporter()))
+		}),
+	}
+}
+
+func (in *invocation) importPairDBCommand() *cli.Command {
+	var opts bulk.ImportOptions
+	var tenants string
+	return &cli.Command{
+		Name: "pairdb", ArgsUsage: "DIR...", Usage: "Import the data folders of the earlier PairDB's storage nodes",
+		Description: `Stop the storage nodes first, and give the folders of all of them: each may have
+missed writes. Of each key, the newest value is imported. Temporary files need
+as much space as the folders; $TMPDIR is their directory.
+
+The tenants must exist, or -tenants-from creates them as the earlier PairDB's
+Postgres lists them ($PGPASSWORD is its password):
+
+  coordinator import pairdb -tenants-from postgres://USER@HOST/DATABASE DIR...
+
+Existing keys keep their values, unless -overwrite is given. If an import was
+interrupted, run the command again to continue it.`,
+		Flags: in.importFlags(&opts, "", &cli.StringFlag{Name: "tenants-from", Destination: &tenants, Usage: "`URL` of the earlier PairDB's Postgres database"}),
+		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
+			opts.Tenant, opts.Consistency = in.tenant, in.consistency
+			source := bulk.PairDBSource{Dirs: in.args, Postgres: tenants}
+			return in.imported(bulk.ImportPairDB(ctx, conn, source, opts, in.reporter()))
+		}),
+	}
+}
+
+// imported prints the result of an import, which may be partial or nil, and returns err.
+func (in *invocation) imported(result *bulk.ImportResult, err error) error {
+	if result == nil {
+		return err
+	}
+	return errors.Join(in.answerObject(result, func(w io.Writer) error { return printImport(w, result) }), err)
+}
+
+func printImport(w io.Writer, r *bulk.ImportResult) error {
+	if _, err := fmt.Fprintf(w, "%s written, %d kept because they existed already\n", human.Count(r.Written, "key"), r.Kept); err != nil || len(r.Skipped) == 0 {
+		return err
+	}
+	rows := [][]string{{"NOT IMPORTED", "COUNT", "KEYS"}}
+	for _, kind := range slices.Sorted(maps.Keys(r.Skipped)) {
+		s := r.Skipped[kind]
+		names := strings.Join(s.Names, ", ")
+		if len(s.Names) > 0 && s.Count > int64(len(s.Names)) {
+			names += ", ..."
+		}
+		rows = append(rows, []string{kind, strconv.FormatInt(s.Count, 10), names})
+	}
+	return table(w, rows)
+}

@@ -1,0 +1,82 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// StorageProcess configures a storage node, which has flags and no file.
+type StorageProcess struct {
+	ID        string
+	Listen    string
+	DataDir   string
+	Advertise string // empty: the listen address
+	OpsListen string // empty: none
+	PProf     bool   // serve profiles at OpsListen
+	Sync      bool
+	WatchLog  int64 // MiB for remembered changes
+	LogLevel  string
+	LogFormat string
+	TLS       ServerTLS // of connections to it; zero: no TLS
+	Insecure  bool      // others may connect without a client certificate
+	Join      Join
+	Tracing   *Tracing // nil: nothing is traced
+}
+
+// Check reports invalid flags.
+func (s *StorageProcess) Check() error {
+	if s.ID == "" || s.Listen == "" || s.DataDir == "" {
+		return errors.New("-id, -listen and -data are required")
+	}
+	if (s.TLS.CertFile == "") != (s.TLS.KeyFile == "") || s.TLS.ClientCAFile != "" && s.TLS.CertFile == "" {
+		return errors.New("-tls-cert and -tls-key need each other, and -tls-client-ca needs both")
+	}
+	if s.WatchLog < 1 {
+		return fmt.Errorf("-watch-log is %d, want at least 1", s.WatchLog)
+	}
+	if s.PProf && s.OpsListen == "" {
+		return errors.New("-pprof needs -ops-listen")
+	}
+	// The default of Advertise is known only after listening, and is checked then.
+	return s.Join.Check(cmp.Or(s.Advertise, "localhost:1"))
+}
+
+// Join says how a storage node registers with a coordinator.
+type Join struct {
+	Coordinator  string // HOST:PORT, or several with commas between; empty: the node does not register
+	VirtualNodes int32  // 0: the coordinator's default
+	Zone         string // where the node runs; may be empty
+
+	TokenFile     string // empty: the token in $COORDINATOR_TOKEN, if any
+	CA, Cert, Key string // PEM files; CA or Cert enables TLS
+}
+
+// Check reports invalid flags. Coordinators reach the node at the address
+// advertise.
+func (j *Join) Check(advertise string) error {
+	if err := coord.CheckZone(j.Zone); err != nil {
+		return fmt.Errorf("-zone is %.50q, %w", j.Zone, err)
+	}
+	if j.Coordinator == "" {
+		return nil
+	}
+	for addr := range strings.SplitSeq(j.Coordinator, ",") {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return fmt.Errorf("-join %q is not HOST:PORT", addr)
+		}
+	}
+	if (j.Cert == "") != (j.Key == "") {
+		return errors.New("-join: -cert and -key need each other")
+	}
+	host, port, err := net.SplitHostPort(advertise)
+	if n, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || n == 0 || host == "" {
+		return fmt.Errorf("-advertise %q is not HOST:PORT", advertise)
+	}
+	return nil
+}

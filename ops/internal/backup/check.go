@@ -1,0 +1,167 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+)
+
+// backupFile is a backup that was read completely and is valid.
+type backupFile struct {
+	path     string
+	file     *os.File
+	contents *Contents
+	end      *End
+	tenants  map[string]*TenantEnd
+}
+
+// CheckResult describes a backup file that is complete and valid.
+type CheckResult struct {
+	*Contents
+	Path     string       `json:"-"`
+	Totals   []*TenantEnd `json:"totals"` // of each tenant
+	Versions int64        `json:"versions"`
+	Bytes    int64        `json:"bytes"`
+}
+
+func (b *backupFile) checked() CheckResult {
+	c := CheckResult{Contents: b.contents, Path: b.path, Versions: b.end.Versions, Bytes: b.end.Bytes}
+	for _, id := range c.Tenants {
+		c.Totals = append(c.Totals, b.tenants[id])
+	}
+	return c
+}
+
+// checkLine describes the progress of a check.
+type checkLine struct{ done, all atomic.Int64 }
+
+func (l *checkLine) String() string {
+	if l.all.Load() == 0 { // standard input
+		return "checked " + human.Size(l.done.Load())
+	}
+	return fmt.Sprintf("checked %s of %s", human.Size(l.done.Load()), human.Size(l.all.Load()))
+}
+
+// checkBackup reads a whole backup. It calls each, which may be nil, for every block.
+// If the file is compressed, the error says how
+// to pass it to command, which reads standard input.
+func checkBackup(ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block)) (*backupFile, error) {
+	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}}
+	var line checkLine
+	if f, ok := source.(*os.File); ok {
+		if info, err := f.Stat(); err == nil {
+			line.all.Store(info.Size())
+		}
+	}
+	defer reporter.Show(&line)()
+	reader, err := NewReader(source)
+	for err == nil && ctx.Err() == nil {
+		var block *Block
+		if block, err = reader.Next(); err != nil {
+			break
+		}
+		line.done.Store(block.Offset)
+		switch block.Kind {
+		case KindContents:
+			b.contents = block.Contents
+		case KindTenantEnd:
+			b.tenants[block.TenantEnd.ID] = block.TenantEnd
+		case KindEnd:
+			b.end = block.End
+		}
+		if each != nil {
+			each(block)
+		}
+	}
+	if damage := (*DamageError)(nil); errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, ".partial") {
+		err = fmt.Errorf("%w: the backup was interrupted; run it again to complete it", err)
+	}
+	if err == nil {
+		err = ctx.Err()
+	}
+	if other := (*NotBackupError)(nil); errors.As(err, &other) {
+		err = fmt.Errorf("%s is %w", path, err)
+		if unpack := unpackers[other.Compressed]; unpack != "" {
+			if path != standardInput {
+				unpack += " " + human.ShellLine(path)
+			}
+			err = fmt.Errorf("%w; decompress it first: %s | %s", err, unpack, command)
+		}
+		return nil, err
+	}
+	if err != io.EOF {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return b, nil
+}
+
+// unpackers are the programs that decompress a format to standard output.
+var unpackers = map[string]string{"gzip": "zcat", "zstd": "zstd -dc"}
+
+// standardInput is the path of standard input in messages.
+const standardInput = "standard input"
+
+// read opens and checks a file, and counts its versions.
+func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error) {
+	f, source, err := open(path, r.opts.Stdin)
+	if err != nil {
+		return nil, err
+	}
+	paths := slices.Clone(r.paths)
+	paths[slices.Index(paths, path)] = "-"
+	if path == "-" {
+		path = standardInput
+	}
+	selected := int64(0) // of the tenant's versions
+	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
+		switch b.Kind {
+		case KindTenant:
+			selected = 0
+		case KindVersions:
+			selected += int64(len(r.selected(b.Versions.Versions)))
+		case KindTenantEnd:
+			if id := b.TenantEnd.ID; (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone {
+				r.versions += selected
+			}
+		}
+	})
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	b.file = f
+	return b, nil
+}
+
+// belongTogether returns an error unless the files are a full backup and the incremental
+// ones that continue it, in order.
+func belongTogether(files []*backupFile) error {
+	for i, b := range files {
+		if at := slices.IndexFunc(files[:i], func(f *backupFile) bool { return f.contents.ID == b.contents.ID }); at >= 0 {
+			if files[at].path == b.path {
+				return fmt.Errorf("%s is named twice", b.path)
+			}
+			return fmt.Errorf("%s and %s are the same backup: name only one of them", files[at].path, b.path)
+		}
+		previous := b.contents.Previous
+		if previous == nil && i == 0 || previous != nil && i > 0 && previous.ID == files[i-1].contents.ID {
+			continue
+		}
+		if previous == nil {
+			return fmt.Errorf("%s is a full backup: restore it without %s", b.path, files[i-1].path)
+		}
+		what := fmt.Sprintf("%s contains only what has changed since the backup of %s", b.path, human.Time(previous.CreatedAt))
+		if at := slices.IndexFunc(files, func(f *backupFile) bool { return f.contents.ID == previous.ID }); at >= 0 {
+			return fmt.Errorf("%s: name it directly after that one, which is %s", what, files[at].path)
+		}
+		return fmt.Errorf("%s, which is missing: name all files from the full backup on, oldest first", what)
+	}
+	return nil
+}

@@ -1,0 +1,263 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+)
+
+// importsAtOnce is the number of imports in flight.
+const importsAtOnce = 4
+
+// RestoreOptions select what is restored, and how.
+type RestoreOptions struct {
+	Tenant   string    // the only tenant; empty: all
+	Prefixes []string  // of the keys; none: all keys
+	AsNew    bool      // write the values as new versions, which replace newer ones
+	Deleted  bool      // with AsNew: restore only keys that do not exist
+	Plan     bool      // with AsNew: list what would change, and write nothing
+	Create   bool      // create missing tenants instead of failing
+	Stdin    io.Reader // read for the path "-"
+
+	check bool // set by Check
+}
+
+// CommandLine returns the equivalent shell command, for advice in messages.
+func (o *RestoreOptions) CommandLine(paths []string) string {
+	words := []string{"coordinator", "restore"}
+	for _, flag := range []struct {
+		set  bool
+		name string
+	}{{o.AsNew, "-as-new"}, {o.Deleted, "-deleted"}, {o.Plan, "-plan"}, {!o.Create, "-create=false"}, {o.check, "-check"}} {
+		if flag.set {
+			words = append(words, flag.name)
+		}
+	}
+	if o.Tenant != "" {
+		words = append(words, "-tenant", o.Tenant)
+	}
+	for _, prefix := range o.Prefixes {
+		words = append(words, "-prefix", prefix)
+	}
+	return human.ShellLine(append(words, paths...)...)
+}
+
+// restoreJob is a restore in progress.
+type restoreJob struct {
+	progress.Tally
+	opts     RestoreOptions
+	paths    []string
+	conn     *remote.Conn
+	reporter progress.Reporter
+	files    []*backupFile // oldest first
+	versions int64         // to be restored; at most, if there are several files
+	restored int           // tenants
+	written  atomic.Int64
+	kept     atomic.Int64
+	newer    atomic.Int64 // of kept
+	skipped  atomic.Int64
+	listed   atomic.Int64 // keys of a plan, including some that it is too full for
+
+	mu      sync.Mutex
+	changes []Change // the first ones of a plan
+}
+
+func (r *restoreJob) String() string {
+	return fmt.Sprintf("of %s versions %s; %d already existed or were newer", r.most(), &r.Tally, r.kept.Load())
+}
+
+// most returns the number of versions to restore.
+func (r *restoreJob) most() string {
+	if len(r.files) > 1 { // a key may be in several files
+		return fmt.Sprintf("at most %d", r.versions)
+	}
+	return fmt.Sprint(r.versions)
+}
+
+// last returns the newest file. Its tenants are restored.
+func (r *restoreJob) last() *backupFile { return r.files[len(r.files)-1] }
+
+// RestoreResult is the result of a restore.
+type RestoreResult struct {
+	File     string `json:"file"`
+	Tenants  int    `json:"tenants"`
+	Versions int64  `json:"versions"`
+	Written  int64  `json:"written"`
+	Kept     int64  `json:"kept"`              // the cluster had the same or a newer version
+	Newer    int64  `json:"newer"`             // of kept; with -deleted: those with another value
+	Skipped  int64  `json:"skipped,omitempty"` // with -as-new: deletions and expired values
+	Bytes    int64  `json:"bytes"`
+
+	Plan    bool     `json:"plan,omitempty"`    // nothing was written
+	Changes []Change `json:"changes,omitempty"` // of a plan: the first keys that would be written
+}
+
+// Check verifies backup files without a coordinator, and that several files form a
+// chain. At most one path may be "-".
+func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter progress.Reporter) ([]CheckResult, error) {
+	opts.check = true
+	r := &restoreJob{opts: opts, paths: paths, reporter: reporter}
+	defer r.close()
+	if err := r.readAll(ctx); err != nil {
+		return nil, err
+	}
+	results := make([]CheckResult, len(r.files))
+	for i, b := range r.files {
+		results[i] = b.checked()
+	}
+	return results, nil
+}
+
+// Restore restores a full backup and the incremental ones that follow it, oldest
+// first. It verifies all files before it changes anything. At most one path may be "-".
+func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter) (*RestoreResult, error) {
+	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
+	defer r.close()
+	if err := r.readAll(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.checkSelection(); err != nil {
+		return nil, err
+	}
+	return r.run(ctx)
+}
+
+// readAll opens and verifies the files.
+func (r *restoreJob) readAll(ctx context.Context) error {
+	for _, path := range r.paths {
+		b, err := r.read(ctx, path)
+		if err != nil {
+			return err
+		}
+		r.files = append(r.files, b)
+	}
+	if r.opts.check && len(r.files) == 1 {
+		return nil
+	}
+	return belongTogether(r.files)
+}
+
+func (r *restoreJob) close() {
+	for _, b := range r.files {
+		_ = b.file.Close() // it was only read
+	}
+}
+
+// checkSelection fails if the files lack the selected tenant or prefixes.
+func (r *restoreJob) checkSelection() error {
+	last := r.last()
+	if r.opts.Tenant != "" && !slices.Contains(last.contents.Tenants, r.opts.Tenant) {
+		return fmt.Errorf("%s does not contain tenant %q; it contains %s", last.path, r.opts.Tenant, cmp.Or(human.Enumerate("and", last.contents.Tenants...), "no tenant"))
+	}
+	if r.versions == 0 && len(r.opts.Prefixes) > 0 {
+		contain := "contains"
+		if len(r.files) > 1 {
+			contain = "contain"
+		}
+		var names, prefixes []string
+		for _, b := range r.files {
+			names = append(names, b.path)
+		}
+		for _, prefix := range r.opts.Prefixes {
+			prefixes = append(prefixes, human.Quote(prefix))
+		}
+		return fmt.Errorf("%s %s no key that begins with %s", human.Enumerate("and", names...), contain, human.Enumerate("or", prefixes...))
+	}
+	return nil
+}
+
+func (r *restoreJob) run(ctx context.Context) (*RestoreResult, error) {
+	r.Start = time.Now()
+	hide := r.reporter.Show(r)
+	err := r.send(ctx)
+	hide()
+	if err != nil {
+		return nil, r.interrupted(err)
+	}
+	slices.SortFunc(r.changes, func(a, b Change) int {
+		return cmp.Or(strings.Compare(a.Tenant, b.Tenant), strings.Compare(a.Key, b.Key))
+	})
+	return &RestoreResult{
+		File: r.last().path, Tenants: r.restored, Versions: r.Records.Load(), Bytes: r.Bytes.Load(),
+		Written: r.written.Load(), Kept: r.kept.Load(), Newer: r.newer.Load(), Skipped: r.skipped.Load(),
+		Plan: r.opts.Plan, Changes: r.changes,
+	}, nil
+}
+
+// interrupted adds to an error how much was restored before it.
+func (r *restoreJob) interrupted(err error) error {
+	done, again := r.Records.Load(), ""
+	if done == 0 || r.opts.Plan {
+		return err
+	}
+	if remote.Transient(err) {
+		again = "; run it again to continue"
+	}
+	return fmt.Errorf("%w (%d of %s versions were restored%s)", err, done, r.most(), again)
+}
+
+// chosen reports whether to restore a tenant.
+func (r *restoreJob) chosen(id string) bool {
+	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().tenants[id].Gone
+}
+
+// selected returns the versions whose keys begin with one of the prefixes.
+func (r *restoreJob) selected(versions []Version) []Version {
+	if len(r.opts.Prefixes) == 0 {
+		return versions
+	}
+	return slices.DeleteFunc(versions, func(v Version) bool {
+		return !slices.ContainsFunc(r.opts.Prefixes, func(prefix string) bool { return strings.HasPrefix(v.Key, prefix) })
+	})
+}
+
+// send restores one tenant after another.
+func (r *restoreJob) send(ctx context.Context) error {
+	files := make([]io.Reader, len(r.files))
+	for i, b := range r.files {
+		if _, err := b.file.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		files[i] = b.file
+	}
+	chain, err := NewChain(files...)
+	if err != nil {
+		return err
+	}
+	for _, id := range r.last().contents.Tenants {
+		if !r.chosen(id) {
+			if r.last().tenants[id].Gone {
+				r.reporter.Printf("skipping tenant %q, which was deleted during the backup", id)
+			}
+			continue
+		}
+		settings, err := chain.Tenant(id)
+		if err != nil {
+			return err
+		}
+		tenant, err := r.tenant(ctx, settings)
+		if err != nil {
+			return err
+		}
+		if err := r.sendTenant(ctx, id, tenant != nil, chain); err != nil {
+			return fmt.Errorf("restore tenant %q: %w", id, err)
+		}
+		if tenant == nil {
+			continue
+		}
+		if err := r.stillThere(ctx, tenant); err != nil {
+			return err
+		}
+	}
+	return nil
+}

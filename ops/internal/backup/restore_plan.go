@@ -1,0 +1,137 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// listedChanges is how many keys a plan lists.
+const listedChanges = 100
+
+// Change is a key that a restore would write.
+type Change struct {
+	Tenant string `json:"tenant"`
+	Key    string `json:"key"`
+	Now    string `json:"now"`             // what has happened to it since the backup
+	Value  string `json:"value,omitempty"` // now, as by excerpts
+	Backup string `json:"backup"`          // the value in the backup, likewise
+}
+
+// planCreated returns what an import into a new tenant would do.
+func planCreated(versions []Version) (*pb.ImportVersionsResponse, error) {
+	plan := new(pb.ImportVersionsResponse)
+	for i := range versions {
+		head, _, err := coord.DecodeHead(versions[i].Head, nil)
+		if err != nil {
+			return nil, err
+		}
+		if head.Tombstone || head.Expired(time.Now()) {
+			plan.Skipped++
+			continue
+		}
+		plan.Written++
+		plan.ChangedKeys = append(plan.ChangedKeys, versions[i].Key)
+	}
+	return plan, nil
+}
+
+// list adds keys to the plan, until it is full.
+func (r *restoreJob) list(ctx context.Context, tenant string, versions []Version, keys []string) error {
+	for _, key := range keys {
+		if r.listed.Add(1) > listedChanges {
+			return nil
+		}
+		at := slices.IndexFunc(versions, func(v Version) bool { return v.Key == key })
+		if at < 0 {
+			return fmt.Errorf("the coordinator would change %q, which is not in the request", key)
+		}
+		c, err := r.compare(ctx, tenant, &versions[at])
+		if err != nil {
+			return fmt.Errorf("read %q of tenant %q: %w", key, tenant, err)
+		}
+		r.mu.Lock()
+		r.changes = append(r.changes, c)
+		r.mu.Unlock()
+	}
+	return nil
+}
+
+// compare describes the difference between a key and its version in the backup.
+func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Change, error) {
+	c := Change{Tenant: tenant, Key: v.Key}
+	var found *pb.ReadKeyValueResponse
+	err := r.conn.Retry(ctx, func(ctx context.Context) (err error) {
+		found, err = r.conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: tenant, Key: v.Key})
+		return err
+	})
+	switch status.Code(err) {
+	case codes.OK:
+		c.Now = "changed at " + human.Time(found.GetUpdatedAt()/1000)
+		if bytes.Equal(found.GetValue(), v.Value) {
+			c.Now += ", same value with another expiry"
+		}
+		c.Value, c.Backup = excerpts(found.GetValue(), v.Value)
+		return c, nil
+	case codes.NotFound: // the key, or its tenant
+		c.Now = "deleted"
+	case codes.PermissionDenied: // the role admin is enough for a restore, but not for this
+		c.Now = "deleted or changed; the token does not permit reading it"
+	default:
+		return c, err
+	}
+	_, c.Backup = excerpts(nil, v.Value)
+	return c, nil
+}
+
+// excerptWidth is the width of an excerpt. With its label it fits on the screen.
+const excerptWidth = human.ScreenWidth - len("    backup ")
+
+// excerpts quotes two values. Of long texts that begin alike, it shows the part with the first
+// difference.
+func excerpts(a, b []byte) (string, string) {
+	same := 0
+	for same < min(len(a), len(b)) && a[same] == b[same] {
+		same++
+	}
+	from := 0
+	if same > excerptWidth/2 {
+		from = same - excerptWidth/4
+	}
+	return excerpt(a, from), excerpt(b, from)
+}
+
+// excerpt quotes the text from a position on, as far as it fits. If the value is no text, it returns
+// its size.
+func excerpt(value []byte, from int) string {
+	unprintable := func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) }
+	if !utf8.Valid(value) || bytes.ContainsFunc(value, unprintable) {
+		return human.Size(int64(len(value)))
+	}
+	for from > 0 && !utf8.RuneStart(value[from]) {
+		from--
+	}
+	before, after := "", ""
+	if from > 0 {
+		before = "…"
+	}
+	text := []rune(string(value[from:min(len(value), from+utf8.UTFMax*excerptWidth)]))
+	for {
+		quoted := before + human.Quote(string(text)) + after
+		if utf8.RuneCountInString(quoted) <= excerptWidth {
+			return quoted
+		}
+		text, after = text[:min(len(text)-1, excerptWidth)], "…"
+	}
+}

@@ -1,0 +1,153 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// sendTenant restores the versions of a tenant. Only a plan may be for one that does not exist.
+func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, chain *Chain) error {
+	imports, of := errgroup.WithContext(ctx)
+	imports.SetLimit(importsAtOnce)
+	for of.Err() == nil {
+		part, err := chain.Next()
+		if err != nil {
+			return errors.Join(err, imports.Wait())
+		}
+		if len(part) == 0 {
+			break
+		}
+		if part = r.selected(part); len(part) > 0 {
+			imports.Go(func() error { return r.restore(of, id, exists, part) })
+		}
+	}
+	if err := imports.Wait(); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// tenant creates a tenant if it does not exist. A plan does not, and returns nil.
+func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantResponse, err error) {
+	id := t.ID
+	get := func(ctx context.Context) (err error) {
+		made, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: id})
+		return err
+	}
+	err = r.conn.Retry(ctx, get)
+	if r.opts.AsNew && err == nil { // its settings are not the mistake to undo
+		r.restored++
+		return made, nil
+	}
+	if status.Code(err) == codes.NotFound {
+		if !r.opts.Create {
+			return nil, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w", id, err)
+		}
+		if r.opts.Plan {
+			r.reporter.Printf("tenant %q does not exist and would be created", id)
+			r.restored++
+			return nil, nil
+		}
+		err = r.conn.Retry(ctx, func(ctx context.Context) error {
+			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
+			if status.Code(err) == codes.AlreadyExists { // created by an attempt whose answer was lost
+				return nil
+			}
+			return err
+		})
+		if reason, _ := remote.Details(status.Convert(err)); reason == "INVALID_REPLICATION_FACTOR" {
+			return nil, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
+				id, t.ReplicationFactor, id, err)
+		}
+		if err == nil {
+			err = r.conn.Retry(ctx, get)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("restore tenant %q: %w", id, err)
+	}
+	if err := r.limits(ctx, t); err != nil {
+		return nil, fmt.Errorf("restore the limits of tenant %q: %w", id, err)
+	}
+	r.restored++
+	return made, nil
+}
+
+// limits sets the limits of the backup, unless the tenant has its own.
+func (r *restoreJob) limits(ctx context.Context, t *Tenant) error {
+	l := t.Limits
+	if l == (Limits{}) {
+		return nil
+	}
+	return r.conn.Retry(ctx, func(ctx context.Context) error {
+		now, err := r.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: t.ID})
+		set := now.GetSet()
+		if err != nil || set.GetOperationsPerSecond() != 0 || set.GetBytesPerSecond() != 0 || set.GetConcurrency() != 0 || set.GetStoredBytes() != 0 {
+			return err
+		}
+		_, err = r.conn.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{
+			TenantId: t.ID, OperationsPerSecond: &l.OperationsPerSecond, BytesPerSecond: &l.BytesPerSecond, Concurrency: &l.Concurrency,
+			StoredBytes: &l.StoredBytes,
+		})
+		return err
+	})
+}
+
+// stillThere fails if the tenant was deleted during the restore, even if it was created again.
+func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
+	var now *pb.GetTenantResponse
+	err := r.conn.Retry(ctx, func(ctx context.Context) (err error) {
+		now, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
+		return err
+	})
+	if err == nil && now.GetCreatedAt() != t.GetCreatedAt() || status.Code(err) == codes.NotFound {
+		return fmt.Errorf("tenant %q was deleted during the restore", t.GetTenantId())
+	}
+	return err
+}
+
+// restore restores versions of a tenant, or plans it.
+func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, versions []Version) error {
+	var done *pb.ImportVersionsResponse
+	var err error
+	if exists {
+		done, err = r.importVersions(ctx, tenant, versions)
+	} else {
+		done, err = planCreated(versions)
+	}
+	if err != nil {
+		return err
+	}
+	r.Records.Add(int64(len(versions)))
+	for i := range versions {
+		r.Bytes.Add(int64(len(versions[i].Key) + len(versions[i].Value)))
+	}
+	r.written.Add(done.GetWritten())
+	r.kept.Add(done.GetKept())
+	r.newer.Add(done.GetNewer())
+	r.skipped.Add(done.GetSkipped())
+	return r.list(ctx, tenant, versions, done.GetChangedKeys())
+}
+
+// importVersions sends versions, and retries after transient errors.
+func (r *restoreJob) importVersions(ctx context.Context, tenant string, versions []Version) (done *pb.ImportVersionsResponse, err error) {
+	req := &pb.ImportVersionsRequest{
+		TenantId: tenant, Versions: make([]*pb.StoredVersion, len(versions)), AsNew: r.opts.AsNew, Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
+	}
+	for i, v := range versions {
+		req.Versions[i] = &pb.StoredVersion{Key: v.Key, Head: v.Head, Value: v.Value}
+	}
+	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
+		done, err = r.conn.ImportVersions(ctx, req)
+		return err
+	})
+	return done, err
+}

@@ -1,0 +1,53 @@
+package backup
+
+import (
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/internal/remote"
+)
+
+func TestExcerpts(t *testing.T) {
+	long := strings.Repeat("ä", 500)
+	for _, test := range []struct{ a, b, wantA, wantB string }{
+		{"", "text\n", `""`, `"text\n"`},
+		{"\x00\x01", "\xff", "2 bytes", "1 bytes"},
+		{long + "1", long + "2", `…"` + strings.Repeat("ä", 9) + `1"`, `…"` + strings.Repeat("ä", 9) + `2"`},
+		{"x" + long, "y", `"x` + strings.Repeat("ä", 65) + `"…`, `"y"`},
+		{strings.Repeat("\n", 500), "", `"` + strings.Repeat(`\n`, 33) + `"…`, `""`},
+	} {
+		a, b := excerpts([]byte(test.a), []byte(test.b))
+		if a != test.wantA || b != test.wantB || utf8.RuneCountInString(a) > excerptWidth {
+			t.Errorf("%.20q and %.20q: %s and %s, want %s and %s", test.a, test.b, a, b, test.wantA, test.wantB)
+		}
+	}
+}
+
+func TestInterruptedRestore(t *testing.T) {
+	for _, test := range []struct {
+		done int64
+		plan bool
+		code codes.Code
+		want string
+	}{
+		{0, false, codes.Unavailable, "no"},
+		{2, false, codes.NotFound, "no (2 of 5 versions were restored)"},
+		{2, false, codes.Unavailable, "no (2 of 5 versions were restored; run it again to continue)"},
+		{2, true, codes.Unavailable, "no"},
+	} {
+		r := &restoreJob{versions: 5, opts: RestoreOptions{Plan: test.plan}}
+		r.Records.Store(test.done)
+		failure, err := status.New(test.code, "no").WithDetails(&errdetails.ErrorInfo{Reason: "REASON"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := new(remote.Endpoint).Describe(r.interrupted(failure.Err())).Message; got != test.want {
+			t.Errorf("%+v: %q", test, got)
+		}
+	}
+}

@@ -1,0 +1,48 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+)
+
+// maxSpool limits the temporary copy of standard input, in bytes.
+const maxSpool = 64 << 30
+
+// open opens a file to restore. It is read twice: first completely from source, to
+// check it. Standard input can be read only once, so source copies it to a temporary
+// file. It ends at the first damage.
+func open(path string, stdin io.Reader) (f *os.File, source io.Reader, err error) {
+	if path != "-" {
+		f, err = os.Open(path)
+		return f, f, err
+	}
+	if f, err = os.CreateTemp("", "restore-*.backup"); err != nil {
+		return nil, nil, fmt.Errorf("copy standard input: %w", err)
+	}
+	// The file stays usable, and is gone when the process ends, however it ends.
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("copy standard input: %w", err), f.Close())
+	}
+	return f, io.TeeReader(stdin, &spool{f, maxSpool}), nil
+}
+
+// spool writes a limited number of bytes to a file.
+type spool struct {
+	f    *os.File
+	room int64
+}
+
+func (s *spool) Write(b []byte) (int, error) {
+	if s.room -= int64(len(b)); s.room < 0 {
+		return 0, fmt.Errorf("standard input has more than %s; write it to a file and restore that", human.Size(maxSpool))
+	}
+	n, err := s.f.Write(b)
+	if err != nil {
+		err = fmt.Errorf("%w (the directory for temporary files is %s; $TMPDIR changes it)", err, os.TempDir())
+	}
+	return n, err
+}

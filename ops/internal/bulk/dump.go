@@ -1,0 +1,156 @@
+package bulk
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// DumpOptions configure Dump.
+type DumpOptions struct {
+	Tenant      string
+	Consistency string // empty: the coordinator's default
+	Prefix      string // of the keys; empty: all keys
+	Concurrency int    // reads in flight, at least 1
+}
+
+// Dump writes the keys and values of a tenant as JSON lines, in token order, and
+// returns the totals. It is not a snapshot.
+func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (_ *progress.Tally, err error) {
+	d := &dumper{conn: conn, opts: opts}
+	if d.reader, err = remote.Pipelined(opts.Tenant, opts.Consistency, conn); err != nil {
+		return nil, err
+	}
+	defer d.reader.Close()
+	d.Start = time.Now()
+	defer reporter.Show(&d.Tally)()
+	return &d.Tally, d.run(ctx, w, opts.Concurrency)
+}
+
+// DumpFile is like Dump, but replaces the file at path atomically.
+func DumpFile(ctx context.Context, conn *remote.Conn, path string, opts DumpOptions, reporter progress.Reporter) (totals *progress.Tally, err error) {
+	err = replaceFile(path, func(w io.Writer) (err error) {
+		totals, err = Dump(ctx, conn, w, opts, reporter)
+		return err
+	})
+	return totals, err
+}
+
+// replaceFile writes a file under another name in the same directory, and renames it when
+// it is complete and on disk.
+func replaceFile(path string, write func(io.Writer) error) (err error) {
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.Remove(f.Name()))
+		}
+	}()
+	if err := errors.Join(write(f), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}
+
+// dumper reads many values at once and prints them in the order of the keys.
+type dumper struct {
+	progress.Tally
+	conn   *remote.Conn
+	reader *client.Client
+	opts   DumpOptions
+	reads  sync.WaitGroup
+}
+
+// slot receives the value of one key.
+type slot chan dumped
+
+type dumped struct {
+	key    string
+	value  []byte
+	absent bool
+	err    error
+}
+
+func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	// The channel's capacity limits the reads in flight: a read starts when its key has a slot.
+	slots := make(chan slot, concurrency)
+	var listing error
+	go func() {
+		defer close(slots)
+		listing = d.list(ctx, slots)
+	}()
+	out := bufio.NewWriterSize(w, 1<<16)
+	err := d.print(slots, out)
+	cancel()
+	for range slots { // until the lister has ended and starts no more reads
+	}
+	d.reads.Wait()
+	if err == nil {
+		err = listing
+	}
+	return errors.Join(err, out.Flush())
+}
+
+// list starts a read for each key.
+func (d *dumper) list(ctx context.Context, slots chan<- slot) error {
+	return d.conn.EachKey(ctx, d.opts.Tenant, d.opts.Prefix, func(key string) error {
+		s := make(slot, 1)
+		select {
+		case slots <- s:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		d.reads.Go(func() { s <- d.read(ctx, key) })
+		return nil
+	})
+}
+
+func (d *dumper) read(ctx context.Context, key string) dumped {
+	out := dumped{key: key}
+	out.err = d.conn.Retry(ctx, func(ctx context.Context) (err error) {
+		out.value, err = d.reader.Get(ctx, key)
+		return err
+	})
+	if errors.Is(out.err, client.ErrKeyNotFound) {
+		out.absent, out.err = true, nil
+	}
+	return out
+}
+
+func (d *dumper) print(slots <-chan slot, w io.Writer) error {
+	var line bytes.Buffer
+	for s := range slots {
+		r := <-s
+		switch {
+		case r.err != nil:
+			return fmt.Errorf("read %q: %w", r.key, r.err)
+		case r.absent:
+			continue
+		}
+		line.Reset()
+		if err := encodeRecord(&line, r.key, r.value); err != nil {
+			return fmt.Errorf("print %q: %w", r.key, err)
+		}
+		if _, err := w.Write(line.Bytes()); err != nil {
+			return fmt.Errorf("write the dump: %w", err)
+		}
+		d.Records.Add(1)
+		d.Bytes.Add(int64(len(r.key) + len(r.value)))
+	}
+	return nil
+}

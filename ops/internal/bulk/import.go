@@ -1,0 +1,188 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// ImportOptions configure an import.
+type ImportOptions struct {
+	Tenant      string // for sources without tenants
+	Consistency string // empty: the coordinator's default
+	Overwrite   bool   // replace the values of existing keys
+	Concurrency int    // writes in flight, at least 1
+	MaxErrors   int64  // stop after this many failed writes; 0: never
+}
+
+// importJob is an import in progress. It is the sink of its source.
+type importJob struct {
+	progress.Tally
+	conn     *remote.Conn
+	reporter progress.Reporter
+	opts     ImportOptions
+
+	client  *client.Client
+	ctx     context.Context // of the import
+	stop    context.CancelCauseFunc
+	entries chan Entry
+	memory  *semaphore.Weighted // bytes of entries that were read but not yet written
+	kept    atomic.Int64
+	// Only the reader of the source changes these.
+	damaged int64
+	skipped map[string]*Skipped // by kind
+}
+
+// Skipped counts entries of a kind that are not imported.
+type Skipped struct {
+	Count int64    `json:"count"`
+	Names []string `json:"names,omitempty"` // of the first ones
+}
+
+// skippedNames is how many names are listed for each kind.
+const skippedNames = 5
+
+// ImportResult is the result of an import.
+type ImportResult struct {
+	Written int64               `json:"written"`
+	Kept    int64               `json:"kept"` // keys that existed already
+	Skipped map[string]*Skipped `json:"skipped,omitempty"`
+	Damaged int64               `json:"damaged"`
+	Failed  int64               `json:"failed"` // keys that could not be written
+	Bytes   int64               `json:"bytes"`
+	Seconds float64             `json:"seconds"`
+}
+
+func (i *importJob) String() string { return fmt.Sprintf("%s, %d kept", &i.Tally, i.kept.Load()) }
+
+// run writes everything that read passes to the import. It fails
+// immediately if one of the tenants does not exist.
+func (i *importJob) run(ctx context.Context, tenants []string, read func(context.Context) error) (_ *ImportResult, err error) {
+	if err := i.needTenants(ctx, tenants); err != nil {
+		return nil, err
+	}
+	if i.client, err = remote.Pipelined(i.opts.Tenant, i.opts.Consistency, i.conn); err != nil {
+		return nil, err
+	}
+	defer i.client.Close()
+	i.ctx, i.stop = context.WithCancelCause(ctx)
+	defer i.stop(nil)
+	i.entries, i.memory = make(chan Entry, i.opts.Concurrency*queuedRecords), semaphore.NewWeighted(maxLoadBytes)
+	i.Start = time.Now()
+	hide := i.reporter.Show(i)
+	var workers sync.WaitGroup
+	for range i.opts.Concurrency {
+		workers.Go(func() {
+			for e := range i.entries {
+				i.write(&e)
+				i.memory.Release(weight(&e))
+			}
+		})
+	}
+	err = read(i.ctx)
+	close(i.entries)
+	workers.Wait()
+	hide()
+	result := &ImportResult{
+		Written: i.Records.Load(), Kept: i.kept.Load(), Skipped: i.skipped, Damaged: i.damaged, Failed: i.Failed.Load(),
+		Bytes: i.Bytes.Load(), Seconds: time.Since(i.Start).Seconds(),
+	}
+	return result, i.failure(ctx, err)
+}
+
+func (i *importJob) failure(ctx context.Context, err error) error {
+	failed := i.Failed.Load()
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case i.ctx.Err() != nil:
+		return context.Cause(i.ctx)
+	case err != nil:
+		return err
+	case failed+i.damaged > 0:
+		return fmt.Errorf("not everything was imported: %d damaged, %d not written", i.damaged, failed)
+	}
+	return nil
+}
+
+func weight(e *Entry) int64 { return int64(len(e.Key) + len(e.Value)) }
+
+// Add passes an entry to a worker.
+func (i *importJob) Add(e Entry) error {
+	if e.Expires != 0 && e.Expires <= time.Now().UnixMilli() {
+		i.Skipped("expired key", e.Key, 1)
+		return nil
+	}
+	if err := i.memory.Acquire(i.ctx, weight(&e)); err != nil {
+		return err
+	}
+	select {
+	case i.entries <- e:
+		return nil
+	case <-i.ctx.Done():
+		return i.ctx.Err()
+	}
+}
+
+// Damaged names an entry that cannot be read.
+func (i *importJob) Damaged(where string, err error) {
+	i.damaged++
+	i.reporter.Printf("damaged: %s: %s", where, human.OneLine(err.Error()))
+}
+
+// Skipped counts entries that are not imported.
+func (i *importJob) Skipped(kind, name string, n int64) {
+	if i.skipped == nil {
+		i.skipped = map[string]*Skipped{}
+	}
+	s := i.skipped[kind]
+	if s == nil {
+		s = new(Skipped)
+		i.skipped[kind] = s
+	}
+	s.Count += n
+	if name != "" && len(s.Names) < skippedNames {
+		s.Names = append(s.Names, strings.ToValidUTF8(name, "\uFFFD"))
+	}
+}
+
+func (i *importJob) write(e *Entry) {
+	if i.ctx.Err() != nil {
+		return
+	}
+	request := client.WriteRequest{Tenant: e.Tenant, Key: e.Key, Value: e.Value, IfAbsent: !i.opts.Overwrite}
+	if e.Expires != 0 {
+		request.ExpiresAt = time.UnixMilli(e.Expires)
+	}
+	err := i.conn.Retry(i.ctx, func(ctx context.Context) error {
+		_, err := i.client.Write(ctx, request)
+		return err
+	})
+	switch {
+	case err == nil:
+		i.Records.Add(1)
+		i.Bytes.Add(weight(e))
+	case errors.Is(err, client.ErrConditionNotMet):
+		i.kept.Add(1)
+	case i.ctx.Err() != nil: // interrupted, which is reported once
+	case failsAll(err):
+		i.stop(err)
+	default:
+		n := i.Failed.Add(1)
+		i.reporter.Printf("key %q: %s", e.Key, i.conn.Describe(err))
+		if i.opts.MaxErrors > 0 && n >= i.opts.MaxErrors {
+			i.stop(fmt.Errorf("stopped after %d failed writes", n))
+		}
+	}
+}

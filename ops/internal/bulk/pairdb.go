@@ -1,0 +1,187 @@
+package bulk
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+)
+
+// PairDB merges the data folders of the earlier PairDB's storage nodes. Each node may have
+// missed writes, so an import needs the folders of all nodes.
+type PairDB struct {
+	Size    int64        // of all files, in bytes
+	Read    atomic.Int64 // of these
+	Tenants []string     // in order; complete after Open has returned
+
+	files []string
+	parts *partitions
+	to    Sink
+}
+
+// version is a value of a key, or its deletion, in a file of a storage node.
+type version struct {
+	Tenant, Key string
+	Value       []byte
+	Deleted     bool
+	Clock       []tick // of the coordinators that have written the value
+	Time        int64  // when the node stored it, in Unix seconds
+}
+
+// tick counts the writes of a coordinator.
+type tick struct {
+	Coordinator string `json:"CoordinatorNodeID"`
+	Count       int64  `json:"LogicalTimestamp"`
+}
+
+// FindPairDB looks for the files of storage nodes in folders and the folders in them.
+func FindPairDB(dirs []string, to Sink) (*PairDB, error) {
+	p := &PairDB{to: to}
+	for _, dir := range dirs {
+		before := len(p.files)
+		if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+			if err != nil || !isLog(path) && filepath.Ext(path) != ".sst" || !d.Type().IsRegular() {
+				return err
+			}
+			info, err := d.Info()
+			if err != nil {
+				return err
+			}
+			p.Size += info.Size()
+			p.files = append(p.files, path)
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+		if len(p.files) == before {
+			return nil, fmt.Errorf("%s is not the data folder of a storage node: it contains neither commitlog-*.log nor *.sst", dir)
+		}
+	}
+	return p, nil
+}
+
+func isLog(path string) bool {
+	name := filepath.Base(path)
+	return strings.HasPrefix(name, "commitlog-") && strings.HasSuffix(name, ".log")
+}
+
+// Load reads all files and reports damaged entries. It needs about as much space for
+// temporary files as the folders have. The caller calls Close.
+func (p *PairDB) Load(ctx context.Context) (err error) {
+	if p.parts, err = newPartitions(p.Size); err != nil {
+		return err
+	}
+	tenants := map[string]bool{}
+	add := func(v *version) error {
+		if !tenants[v.Tenant] {
+			tenants[v.Tenant] = true
+			p.Tenants = append(p.Tenants, v.Tenant)
+		}
+		return p.parts.add(v)
+	}
+	for _, path := range p.files {
+		read := p.readTable
+		if isLog(path) {
+			read = p.readLog
+		}
+		if err := p.readFile(ctx, path, read, add); err != nil {
+			return fmt.Errorf("read %s: %w", path, err)
+		}
+	}
+	slices.Sort(p.Tenants)
+	return nil
+}
+
+type readFunc func(ctx context.Context, f *os.File, add func(*version) error) error
+
+func (p *PairDB) readFile(ctx context.Context, path string, read readFunc, add func(*version) error) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return read(ctx, f, add)
+}
+
+// Each passes the newest value of each key to the sink.
+func (p *PairDB) Each(ctx context.Context) error {
+	return p.parts.each(func(versions []version) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		v := latest(versions)
+		if v.Deleted {
+			p.to.Skipped("deleted key", v.Tenant+":"+v.Key, 1)
+			return nil
+		}
+		return p.to.Add(Entry{Tenant: v.Tenant, Key: v.Key, Value: v.Value})
+	})
+}
+
+// Close removes the temporary files.
+func (p *PairDB) Close() error {
+	if p.parts == nil {
+		return nil
+	}
+	return p.parts.close()
+}
+
+// merge adds a version of a key to those that no other one replaces.
+func merge(versions []version, v *version) []version {
+	for i := range versions {
+		old := &versions[i]
+		less, greater := compare(v.Clock, old.Clock)
+		switch {
+		case !less && !greater && v.Deleted == old.Deleted && bytes.Equal(v.Value, old.Value):
+			// Nodes store the same write at different times. The first is nearest to the write.
+			old.Time = min(old.Time, v.Time)
+			return versions
+		case less && !greater:
+			return versions
+		}
+	}
+	versions = slices.DeleteFunc(versions, func(old version) bool {
+		less, greater := compare(old.Clock, v.Clock)
+		return less && !greater
+	})
+	return append(versions, *v)
+}
+
+// compare reports whether a has counted fewer writes than b of any coordinator, and more
+// writes than b of any. If both are true, a and b are concurrent.
+func compare(a, b []tick) (less, greater bool) {
+	for _, t := range a {
+		greater = greater || t.Count > count(b, t.Coordinator)
+	}
+	for _, t := range b {
+		less = less || t.Count > count(a, t.Coordinator)
+	}
+	return less, greater
+}
+
+func count(clock []tick, coordinator string) int64 {
+	for _, t := range clock {
+		if t.Coordinator == coordinator {
+			return t.Count
+		}
+	}
+	return 0
+}
+
+// latest chooses between concurrent versions: the last one, and of several in the same second
+// always the same one, whatever the order of the files.
+func latest(versions []version) *version {
+	last := &versions[0]
+	for i := range versions {
+		v := &versions[i]
+		if v.Time > last.Time || v.Time == last.Time && bytes.Compare(v.Value, last.Value) > 0 {
+			last = v
+		}
+	}
+	return last
+}

@@ -1,0 +1,96 @@
+package bulk
+
+import (
+	"bufio"
+	"encoding/gob"
+	"errors"
+	"hash/maphash"
+	"io"
+	"os"
+)
+
+const (
+	// partitionBytes is how much of the source is merged in memory at once, unless it has more
+	// than 16 GiB. Most of it are copies of the same values.
+	partitionBytes = 64 << 20
+	// maxPartitions limits the open files.
+	maxPartitions = 256
+)
+
+// partitions sort versions by the hash of their key into temporary files, each of which fits
+// into memory.
+type partitions struct {
+	dir   string
+	seed  maphash.Seed
+	parts []partition
+}
+
+type partition struct {
+	file   *os.File
+	buffer *bufio.Writer
+	out    *gob.Encoder
+}
+
+// newPartitions creates files for an amount of data in bytes.
+func newPartitions(size int64) (*partitions, error) {
+	dir, err := os.MkdirTemp("", "import-")
+	if err != nil {
+		return nil, err
+	}
+	p := &partitions{dir: dir, seed: maphash.MakeSeed()}
+	for range min(size/partitionBytes+1, maxPartitions) {
+		f, err := os.CreateTemp(dir, "")
+		if err != nil {
+			return nil, errors.Join(err, p.close())
+		}
+		buffer := bufio.NewWriterSize(f, 64<<10)
+		p.parts = append(p.parts, partition{f, buffer, gob.NewEncoder(buffer)})
+	}
+	return p, nil
+}
+
+func (p *partitions) add(v *version) error {
+	var h maphash.Hash
+	h.SetSeed(p.seed)
+	_, _ = h.WriteString(v.Tenant + ":" + v.Key) // it never fails
+	return p.parts[h.Sum64()%uint64(len(p.parts))].out.Encode(v)
+}
+
+// each passes the versions of each key that no other one replaces.
+func (p *partitions) each(use func([]version) error) error {
+	for _, part := range p.parts {
+		if err := part.buffer.Flush(); err != nil {
+			return err
+		}
+		if _, err := part.file.Seek(0, io.SeekStart); err != nil {
+			return err
+		}
+		type id struct{ tenant, key string }
+		keys := map[id][]version{}
+		for in := gob.NewDecoder(bufio.NewReaderSize(part.file, 1<<20)); ; {
+			v := new(version)
+			if err := in.Decode(v); errors.Is(err, io.EOF) {
+				break
+			} else if err != nil {
+				return err
+			}
+			id := id{v.Tenant, v.Key}
+			keys[id] = merge(keys[id], v)
+		}
+		for id, versions := range keys {
+			if err := use(versions); err != nil {
+				return err
+			}
+			delete(keys, id)
+		}
+	}
+	return nil
+}
+
+func (p *partitions) close() error {
+	var errs []error
+	for _, part := range p.parts {
+		errs = append(errs, part.file.Close())
+	}
+	return errors.Join(append(errs, os.RemoveAll(p.dir))...)
+}

@@ -1,0 +1,222 @@
+package bulk
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// These bytes of an RDB file are followed by something else than a key.
+const (
+	rdbSlot      = 244
+	rdbFunction  = 245
+	rdbModuleAux = 247
+	rdbIdle      = 248
+	rdbFrequency = 249
+	rdbAux       = 250
+	rdbSizes     = 251
+	rdbExpiryMs  = 252
+	rdbExpiry    = 253
+	rdbDatabase  = 254
+	rdbEnd       = 255
+)
+
+// ReadRDB passes the strings in database db of an RDB file to a sink. It reads the files of
+// Redis up to 8.4, Valkey and KeyDB. In files of newer versions it fails at the first type
+// that it does not know; the entries before it have been passed on.
+//
+// An RDB file has one checksum, at its end. If that is wrong, all entries have been passed
+// on, and any of them may be wrong.
+func ReadRDB(r io.Reader, db int, to Sink) error {
+	f := &rdbFile{r: bufio.NewReaderSize(r, 64<<10), sum: ^uint64(0)}
+	if err := f.header(); err != nil {
+		return err
+	}
+	database, expires := uint64(0), int64(0)
+	for f.err == nil {
+		switch op := f.byte(); op {
+		case rdbDatabase:
+			database = f.length()
+		case rdbExpiryMs:
+			expires = int64(f.uint64())
+		case rdbExpiry:
+			var b [4]byte
+			f.read(b[:])
+			expires = int64(int32(binary.LittleEndian.Uint32(b[:]))) * 1000
+		case rdbAux: // KeyDB also puts them between an expiry and its key
+			f.skipAs("tt")
+		case rdbSizes:
+			f.skipAs("ll")
+		case rdbSlot:
+			f.skipAs("lll")
+		case rdbIdle:
+			f.skipAs("l")
+		case rdbFrequency:
+			f.byte()
+		case rdbFunction:
+			f.skipAs("t")
+		case rdbModuleAux:
+			f.skipAs("m")
+		case rdbEnd:
+			return f.end()
+		default:
+			if f.err == nil {
+				if err := f.entry(op, expires, database, uint64(db), to); err != nil {
+					return err
+				}
+			}
+			expires = 0
+		}
+	}
+	return f.failure()
+}
+
+// rdbFile reads the elements of an RDB file. After an error they are all zero.
+type rdbFile struct {
+	r       *bufio.Reader
+	name    string // the first bytes, such as REDIS0012
+	version int
+	at      int64  // how many bytes have been read
+	sum     uint64 // inverted CRC-64 of these
+	err     error
+}
+
+func (f *rdbFile) header() error {
+	var b [9]byte
+	f.read(b[:])
+	f.name = string(b[:])
+	digits, ok := strings.CutPrefix(f.name, "REDIS")
+	if !ok {
+		digits, ok = strings.CutPrefix(f.name, "VALKEY")
+	}
+	var err error
+	if f.version, err = strconv.Atoi(digits); !ok || err != nil {
+		return errors.New("this is not an RDB file: it begins with neither REDIS nor VALKEY and a version")
+	}
+	return nil
+}
+
+// entry reads a key and its value.
+func (f *rdbFile) entry(kind byte, expires int64, database, want uint64, to Sink) error {
+	begin := f.at - 1
+	layout, known := f.layout(kind)
+	if !known {
+		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: import from the running server instead", begin, kind, f.name)
+	}
+	key, problem := f.text(coord.MaxKeyBytes)
+	where := fmt.Sprintf("key %q", key)
+	if problem != nil {
+		where, problem = fmt.Sprintf("the key at byte %d", begin), fmt.Errorf("key: %w", problem)
+	}
+	if kind != 0 || database != want || problem != nil {
+		f.skipAs(layout.elements)
+		switch {
+		case f.err != nil:
+		case database != want:
+			to.Skipped(fmt.Sprintf("key of database %d", database), string(key), 1)
+		case kind != 0:
+			to.Skipped(layout.name, string(key), 1)
+		default:
+			to.Damaged(where, problem)
+		}
+		return f.failure()
+	}
+	value, problem := f.text(coord.MaxValueBytes)
+	if f.err != nil {
+		return f.failure()
+	}
+	if problem != nil {
+		to.Damaged(where, problem)
+		return nil
+	}
+	return to.Add(Entry{Key: string(key), Value: value, Expires: expires})
+}
+
+// end compares the checksum of the file. A checksum of 0 stands for none.
+func (f *rdbFile) end() error {
+	if f.version < 5 {
+		return f.failure()
+	}
+	want := ^f.sum
+	if got := f.uint64(); f.err == nil && got != 0 && got != want {
+		return errors.New("the file is damaged: its checksum is wrong, so any of its values may be wrong")
+	}
+	return f.failure()
+}
+
+func (f *rdbFile) failure() error {
+	if f.err == nil {
+		return nil
+	}
+	return fmt.Errorf("the file is damaged at byte %d, and cannot be read from there on: %w", f.at, f.err)
+}
+
+var rdbPolynomial = crc64.MakeTable(0x95ac9329ac4bc9b5)
+
+func (f *rdbFile) read(b []byte) {
+	if f.err != nil {
+		clear(b)
+		return
+	}
+	n, err := io.ReadFull(f.r, b)
+	f.at += int64(n)
+	f.sum = crc64.Update(f.sum, rdbPolynomial, b[:n])
+	if err != nil {
+		clear(b)
+		f.err = err
+		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			f.err = errors.New("it ends too early")
+		}
+	}
+}
+
+func (f *rdbFile) byte() byte {
+	var b [1]byte
+	f.read(b[:])
+	return b[0]
+}
+
+func (f *rdbFile) uint64() uint64 {
+	var b [8]byte
+	f.read(b[:])
+	return binary.LittleEndian.Uint64(b[:])
+}
+
+// length reads a number.
+func (f *rdbFile) length() uint64 {
+	n, encoded := f.size()
+	if encoded && f.err == nil {
+		f.err = errors.New("a number is expected")
+	}
+	return n
+}
+
+// size reads a number, or how the text that follows is encoded.
+func (f *rdbFile) size() (n uint64, encoded bool) {
+	first := f.byte()
+	switch {
+	case first>>6 == 0:
+		return uint64(first), false
+	case first>>6 == 1:
+		return uint64(first&0x3f)<<8 | uint64(f.byte()), false
+	case first>>6 == 3:
+		return uint64(first & 0x3f), true
+	}
+	var b [8]byte
+	switch first {
+	case 0x80:
+		f.read(b[4:])
+	case 0x81:
+		f.read(b[:])
+	default:
+		f.err = fmt.Errorf("a length begins with %#x", first)
+	}
+	return binary.BigEndian.Uint64(b[:]), false
+}

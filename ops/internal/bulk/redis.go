@@ -1,0 +1,203 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	driver "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	// redisBatch is how many keys are read in one round trip.
+	redisBatch = 500
+	// redisInline limits how much of a value is read together with others, in bytes. The
+	// few that are larger are read again, one by one.
+	redisInline = 16 << 10
+)
+
+// ReadRedis passes the strings in database db of a running Redis server to a sink. Address is
+// HOST:PORT or a redis:// or rediss:// URL. The password applies if the URL has none. Keys that
+// change in the meantime have their old or their new value, and their old or their new expiry.
+// Keys that are created may be missing. The log of the Redis driver is disabled for the whole process.
+func ReadRedis(ctx context.Context, address, password string, db int, to Sink) error {
+	if !strings.Contains(address, "://") {
+		address = "redis://" + address
+	}
+	options, err := driver.ParseURL(address)
+	if err != nil {
+		return fmt.Errorf("the address of the Redis server: %w", err)
+	}
+	if options.Password == "" {
+		options.Password = password
+	}
+	if db != 0 {
+		options.DB = db
+	}
+	options.DisableIdentity = true
+	options.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
+	driver.SetLogger(&logging.VoidLogger{}) // errors are returned
+	r := &redisServer{client: driver.NewClient(options), to: to}
+	defer r.client.Close()
+	if err := r.otherDatabases(ctx, options.DB); err != nil {
+		return err
+	}
+	for cursor := uint64(0); ; {
+		keys, next, err := r.client.Scan(ctx, cursor, "", redisBatch).Result()
+		if err != nil {
+			return fmt.Errorf("list the keys: %w", err)
+		}
+		// A server may return more keys than it was asked for.
+		for len(keys) > 0 {
+			n := min(len(keys), redisBatch)
+			if err := r.read(ctx, keys[:n], false); err != nil {
+				return err
+			}
+			keys = keys[n:]
+		}
+		if cursor = next; cursor == 0 {
+			return nil
+		}
+	}
+}
+
+type redisServer struct {
+	client *driver.Client
+	to     Sink
+	old    bool // the server is older than Redis 7 and has no PEXPIRETIME
+}
+
+// otherDatabases counts the keys of other databases, and finds out what the server supports.
+func (r *redisServer) otherDatabases(ctx context.Context, db int) error {
+	info, err := r.client.Info(ctx, "keyspace").Result()
+	if err != nil {
+		return fmt.Errorf("connect to Redis: %w", err)
+	}
+	for line := range strings.Lines(info) {
+		name, counts, _ := strings.Cut(strings.TrimSpace(line), ":keys=")
+		count, _, _ := strings.Cut(counts, ",")
+		number, isDatabase := strings.CutPrefix(name, "db")
+		n, err := strconv.ParseInt(count, 10, 64)
+		if isDatabase && err == nil && number != strconv.Itoa(db) {
+			r.to.Skipped("key of database "+number, "", n)
+		}
+	}
+	err = r.client.PExpireTime(ctx, "k").Err()
+	r.old = err != nil && strings.Contains(err.Error(), "unknown command")
+	return nil
+}
+
+// redisKey contains the answers about one key.
+type redisKey struct {
+	kind    *driver.StatusCmd
+	size    *driver.IntCmd
+	value   *driver.StringCmd
+	expires *driver.IntCmd // in milliseconds; the driver's own type overflows in the year 2262
+}
+
+// ask asks for a key and its whole value, or the beginning of it. The expiry comes last: it
+// shows whether the key still exists.
+func (r *redisServer) ask(ctx context.Context, p driver.Pipeliner, key string, whole bool) redisKey {
+	expiry := "pexpiretime"
+	if r.old {
+		expiry = "pttl"
+	}
+	k := redisKey{kind: p.Type(ctx, key), size: p.StrLen(ctx, key), expires: driver.NewIntCmd(ctx, expiry, key)}
+	if whole {
+		k.value = p.Get(ctx, key)
+	} else {
+		k.value = p.GetRange(ctx, key, 0, redisInline-1)
+	}
+	_ = p.Process(ctx, k.expires) // it is only queued
+	return k
+}
+
+// read passes on the strings among keys. Unless it asks for whole values, it reads those
+// again that may be incomplete: long ones one by one, and empty ones together.
+func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error {
+	found, now, err := r.fetch(ctx, keys, whole)
+	if err != nil {
+		return err
+	}
+	var empty []string
+	for i, k := range found {
+		// The size does not show whether a value is complete, because other clients can
+		// change the key between two commands.
+		switch partial := !whole && k.kind.Val() == "string" && k.size.Val() <= coord.MaxValueBytes; {
+		case partial && len(k.value.Val()) == redisInline:
+			err = r.read(ctx, keys[i:i+1], true)
+		case partial && k.value.Val() == "": // GETRANGE says the same about a deleted key
+			empty = append(empty, keys[i])
+		default:
+			err = r.pass(keys[i], k, now)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if len(empty) == 0 {
+		return nil
+	}
+	return r.read(ctx, empty, true)
+}
+
+// fetch reads keys in one round trip. It returns the server's time if the server is old.
+func (r *redisServer) fetch(ctx context.Context, keys []string, whole bool) ([]redisKey, time.Time, error) {
+	found := make([]redisKey, len(keys))
+	var now *driver.TimeCmd
+	_, err := r.client.Pipelined(ctx, func(p driver.Pipeliner) error {
+		if r.old {
+			now = p.Time(ctx)
+		}
+		for i, key := range keys {
+			found[i] = r.ask(ctx, p, key, whole)
+		}
+		return nil
+	})
+	// Errors of single commands are in their answers.
+	if answer := driver.Error(nil); err != nil && !errors.As(err, &answer) {
+		return nil, time.Time{}, fmt.Errorf("read from Redis: %w", err)
+	}
+	if now == nil {
+		return found, time.Time{}, nil
+	}
+	return found, now.Val(), now.Err()
+}
+
+func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
+	switch kind := k.kind.Val(); {
+	case k.kind.Err() != nil:
+		return fmt.Errorf("read key %q: %w", key, k.kind.Err())
+	case kind == "none", errors.Is(k.value.Err(), driver.Nil):
+		return nil
+	case kind != "string":
+		r.to.Skipped(strings.Replace(kind, "zset", "sorted set", 1), key, 1)
+		return nil
+	}
+	if err := errors.Join(k.size.Err(), k.value.Err(), k.expires.Err()); err != nil {
+		r.to.Damaged(fmt.Sprintf("key %q", key), err)
+		return nil
+	}
+	if size := max(k.size.Val(), int64(len(k.value.Val()))); size > coord.MaxValueBytes {
+		r.to.Damaged(fmt.Sprintf("key %q", key), fmt.Errorf("%d bytes are too long, the limit is %d", size, coord.MaxValueBytes))
+		return nil
+	}
+	e := Entry{Key: key, Value: []byte(k.value.Val())}
+	switch expires := k.expires.Val(); {
+	case expires == -2: // deleted since the key was listed
+		return nil
+	case expires == -1: // never
+	case r.old:
+		e.Expires = now.UnixMilli() + expires
+	default:
+		e.Expires = expires
+	}
+	return r.to.Add(e)
+}

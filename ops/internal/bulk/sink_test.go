@@ -1,0 +1,45 @@
+package bulk
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+)
+
+// found is a sink that keeps everything.
+type found struct {
+	entries map[string]Entry // by tenant and key
+	damaged map[string]error
+	skipped map[string]int64
+	fail    error // of Add
+}
+
+func newFound() *found {
+	return &found{entries: map[string]Entry{}, damaged: map[string]error{}, skipped: map[string]int64{}}
+}
+
+func (f *found) Add(e Entry) error {
+	f.entries[e.Tenant+":"+e.Key] = e
+	return f.fail
+}
+
+func (f *found) Damaged(where string, err error)        { f.damaged[where] = err }
+func (f *found) Skipped(kind string, _ string, n int64) { f.skipped[kind] += n }
+
+// expect checks values, expiries as "value @milliseconds", and what was skipped.
+func (f *found) expect(t *testing.T, entries map[string]string, skipped map[string]int64) {
+	t.Helper()
+	got := map[string]string{}
+	for key, e := range f.entries {
+		got[key] = string(e.Value)
+		if e.Expires != 0 {
+			got[key] += fmt.Sprint(" @", e.Expires)
+		}
+	}
+	if !maps.Equal(got, entries) {
+		t.Errorf("entries %q\nwant %q", got, entries)
+	}
+	if !maps.Equal(f.skipped, skipped) {
+		t.Errorf("skipped %v, want %v", f.skipped, skipped)
+	}
+}

@@ -1,0 +1,130 @@
+package bulk
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"strings"
+)
+
+const (
+	// tableHeader is the size and the checksum before each entry of a table.
+	tableHeader = 8
+	// tableMarker begins each entry. Nothing else contains it: JSON escapes quotation marks.
+	tableMarker = `{"Key":"`
+)
+
+// readTable reads a table. Behind a damaged entry it continues with the next one.
+func (p *PairDB) readTable(ctx context.Context, f *os.File, add func(*version) error) error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	in := bufio.NewReaderSize(f, 1<<20)
+	for at := int64(0); at < info.Size(); {
+		v, size, err := readStored(in, info.Size()-at)
+		var damage *damagedEntry
+		switch {
+		case errors.As(err, &damage):
+			p.to.Damaged(fmt.Sprintf("%s, byte %d", f.Name(), at), damage.error)
+			next, err := nextStored(f, at+tableHeader+1, info.Size())
+			if err != nil {
+				return err
+			}
+			if _, err := f.Seek(next, io.SeekStart); err != nil {
+				return err
+			}
+			in.Reset(f)
+			size = next - at
+		case err != nil:
+			return err
+		default:
+			if err := add(v); err != nil {
+				return err
+			}
+		}
+		at += size
+		p.Read.Add(size)
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// damagedEntry is an error of the data, and not of reading it.
+type damagedEntry struct{ error }
+
+// readStored reads an entry. Rest is the number of bytes in the file from there on.
+func readStored(in *bufio.Reader, rest int64) (v *version, size int64, err error) {
+	var header [tableHeader]byte
+	if rest < tableHeader {
+		return nil, 0, &damagedEntry{errors.New("it is cut off")}
+	}
+	if _, err := io.ReadFull(in, header[:]); err != nil {
+		return nil, 0, err
+	}
+	length := int64(int32(binary.LittleEndian.Uint32(header[:])))
+	if length <= 0 || length > min(rest-tableHeader, maxStoredBytes) {
+		return nil, 0, &damagedEntry{fmt.Errorf("its size is %d bytes, and the file has %d more", length, rest-tableHeader)}
+	}
+	text := make([]byte, length)
+	if _, err := io.ReadFull(in, text); err != nil {
+		return nil, 0, err
+	}
+	if crc32.ChecksumIEEE(text) != binary.LittleEndian.Uint32(header[4:]) {
+		return nil, 0, &damagedEntry{errChecksum}
+	}
+	if v, err = decodeStored(text); err != nil {
+		return nil, 0, &damagedEntry{err}
+	}
+	return v, tableHeader + length, nil
+}
+
+func decodeStored(text []byte) (*version, error) {
+	var stored struct {
+		Key         string
+		Value       []byte
+		VectorClock struct{ Entries []tick }
+		Timestamp   int64
+		IsTombstone bool
+	}
+	if err := json.Unmarshal(text, &stored); err != nil {
+		return nil, err
+	}
+	tenant, key, ok := strings.Cut(stored.Key, ":")
+	if !ok {
+		return nil, fmt.Errorf("its key %q has no tenant", stored.Key)
+	}
+	return &version{
+		Tenant: tenant, Key: key, Value: stored.Value, Deleted: stored.IsTombstone,
+		Clock: stored.VectorClock.Entries, Time: stored.Timestamp,
+	}, nil
+}
+
+// nextStored returns where the next entry begins whose JSON begins at a position or later. It
+// is the end of the file if there is none.
+func nextStored(f io.ReaderAt, from, size int64) (int64, error) {
+	b := make([]byte, 1<<20)
+	for from < size {
+		n, err := f.ReadAt(b, from)
+		if i := bytes.Index(b[:n], []byte(tableMarker)); i >= 0 {
+			return from + int64(i) - tableHeader, nil
+		}
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return 0, err
+		}
+		from += int64(n - len(tableMarker) + 1)
+	}
+	return size, nil
+}

@@ -1,0 +1,32 @@
+package bulk
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Tenant is a tenant of the earlier PairDB.
+type Tenant struct {
+	ID                string
+	ReplicationFactor int32
+}
+
+// ReadTenants returns the tenants in the earlier PairDB's Postgres database.
+func ReadTenants(ctx context.Context, url string) ([]Tenant, error) {
+	conn, err := pgx.Connect(ctx, url)
+	if err != nil {
+		return nil, fmt.Errorf("read the tenants: %w", err)
+	}
+	defer conn.Close(context.WithoutCancel(ctx))
+	rows, err := conn.Query(ctx, "SELECT tenant_id, replication_factor FROM tenants ORDER BY tenant_id")
+	if err != nil {
+		return nil, fmt.Errorf("read the tenants: %w", err)
+	}
+	tenants, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Tenant])
+	if err != nil {
+		return nil, fmt.Errorf("read the tenants: %w", err)
+	}
+	return tenants, nil
+}

@@ -1,0 +1,78 @@
+// Package human formats numbers, times and lists for messages.
+package human
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Count formats a number of things.
+func Count(n int64, thing string) string {
+	if n == 1 {
+		return "1 " + thing
+	}
+	return fmt.Sprintf("%d %ss", n, thing)
+}
+
+// Enumerate joins words like "a, b and c". It shortens long lists.
+func Enumerate(conjunction string, words ...string) string {
+	const most = 10
+	if more := len(words) - most; more > 1 {
+		words = append(slices.Clone(words[:most]), fmt.Sprintf("%d more", more))
+	}
+	last := len(words) - 1
+	if last < 1 {
+		return strings.Join(words, "")
+	}
+	return strings.Join(words[:last], ", ") + " " + conjunction + " " + words[last]
+}
+
+// ShellLine joins words to a command line for a shell.
+func ShellLine(words ...string) string {
+	special := func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("-_./:=,@%+", r)
+	}
+	for i, word := range words {
+		if word == "" || strings.ContainsFunc(word, special) {
+			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// Size formats a number of bytes with a binary unit.
+func Size(bytes int64) string {
+	switch {
+	case bytes >= 1<<30:
+		return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30))
+	case bytes >= 1<<20:
+		return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
+	case bytes >= 1<<10:
+		return fmt.Sprintf("%.1f KiB", float64(bytes)/(1<<10))
+	}
+	return fmt.Sprintf("%d bytes", bytes)
+}
+
+// Time formats Unix seconds.
+func Time(unix int64) string {
+	if unix == 0 {
+		return "-"
+	}
+	return time.Unix(unix, 0).UTC().Format(time.RFC3339)
+}
+
+// Quote prefers backquotes to a text full of backslashes.
+func Quote(text string) string {
+	if strings.Contains(text, `"`) {
+		return fmt.Sprintf("%#q", text)
+	}
+	return fmt.Sprintf("%q", text)
+}
+
+// OneLine replaces each run of white space with one space.
+func OneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+// ScreenWidth is the width that all output fits into, unless names are long.
+const ScreenWidth = 80

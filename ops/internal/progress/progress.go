@@ -1,0 +1,40 @@
+// Package progress lets long-running jobs report their progress without knowing how
+// it is displayed.
+package progress
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+)
+
+// Reporter receives the progress of a job. It must be safe for concurrent use.
+type Reporter interface {
+	// Show polls status, from another goroutine, until stop is called.
+	Show(status fmt.Stringer) (stop func())
+	// Printf reports an event, such as a rejected record, as one line.
+	Printf(format string, args ...any)
+}
+
+// Func returns a line that describes progress.
+type Func func() string
+
+func (f Func) String() string { return f() }
+
+// Tally counts the progress of a job. It is safe for concurrent use once Start is set.
+type Tally struct {
+	Records, Bytes, Failed atomic.Int64
+	Start                  time.Time
+}
+
+func (t *Tally) String() string {
+	took := time.Since(t.Start)
+	rate := float64(t.Records.Load()) / max(took.Seconds(), 1e-9)
+	s := fmt.Sprintf("%d records, %s, %.0f records/s, %s", t.Records.Load(), human.Size(t.Bytes.Load()), rate, took.Round(time.Millisecond))
+	if n := t.Failed.Load(); n > 0 {
+		s += fmt.Sprintf(", %d failed", n)
+	}
+	return s
+}

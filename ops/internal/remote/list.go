@@ -1,0 +1,53 @@
+package remote
+
+import (
+	"context"
+	"io"
+
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// tenantPageSize is the number of tenants requested at once.
+const tenantPageSize = 500
+
+// TenantPage returns one page of tenants. The token of the first page is empty.
+func (c *Conn) TenantPage(ctx context.Context, token string) (*pb.ListTenantsResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	return c.ListTenants(ctx, &pb.ListTenantsRequest{PageSize: tenantPageSize, PageToken: token})
+}
+
+// EachKey calls found for each key of a tenant that has the prefix. It resumes a broken
+// stream.
+func (c *Conn) EachKey(ctx context.Context, tenant, prefix string, found func(key string) error) error {
+	token := ""
+	return Resume(ctx, Unavailable, func() (bool, error) { return c.scanOnce(ctx, tenant, prefix, &token, found) })
+}
+
+// scanOnce reads one stream to its end. The token says where to continue.
+func (c *Conn) scanOnce(ctx context.Context, tenant, prefix string, token *string, found func(string) error) (progressed bool, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.ScanKeys(ctx, &pb.ScanKeysRequest{TenantId: tenant, Prefix: prefix, ResumeToken: *token})
+	if err != nil {
+		return false, err
+	}
+	for {
+		page, err := stream.Recv()
+		if err == io.EOF {
+			return progressed, nil
+		}
+		if err != nil {
+			return progressed, err
+		}
+		progressed = true
+		for _, key := range page.GetKeys() {
+			if err := found(key); err != nil {
+				return progressed, err
+			}
+		}
+		if *token = page.GetResumeToken(); *token == "" {
+			return progressed, nil
+		}
+	}
+}

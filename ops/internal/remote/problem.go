@@ -1,0 +1,114 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"golang.org/x/net/http/httpproxy"
+	"google.golang.org/genproto/googleapis/rpc/code"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// Problem is an error as a user sees it.
+type Problem struct {
+	Message string `json:"error"`   // in one line, with advice if there is any
+	Reason  string `json:"reason"`  // as in the API; empty for errors of the command itself
+	Outcome string `json:"outcome"` // of a write: not_applied, in_doubt, or empty if it does not matter
+}
+
+// Describe describes an error.
+func (e *Endpoint) Describe(err error) Problem {
+	var rpcErr interface {
+		error
+		GRPCStatus() *status.Status
+	}
+	if !errors.As(err, &rpcErr) {
+		return Problem{Message: human.OneLine(err.Error())}
+	}
+	s := rpcErr.GRPCStatus()
+	// Text wrapped around the status stays, but "rpc error: code =" is removed.
+	p := Problem{Message: human.OneLine(strings.Replace(err.Error(), rpcErr.Error(), client.Cause(s.Message()), 1))}
+	p.Reason, p.Outcome = Details(s)
+	if version := currentVersion(s); version != "" {
+		p.Message += "; its version is " + version
+	}
+	if p.Reason != "" {
+		return p
+	}
+	p.Reason = CodeName(s.Code())
+	switch {
+	case s.Code() == codes.Unavailable && strings.Contains(p.Message, "error reading from server"):
+		p.Message, p.Outcome = fmt.Sprintf("the connection to %s broke: %s", e.Addr, p.Message), "in_doubt"
+	case s.Code() == codes.Unavailable:
+		p.Message = fmt.Sprintf("cannot reach the coordinator at %s: %s; %s", e.Addr, p.Message, e.question(p.Message))
+	case s.Code() == codes.DeadlineExceeded:
+		p.Message, p.Outcome = fmt.Sprintf("no answer from %s within %v (-timeout)", e.Addr, e.Timeout), "in_doubt"
+	}
+	return p
+}
+
+// question asks for the likely cause of a connection that failed.
+func (e *Endpoint) question(message string) string {
+	for _, likely := range []struct{ text, question string }{
+		{"looked like an HTTP/1.1 header", "an HTTP server answers there, perhaps the ops port. Is -addr the gRPC port?"},
+		{"error reading server preface", "does it want TLS? See -ca and -tls"},
+		{"does not look like a TLS handshake", "is it without TLS? Then leave out -ca, -cert, -key and -tls, and their variables"},
+		{"tls: certificate required", "does it want a client certificate? See -cert and -key"},
+		{"x509: certificate signed by unknown authority", "does -ca name the authority that signed its certificate?"},
+	} {
+		if strings.Contains(message, likely.text) {
+			return likely.question
+		}
+	}
+	question := "is it running there? -addr or $COORDINATOR_ADDR names another"
+	if proxy, err := httpproxy.FromEnvironment().ProxyFunc()(&url.URL{Scheme: "https", Host: e.Addr}); err == nil && proxy != nil {
+		question += ". The proxy " + proxy.Host + " of $HTTPS_PROXY is not used"
+	}
+	return question
+}
+
+// String returns the message with its reason and outcome.
+func (p Problem) String() string {
+	switch {
+	case p.Reason == "":
+		return p.Message
+	case p.Outcome == "":
+		return fmt.Sprintf("%s (%s)", p.Message, p.Reason)
+	case p.Outcome == "not_applied":
+		return fmt.Sprintf("%s (%s, outcome not_applied: it had no effect)", p.Message, p.Reason)
+	}
+	return fmt.Sprintf("%s (%s, outcome %s: a write may or may not have taken effect)", p.Message, p.Reason, p.Outcome)
+}
+
+// Details returns the reason of an error and the outcome of a write, if the
+// coordinator sent them.
+func Details(s *status.Status) (reason, outcome string) {
+	for _, d := range s.Details() {
+		if info, ok := d.(*errdetails.ErrorInfo); ok {
+			return info.GetReason(), info.GetMetadata()["outcome"]
+		}
+	}
+	return "", ""
+}
+
+// currentVersion returns the version of the value that did not meet a condition, if there
+// is one.
+func currentVersion(s *status.Status) string {
+	for _, d := range s.Details() {
+		if current, ok := d.(*pb.CurrentValue); ok {
+			return current.GetVersion()
+		}
+	}
+	return ""
+}
+
+// CodeName returns a status code as written in the coordinator's documentation.
+func CodeName(c codes.Code) string { return code.Code(c).String() }

@@ -1,0 +1,73 @@
+package process
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const (
+	joinTimeout    = 10 * time.Second
+	joinBackoffMin = 200 * time.Millisecond
+	joinBackoffMax = 5 * time.Second
+)
+
+// join registers node id at the address advertise, and returns
+// when the coordinator has accepted it or ctx has ended. It calls failed when an
+// attempt fails for another reason than the one before.
+func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise string, failed func(error)) error {
+	host, portText, err := net.SplitHostPort(advertise)
+	if err != nil {
+		return fmt.Errorf("join: %w", err)
+	}
+	port, err := strconv.Atoi(portText)
+	if err != nil {
+		return fmt.Errorf("join: %w", err)
+	}
+	endpoint := &remote.Endpoint{
+		Addr: j.Coordinator, Timeout: joinTimeout, TokenFile: j.TokenFile, CA: j.CA, Cert: j.Cert, Key: j.Key,
+		Version: Version(), Warnings: warnings,
+	}
+	request := &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: int32(port), VirtualNodes: j.VirtualNodes, Zone: j.Zone}
+	backoff, last := joinBackoffMin, ""
+	for {
+		err := addNode(ctx, endpoint, request)
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("join %s: %w", j.Coordinator, ctx.Err())
+		}
+		if err.Error() != last {
+			last = err.Error()
+			failed(fmt.Errorf("join %s: %v", j.Coordinator, endpoint.Describe(err)))
+		}
+		timer := time.NewTimer(backoff)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+		}
+		backoff = min(2*backoff, joinBackoffMax)
+	}
+}
+
+// addNode dials anew, so that each attempt reads the current token and certificates.
+func addNode(ctx context.Context, endpoint *remote.Endpoint, request *pb.AddStorageNodeRequest) error {
+	conn, err := endpoint.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return conn.Once(ctx, func(ctx context.Context) error {
+		_, err := conn.AddStorageNode(ctx, request)
+		return err
+	})
+}
