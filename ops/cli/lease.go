@@ -17,6 +17,7 @@ import (
 	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc"
 
+	"github.com/pairdb/coordinator/ops/cli/internal/procgroup"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -166,7 +167,11 @@ func (in *invocation) execute(lease *client.Lease, margin time.Duration) error {
 	command := exec.CommandContext(lease.Context(), in.args[1], in.args[2:]...)
 	command.Stdin, command.Stdout, command.Stderr = in.Stdin, in.Stdout, in.Stderr
 	command.Env = append(os.Environ(), tokenVariable+"="+strconv.FormatInt(lease.Token(), 10))
-	send := in.group(command)
+	var terminal *os.File
+	if f, ok := in.Stdin.(*os.File); ok && in.terminal(f) {
+		terminal = f
+	}
+	send := procgroup.New(command, terminal)
 	command.Cancel = func() error { return send(syscall.SIGTERM) }
 	command.WaitDelay = margin * 9 / 10 // SIGKILL must come before the lease ends
 	err := command.Run()
