@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/pairdb/coordinator/ops/internal/loadgen"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -90,5 +92,60 @@ func TestWrongWorkloads(t *testing.T) {
 		if o := run(t, "127.0.0.1:1", "", append([]string{"bench"}, strings.Fields(flags)...)...); o.code != ExitUsage || !strings.Contains(o.stderr, want) {
 			t.Errorf("%s: exit %d, %s", flags, o.code, o.stderr)
 		}
+	}
+}
+
+func TestBench(t *testing.T) {
+	s := newStore()
+	srv := s.server()
+	addr := srv.start(t)
+	for _, mix := range []string{"write", "read", "mixed", "90", "mixed -pipeline"} {
+		before := srv.pipelined.Load()
+		o := run(t, addr, "", append([]string{"bench", "-duration", "100ms", "-workers", "4", "-connections", "2", "-keys", "50",
+			"-value-size", "10", "-json", "-mix"}, strings.Fields(mix)...)...)
+		if pipelined := srv.pipelined.Load() > before; pipelined != strings.HasSuffix(mix, "-pipeline") {
+			t.Errorf("%s: %d operations were pipelined", mix, srv.pipelined.Load()-before)
+		}
+		var report struct {
+			Seconds    float64             `json:"seconds"`
+			Operations []loadgen.Operation `json:"operations"`
+		}
+		if err := json.Unmarshal([]byte(o.out), &report); err != nil || o.code != 0 {
+			t.Fatalf("%s: %v: %+v", mix, err, o)
+		}
+		want := map[string]int{"write": 1, "read": 1, "mixed": 2, "90": 2, "mixed -pipeline": 2}[mix]
+		if len(report.Operations) != want || report.Seconds < 0.1 {
+			t.Fatalf("%s: %+v", mix, report)
+		}
+		for _, l := range report.Operations {
+			if l.Count == 0 || l.P50Micros == 0 || l.P99Micros < l.P50Micros || l.MaxMicros < l.P999Micros || l.OpsPerSecond == 0 {
+				t.Errorf("%s: %+v", mix, l)
+			}
+		}
+	}
+	if values := s.all(); len(values) != 50 || len(values["bench-0"]) != 10 {
+		t.Errorf("%d keys", len(values))
+	}
+}
+
+func TestBenchAtASetRate(t *testing.T) {
+	o := run(t, newStore().server().start(t), "", "bench", "-duration", "200ms", "-workers", "4", "-mix", "write", "-rate", "100")
+	fields := strings.Fields(strings.Split(o.out, "\n")[1])
+	if o.code != 0 || fields[0] != "write" || fields[1] != "20" {
+		t.Errorf("want 20 writes: %+v", o)
+	}
+}
+
+func TestBenchCountsErrors(t *testing.T) {
+	s := &server{write: func(context.Context, *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
+		return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "tenant not found")
+	}}
+	addr := s.start(t)
+	o := run(t, addr, "", "bench", "-duration", "50ms", "-workers", "2", "-mix", "write")
+	if o.code != 1 || !strings.Contains(o.out, "write failed with TENANT_NOT_FOUND: ") || !strings.Contains(o.stderr, "requests failed") {
+		t.Errorf("%+v", o)
+	}
+	if o := run(t, addr, "", "bench", "-mix", "read", "-keys", "5"); o.code != 3 || !strings.Contains(o.stderr, "TENANT_NOT_FOUND") {
+		t.Errorf("%+v", o)
 	}
 }

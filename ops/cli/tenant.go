@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strconv"
 
@@ -122,4 +123,106 @@ func migrationNote(id string) string {
 		return ""
 	}
 	return "; migration " + id
+}
+
+func (in *invocation) limitsCommand() *cli.Command {
+	return &cli.Command{Name: "limits", ArgsUsage: "ID", Usage: "Show the limits of a tenant", Flags: in.flags(""), Action: in.does(getLimits)}
+}
+
+func getLimits(ctx context.Context, in *invocation) error {
+	a, err := ask(ctx, in, pb.CoordinatorServiceClient.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: in.args[0]})
+	if err != nil {
+		return err
+	}
+	return in.answer(a, func(w io.Writer) error {
+		if err := table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())); err != nil || a.StoredBytes == nil {
+			return err
+		}
+		_, err := fmt.Fprintf(w, "\n%s stores %d bytes (%s)\n", a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()))
+		return err
+	})
+}
+
+func (in *invocation) setLimitsCommand() *cli.Command {
+	var operations, bytes, concurrency, stored string
+	return &cli.Command{
+		Name: "set-limits", ArgsUsage: "ID", Usage: "Change the limits of a tenant",
+		Description: `A limit is a number, none (no limit) or default (the value of the coordinators'
+configuration). Limits that are not given stay as they are. -stored-bytes
+applies to the whole cluster, the others to each coordinator separately. All
+coordinators apply a change within a second.`,
+		Flags: in.flags("",
+			&cli.StringFlag{Name: "operations", Destination: &operations, Usage: "`LIMIT` of operations per second"},
+			&cli.StringFlag{Name: "bytes", Destination: &bytes, Usage: "`LIMIT` of value bytes written and read per second"},
+			&cli.StringFlag{Name: "concurrency", Destination: &concurrency, Usage: "`LIMIT` of operations in flight"},
+			&cli.StringFlag{Name: "stored-bytes", Destination: &stored, Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are refused"}),
+		Action: in.does(func(ctx context.Context, in *invocation) error {
+			req := &pb.SetTenantLimitsRequest{TenantId: in.args[0]}
+			for _, f := range []struct {
+				name, given string
+				dst         **int64
+			}{
+				{"-operations", operations, &req.OperationsPerSecond},
+				{"-bytes", bytes, &req.BytesPerSecond},
+				{"-concurrency", concurrency, &req.Concurrency},
+				{"-stored-bytes", stored, &req.StoredBytes},
+			} {
+				if f.given == "" {
+					continue
+				}
+				n, err := parseLimit(f.name, f.given)
+				if err != nil {
+					return err
+				}
+				*f.dst = &n
+			}
+			if req.OperationsPerSecond == nil && req.BytesPerSecond == nil && req.Concurrency == nil && req.StoredBytes == nil {
+				return wrongUsage("tenant set-limits needs -operations, -bytes, -concurrency or -stored-bytes")
+			}
+			a, err := ask(ctx, in, pb.CoordinatorServiceClient.SetTenantLimits, req)
+			if err != nil {
+				return err
+			}
+			return in.answer(a, func(w io.Writer) error { return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())) })
+		}),
+	}
+}
+
+// Limits that are words.
+const (
+	noLimit      = -1
+	defaultLimit = 0
+)
+
+func parseLimit(name, s string) (int64, error) {
+	switch s {
+	case "none":
+		return noLimit, nil
+	case "default":
+		return defaultLimit, nil
+	}
+	n, err := strconv.ParseInt(s, 10, 64)
+	if err != nil || n < 1 {
+		return 0, wrongUsage("%s must be a positive number, none or default, not %q", name, s)
+	}
+	return n, nil
+}
+
+func limitRows(tenant string, set, inForce *pb.TenantLimits) [][]string {
+	word := func(n int64) string {
+		switch n {
+		case noLimit:
+			return "none"
+		case defaultLimit:
+			return "default"
+		}
+		return strconv.FormatInt(n, 10)
+	}
+	return [][]string{
+		{"TENANT", "LIMIT", "SET", "IN FORCE"},
+		{tenant, "operations per second", word(set.GetOperationsPerSecond()), word(inForce.GetOperationsPerSecond())},
+		{tenant, "bytes per second", word(set.GetBytesPerSecond()), word(inForce.GetBytesPerSecond())},
+		{tenant, "concurrency", word(set.GetConcurrency()), word(inForce.GetConcurrency())},
+		{tenant, "stored bytes", word(set.GetStoredBytes()), word(inForce.GetStoredBytes())},
+	}
 }

@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/pairdb/coordinator/ops/internal/remote"
+)
+
+// answer prints a message: as JSON with -json, otherwise with text. The JSON object also
+// has the fields of more.
+func (in *invocation) answer(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
+	if !in.json {
+		return text(in.screen())
+	}
+	var raw []byte
+	for _, part := range append([]proto.Message{m}, more...) {
+		object, err := appendObject(nil, part.ProtoReflect())
+		if err != nil {
+			return fmt.Errorf("print the answer as JSON: %w", err)
+		}
+		if raw != nil {
+			raw[len(raw)-1], object = ',', object[1:]
+		}
+		raw = append(raw, object...)
+	}
+	var out bytes.Buffer
+	if err := json.Indent(&out, raw, "", "  "); err != nil {
+		return fmt.Errorf("print the answer as JSON: %w", err)
+	}
+	out.WriteByte('\n')
+	_, err := in.Stdout.Write(out.Bytes())
+	return err
+}
+
+// screen returns standard output, which has colours if it is a terminal and the user
+// does not object.
+func (in *invocation) screen() io.Writer {
+	if in.terminal(in.Stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
+		return colours{in.Stdout}
+	}
+	return in.Stdout
+}
+
+// answerObject prints a value that is not a message: as JSON with -json, otherwise
+// with text.
+func (in *invocation) answerObject(v any, text func(io.Writer) error) error {
+	if !in.json {
+		return text(in.screen())
+	}
+	out := json.NewEncoder(in.Stdout)
+	out.SetIndent("", "  ")
+	if err := out.Encode(v); err != nil {
+		return fmt.Errorf("print the answer as JSON: %w", err)
+	}
+	return nil
+}
+
+// printf returns a function that prints text, for answer.
+func printf(format string, args ...any) func(io.Writer) error {
+	return func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, format, args...)
+		return err
+	}
+}
+
+// explain describes an error.
+func (in *invocation) explain(err error) remote.Problem {
+	p := in.endpoint().Describe(err)
+	if p.Reason == "INVALID_REPLICATION_FACTOR" && in.command != nil && in.command.Name == "create" {
+		p.Message += "; choose another with -rf"
+	}
+	return p
+}
+
+// print prints p on standard error, as JSON with -json.
+func (in *invocation) print(p remote.Problem) {
+	if !in.json {
+		fmt.Fprintf(in.Stderr, "error: %s\n", p)
+		return
+	}
+	out, err := json.Marshal(p)
+	if err == nil {
+		_, _ = io.WriteString(in.Stderr, string(out)+"\n") // there is nobody else to tell
+	}
+}
+
+// appendObject appends a message as JSON: with the field names of the proto file, bytes in
+// base64, and integers as numbers.
+func appendObject(b []byte, m protoreflect.Message) ([]byte, error) {
+	b = append(b, '{')
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		f := fields.Get(i)
+		if !m.Has(f) && (f.HasPresence() || f.Name() == "error_message") {
+			continue // errors are printed elsewhere
+		}
+		if b[len(b)-1] != '{' {
+			b = append(b, ',')
+		}
+		b = append(append(append(b, '"'), f.Name()...), `":`...)
+		var err error
+		if f.IsList() {
+			b, err = appendList(b, f, m.Get(f).List())
+		} else {
+			b, err = appendValue(b, f, m.Get(f))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return append(b, '}'), nil
+}
+
+func appendList(b []byte, f protoreflect.FieldDescriptor, list protoreflect.List) (_ []byte, err error) {
+	b = append(b, '[')
+	for i := range list.Len() {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		if b, err = appendValue(b, f, list.Get(i)); err != nil {
+			return nil, err
+		}
+	}
+	return append(b, ']'), nil
+}
+
+func appendValue(b []byte, f protoreflect.FieldDescriptor, v protoreflect.Value) ([]byte, error) {
+	plain := v.Interface()
+	switch {
+	case f.Message() != nil:
+		return appendObject(b, v.Message())
+	case f.Enum() != nil:
+		plain = f.Enum().Values().ByNumber(v.Enum()).Name()
+	case f.Kind() == protoreflect.BytesKind:
+		plain = base64.StdEncoding.EncodeToString(v.Bytes())
+	case f.Name() == "fencing_token":
+		// Many programs read numbers as floating point, which is not precise enough.
+		plain = v.String()
+	}
+	var out bytes.Buffer
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(plain); err != nil {
+		return nil, err
+	}
+	return append(b, bytes.TrimSuffix(out.Bytes(), []byte("\n"))...), nil
+}
