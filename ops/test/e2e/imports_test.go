@@ -27,7 +27,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 	// Only processes that run an engine import it. Stores and transports need only the contract.
 	const engine, runsEngine = "coord/engine", "ops"
 	theirs := map[string]string{
-		"google.golang.org/grpc":             "rpc ops/cli ops/internal/telemetry/metrics ops/test ops/internal/certs ops/guard ops/internal/telemetry/tracing",
+		"google.golang.org/grpc":             "rpc ops/cli ops/internal/telemetry/metrics ops/test ops/internal/certs ops/internal/remote ops/internal/backup ops/internal/bulk ops/internal/loadgen ops/internal/telemetry/tracing",
 		"github.com/dgraph-io/badger":        "backends/badger",
 		"github.com/cockroachdb/pebble":      "backends/pebble ops/test/bench",
 		"modernc.org/sqlite":                 "backends/sqlite",
