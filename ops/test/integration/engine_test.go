@@ -1,4 +1,4 @@
-package client_test
+package integration
 
 import (
 	"context"
@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
-	"google.golang.org/grpc/resolver"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/api"
@@ -21,41 +20,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// exampleAddress is the default address of coordinators. The examples use it.
-const exampleAddress = "127.0.0.1:50051"
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(withExamples{m}) }
-
-// withExamples runs the tests and examples while there is a coordinator for the examples.
-type withExamples struct{ *testing.M }
-
-func (m withExamples) Run() int {
-	address, stop, err := start(newEngine(), "", nil)
-	if err != nil {
-		panic(err)
-	}
-	defer stop()
-	resolver.Register(&redirect{resolver.Get("dns"), address})
-	return m.M.Run()
-}
-
-// redirect resolves exampleAddress to another one, because its port may be in use.
-type redirect struct {
-	resolver.Builder
-	to string
-}
-
-func (r *redirect) Build(target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions) (resolver.Resolver, error) {
-	if target.Endpoint() != exampleAddress {
-		return r.Builder.Build(target, cc, opts)
-	}
-	return resolved{}, cc.UpdateState(resolver.State{Addresses: []resolver.Address{{Addr: r.to}}})
-}
-
-type resolved struct{}
-
-func (resolved) ResolveNow(resolver.ResolveNowOptions) {}
-func (resolved) Close()                                {}
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // engine stores keys in memory. It handles idempotency keys like the real engine, and
 // tests can make operations fail or wait.
