@@ -4,12 +4,13 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"io"
 	"net"
 	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 const (
@@ -26,7 +27,7 @@ type connection struct {
 	server *Server
 	conn   net.Conn
 	ctx    context.Context // of its operations; it ends with the connection
-	in     reader
+	in     *resp.Reader
 	id     int64
 	name   string
 
@@ -38,37 +39,36 @@ type connection struct {
 
 	transaction transaction
 
-	batch   []task
+	batch   []command.Task
 	bytes   int // received for the batch
 	ending  bool
-	steps   []*step // to run
-	started []*step
-	held    []*step // their answers are not sent yet
-	wave    wave
+	steps   []*command.Step // to run
+	held    []startedStep   // their answers are not sent yet
+	barrier barrier
 }
 
 // serve answers commands until the connection ends.
 func (c *connection) serve() {
-	defer c.in.close()
+	defer c.in.Close()
 	for !c.ending {
-		began := c.in.start
-		args, more, err := c.in.next()
+		began := c.in.Offset()
+		args, more, err := c.in.Next()
 		switch {
 		case err != nil:
-			c.batch = append(c.batch, refused("ERR Protocol error: "+err.Error()))
+			c.batch = append(c.batch, command.Rejected("ERR Protocol error: "+err.Error()))
 			c.ending = true
 		case !more && len(args) > 0:
 			c.batch = append(c.batch, c.take(args))
-			c.bytes += c.in.start - began
+			c.bytes += c.in.Offset() - began
 		}
-		if (more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes) && !c.answer() {
+		if (more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes) && !c.flush() {
 			return
 		}
 		if more && !c.ending {
-			if err := c.in.fill(); err != nil {
-				if errors.Is(err, errNoMemory) {
-					c.batch = append(c.batch, refused("ERR "+err.Error()))
-					c.answer()
+			if err := c.in.Fill(); err != nil {
+				if errors.Is(err, resp.ErrNoMemory) {
+					c.batch = append(c.batch, command.Rejected("ERR "+err.Error()))
+					c.flush()
 				}
 				return
 			}
@@ -76,17 +76,17 @@ func (c *connection) serve() {
 	}
 }
 
-// answer runs the batch and sends the answers. It reports false if the client does not take
+// flush runs the batch and sends the answers. It reports false if the client does not take
 // them.
-func (c *connection) answer() bool {
+func (c *connection) flush() bool {
 	if len(c.batch) == 0 {
 		return true
 	}
 	c.execute(c.batch)
 	out := c.server.writers.Get().(*bufio.Writer)
-	out.Reset(patient{c.conn})
+	out.Reset(deadlineWriter{c.conn})
 	for i := range c.batch {
-		c.batch[i].answer.write(out, c.resp3)
+		c.batch[i].Reply.Encode(out, c.resp3)
 	}
 	err := out.Flush()
 	out.Reset(nil)
@@ -97,32 +97,30 @@ func (c *connection) answer() bool {
 	return err == nil
 }
 
-// patient gives the client some time for each write.
-type patient struct{ conn net.Conn }
+// deadlineWriter sets writeTimeout for each write.
+type deadlineWriter struct{ conn net.Conn }
 
-func (p patient) Write(b []byte) (int, error) {
+func (p deadlineWriter) Write(b []byte) (int, error) {
 	if err := p.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return 0, err
 	}
 	return p.conn.Write(b)
 }
 
-var _ io.Writer = patient{}
-
 // take makes a task of a command.
-func (c *connection) take(args [][]byte) task {
+func (c *connection) take(args [][]byte) command.Task {
 	name := strings.ToLower(string(args[0]))
 	cmd := c.server.commands[name]
-	var t task
+	var t command.Task
 	switch {
 	case cmd == nil && name == "cluster":
-		t = refused("ERR This instance has cluster support disabled") // clients look for the word cluster
+		t = command.Rejected("ERR This instance has cluster support disabled") // clients look for the word cluster
 	case cmd == nil:
-		t = refused("ERR unknown command '" + clean(args[0]) + "'")
-	case len(args) < cmd.least || cmd.exact && len(args) > cmd.least:
-		t = refused("ERR wrong number of arguments for '" + cmd.name + "' command")
+		t = command.Rejected("ERR unknown command '" + resp.Printable(args[0]) + "'")
+	case !cmd.Accepts(len(args)):
+		t = command.Rejected("ERR wrong number of arguments for '" + cmd.Name + "' command")
 	case c.denied != nil && !cmd.open:
-		return refused("NOAUTH Authentication required.")
+		return command.Rejected("NOAUTH Authentication required.")
 	default:
 		if cmd.session {
 			// It may change what the commands before it depend on.
@@ -142,20 +140,12 @@ func (c *connection) take(args [][]byte) task {
 // settled keeps the answers of the batch, whose tasks have run.
 func (c *connection) settled() {
 	for i := range c.batch {
-		c.batch[i] = task{answer: c.batch[i].answer}
+		c.batch[i] = command.Task{Reply: c.batch[i].Reply}
 	}
 }
 
-// clean returns the name of an unknown command. Arguments are never repeated, because they may
-// be passwords.
-func clean(name []byte) string {
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f {
-			return '?'
-		}
-		return r
-	}, strings.ToValidUTF8(string(name[:min(len(name), 64)]), "?"))
-}
+// Own implements command.Env.
+func (c *connection) Own(argument []byte) []byte { return c.in.Own(argument) }
 
 // ID implements entry.Source.
 func (c *connection) ID() string { return entry.RandomID() }

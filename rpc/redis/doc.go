@@ -1,5 +1,7 @@
 // Package redis serves Redis clients: RESP2 and RESP3, for values that are strings. It
 // translates, and passes everything else to package entry, as the other protocols do.
+// The wire format is in internal/resp, and the commands on keys are in internal/command.
+// This package has the connections: sessions, transactions and the execution of commands.
 //
 // Each command is a pure function of one key's value, or several of these. A command that
 // only reads runs it on the result of a plain read. A plain SET needs no function. All

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // Options configure a Server. A zero field takes the default in brackets.
@@ -26,10 +27,9 @@ type Options struct {
 // Server serves Redis clients. Its methods are safe for concurrent use.
 type Server struct {
 	opts       Options
-	commands   map[string]*command
-	scripts    map[string]script // by the SHA-1 sum of their text
-	operations sync.Pool         // of *entry.Operation
-	writers    sync.Pool         // of *bufio.Writer
+	commands   map[string]*handler
+	operations sync.Pool // of *entry.Operation
+	writers    sync.Pool // of *bufio.Writer
 
 	mu      sync.Mutex
 	open    map[*connection]struct{}
@@ -48,7 +48,7 @@ func New(opts Options) (*Server, error) {
 		opts.MaxConnections = 1000
 	}
 	return &Server{
-		opts: opts, commands: commands(), scripts: scripts(), open: map[*connection]struct{}{},
+		opts: opts, commands: handlers(), open: map[*connection]struct{}{},
 		operations: sync.Pool{New: func() any { return new(entry.Operation) }},
 		writers:    sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 16<<10) }},
 	}, nil
@@ -87,8 +87,8 @@ func (s *Server) accept(conn net.Conn) {
 	if s.opts.Secure != nil {
 		c.conn = s.opts.Secure(conn)
 	}
-	c.in = reader{from: c.conn, memory: s.opts.Gate.Limiter()}
-	c.wave.ended = make(chan struct{}, 1)
+	c.in = resp.NewReader(c.conn, s.opts.Gate.Limiter())
+	c.barrier.ended = make(chan struct{}, 1)
 	s.mu.Lock()
 	full := len(s.open) >= s.opts.MaxConnections
 	if !full && !s.stopped {

@@ -6,62 +6,66 @@ import (
 	"strings"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // defaultTenant is the tenant of clients that name none.
 const defaultTenant = "default"
 
-func parsePing(_ *connection, args [][]byte) task {
+func parsePing(_ *connection, args [][]byte) command.Task {
 	switch len(args) {
 	case 1:
-		return answered(status("PONG"))
+		return command.Replied(resp.Status("PONG"))
 	case 2:
-		return answered(text(string(args[1])))
+		return command.Replied(resp.String(string(args[1])))
 	}
-	return refused("ERR wrong number of arguments for 'ping' command")
+	return command.Rejected("ERR wrong number of arguments for 'ping' command")
 }
 
-func parseEcho(_ *connection, args [][]byte) task { return answered(text(string(args[1]))) }
+func parseEcho(_ *connection, args [][]byte) command.Task {
+	return command.Replied(resp.String(string(args[1])))
+}
 
-func parseQuit(c *connection, _ [][]byte) task {
+func parseQuit(c *connection, _ [][]byte) command.Task {
 	c.ending = true
-	return answered(ok)
+	return command.Replied(resp.OK())
 }
 
-func parseReset(c *connection, _ [][]byte) task {
+func parseReset(c *connection, _ [][]byte) command.Task {
 	c.transaction, c.resp3, c.name, c.tenant = transaction{}, false, "", defaultTenant
 	c.caller, c.denied = c.server.opts.Gate.Authenticate(noToken)
-	return answered(status("RESET"))
+	return command.Replied(resp.Status("RESET"))
 }
 
-func parseSelect(_ *connection, args [][]byte) task {
+func parseSelect(_ *connection, args [][]byte) command.Task {
 	n, valid := entry.ParseNumber(args[1])
 	switch {
 	case !valid:
-		return refused(errNotInteger)
+		return command.Rejected(command.NotIntegerError)
 	case n != 0:
-		return refused("ERR DB index is out of range; tenants take the place of databases, and the user name selects the tenant")
+		return command.Rejected("ERR DB index is out of range; tenants take the place of databases, and the user name selects the tenant")
 	}
-	return answered(ok)
+	return command.Replied(resp.OK())
 }
 
-func parseAuth(c *connection, args [][]byte) task {
+func parseAuth(c *connection, args [][]byte) command.Task {
 	user, password := []byte(nil), args[1]
 	switch len(args) {
 	case 2:
 	case 3:
 		user, password = args[1], args[2]
 	default:
-		return refused(errSyntax)
+		return command.Rejected(command.SyntaxError)
 	}
-	if refusal := c.authenticate(string(user), string(password)); refusal != "" {
-		return refused(refusal)
+	if rejection := c.authenticate(string(user), string(password)); rejection != "" {
+		return command.Rejected(rejection)
 	}
-	return answered(ok)
+	return command.Replied(resp.OK())
 }
 
 // authenticate selects the tenant that the user name stands for. The password is a token.
-func (c *connection) authenticate(user, password string) (refusal string) {
+func (c *connection) authenticate(user, password string) (rejection string) {
 	caller, err := c.server.opts.Gate.Authenticate(entry.Token{Text: password, Want: noToken.Want})
 	if err != nil {
 		return "WRONGPASS " + err.Error()
@@ -82,15 +86,15 @@ func (c *connection) authenticate(user, password string) (refusal string) {
 // noToken is what a client has sent before AUTH.
 var noToken = entry.Token{Want: "AUTH with a token as the password"}
 
-func parseHello(c *connection, args [][]byte) task {
+func parseHello(c *connection, args [][]byte) command.Task {
 	resp3, name, user, password, auth := c.resp3, c.name, "", "", false
 	if len(args) > 1 {
 		version, valid := entry.ParseNumber(args[1])
 		if !valid {
-			return refused("ERR Protocol version is not an integer or out of range")
+			return command.Rejected("ERR Protocol version is not an integer or out of range")
 		}
 		if version != 2 && version != 3 {
-			return refused("NOPROTO unsupported protocol version")
+			return command.Rejected("NOPROTO unsupported protocol version")
 		}
 		resp3 = version == 3
 	}
@@ -103,98 +107,86 @@ func parseHello(c *connection, args [][]byte) task {
 			name = string(args[i+1])
 			i++
 		default:
-			return refused("ERR Syntax error in HELLO option '" + clean(args[i]) + "'")
+			return command.Rejected("ERR Syntax error in HELLO option '" + resp.Printable(args[i]) + "'")
 		}
 	}
 	if auth {
-		if refusal := c.authenticate(user, password); refusal != "" {
-			return refused(refusal)
+		if rejection := c.authenticate(user, password); rejection != "" {
+			return command.Rejected(rejection)
 		}
 	}
 	if c.denied != nil {
-		return refused("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
+		return command.Rejected("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
 	}
 	c.resp3, c.name = resp3, name
 	version := int64(2)
 	if resp3 {
 		version = 3
 	}
-	return answered(pairs(
-		text("server"), text("redis"), text("version"), text(redisVersion), text("proto"), integer(version), text("id"), integer(c.id),
-		text("mode"), text("standalone"), text("role"), text("master"), text("modules"), array(),
+	return command.Replied(resp.Map(
+		resp.String("server"), resp.String("redis"), resp.String("version"), resp.String(redisVersion), resp.String("proto"), resp.Integer(version), resp.String("id"), resp.Integer(c.id),
+		resp.String("mode"), resp.String("standalone"), resp.String("role"), resp.String("master"), resp.String("modules"), resp.Array(),
 	))
 }
 
-func parseClient(c *connection, args [][]byte) task {
+func parseClient(c *connection, args [][]byte) command.Task {
 	switch sub := strings.ToUpper(string(args[1])); {
 	case sub == "SETINFO" && len(args) == 4:
-		return answered(ok)
+		return command.Replied(resp.OK())
 	case sub == "SETNAME" && len(args) == 3:
 		if strings.ContainsFunc(string(args[2]), func(r rune) bool { return r <= ' ' || r > '~' }) {
-			return refused("ERR Client names cannot contain spaces, newlines or special characters.")
+			return command.Rejected("ERR Client names cannot contain spaces, newlines or special characters.")
 		}
 		c.name = string(args[2])
-		return answered(ok)
+		return command.Replied(resp.OK())
 	case sub == "GETNAME" && len(args) == 2:
 		if c.name == "" {
-			return answered(null)
+			return command.Replied(resp.Null())
 		}
-		return answered(text(c.name))
+		return command.Replied(resp.String(c.name))
 	case sub == "ID" && len(args) == 2:
-		return answered(integer(c.id))
+		return command.Replied(resp.Integer(c.id))
 	case sub == "TRACKING" || sub == "CACHING":
-		return refused("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
+		return command.Rejected("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
 	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID"}, sub):
-		return refused("ERR wrong number of arguments for 'client|" + strings.ToLower(sub) + "' command")
+		return command.Rejected("ERR wrong number of arguments for 'client|" + strings.ToLower(sub) + "' command")
 	}
-	return refused("ERR unknown subcommand '" + clean(args[1]) + "'. Try CLIENT HELP.")
+	return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP.")
 }
 
 // redisVersion is the release of Redis whose answers clients can expect. From 8 on, some
 // clients expect a cluster.
 const redisVersion = "7.2.0"
 
-func parseInfo(c *connection, _ [][]byte) task {
-	return answered(reply{kind: replyText, data: fmt.Appendf(nil, "# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\npairdb_version:%s\r\n\r\n"+
+func parseInfo(c *connection, _ [][]byte) command.Task {
+	return command.Replied(resp.Verbatim(fmt.Appendf(nil, "# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\npairdb_version:%s\r\n\r\n"+
 		"# Clients\r\nconnected_clients:%d\r\n\r\n# Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
-		redisVersion, c.server.opts.Version, c.server.Connections())})
+		redisVersion, c.server.opts.Version, c.server.Connections())))
 }
 
-func parseCommand(c *connection, args [][]byte) task {
+func parseCommand(c *connection, args [][]byte) command.Task {
 	if len(args) == 1 {
-		all := []reply{}
+		all := []resp.Reply{}
 		for _, cmd := range c.server.commands {
-			all = append(all, cmd.describe())
+			all = append(all, cmd.Describe())
 		}
-		return answered(array(all...))
+		return command.Replied(resp.Array(all...))
 	}
 	switch strings.ToUpper(string(args[1])) {
 	case "COUNT":
-		return answered(integer(int64(len(c.server.commands))))
+		return command.Replied(resp.Integer(int64(len(c.server.commands))))
 	case "DOCS":
-		return answered(pairs())
+		return command.Replied(resp.Map())
 	case "INFO":
-		found := []reply{}
+		found := []resp.Reply{}
 		for _, name := range args[2:] {
 			if cmd := c.server.commands[strings.ToLower(string(name))]; cmd != nil {
-				found = append(found, cmd.describe())
+				found = append(found, cmd.Describe())
 			} else {
-				found = append(found, nullArray)
+				found = append(found, resp.NullArray())
 			}
 		}
-		return answered(array(found...))
+		return command.Replied(resp.Array(found...))
 	}
-	return refused("ERR unknown subcommand '" + clean(args[1]) + "'. Try COMMAND HELP.")
-}
-
-// describe returns the entry of a command in the answer to COMMAND.
-func (c *command) describe() reply {
-	arity, flag := int64(c.least), status("write")
-	if !c.exact {
-		arity = -arity
-	}
-	if c.reads || c.keys == ([3]int64{}) {
-		flag = status("readonly")
-	}
-	return array(text(c.name), integer(arity), array(flag), integer(c.keys[0]), integer(c.keys[1]), integer(c.keys[2]))
+	return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try COMMAND HELP.")
 }

@@ -1,4 +1,4 @@
-package redis
+package command
 
 import (
 	"math"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // expiry is when a value ends: after a time, or at a time. The zero expiry is never.
@@ -26,16 +27,17 @@ func (e expiry) from(now time.Time) int64 {
 // maxMilliseconds is the greatest time that fits into 64 bits in nanoseconds, in the year 2262.
 const maxMilliseconds = math.MaxInt64 / int64(time.Millisecond)
 
+// Error replies that many commands share.
 const (
-	errNotInteger = "ERR value is not an integer or out of range"
-	errSyntax     = "ERR syntax error"
+	NotIntegerError = "ERR value is not an integer or out of range"
+	SyntaxError     = "ERR syntax error"
 )
 
 // parseExpiry parses a time in the unit of an option or command: EX, PX, EXAT or PXAT.
-func parseExpiry(unit string, text []byte, command string) (e expiry, refusal string) {
-	n, ok := entry.ParseNumber(text)
-	if !ok {
-		return expiry{}, errNotInteger
+func parseExpiry(unit string, text []byte, command string) (e expiry, rejection string) {
+	n, valid := entry.ParseNumber(text)
+	if !valid {
+		return expiry{}, NotIntegerError
 	}
 	invalid := "ERR invalid expire time in '" + command + "' command"
 	if unit[0] != 'P' {
@@ -55,10 +57,10 @@ func parseExpiry(unit string, text []byte, command string) (e expiry, refusal st
 }
 
 // parseExpire is the parser of EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.
-func parseExpire(_ *connection, args [][]byte) task {
+func parseExpire(_ Env, args [][]byte) Task {
 	name := strings.ToLower(string(args[0]))
 	unit := map[string]string{"expire": "EX", "pexpire": "PX", "expireat": "EXAT", "pexpireat": "PXAT"}[name]
-	end, refusal := parseExpiry(unit, args[2], name)
+	end, rejection := parseExpiry(unit, args[2], name)
 	var nx, xx, gt, lt bool
 	for _, option := range args[3:] {
 		switch strings.ToUpper(string(option)) {
@@ -71,38 +73,38 @@ func parseExpire(_ *connection, args [][]byte) task {
 		case "LT":
 			lt = true
 		default:
-			return refused("ERR Unsupported option " + clean(option))
+			return Rejected("ERR Unsupported option " + resp.Printable(option))
 		}
 	}
 	switch {
 	case nx && (xx || gt || lt):
-		return refused("ERR NX and XX, GT or LT options at the same time are not compatible")
+		return Rejected("ERR NX and XX, GT or LT options at the same time are not compatible")
 	case gt && lt:
-		return refused("ERR GT and LT options at the same time are not compatible")
-	case refusal != "":
-		return refused(refusal)
+		return Rejected("ERR GT and LT options at the same time are not compatible")
+	case rejection != "":
+		return Rejected(rejection)
 	}
-	return onKey(step{key: string(args[1]), frees: true, run: func(found *coord.State, now time.Time) (coord.Mutation, reply) {
+	return OnKey(Step{Key: string(args[1]), Frees: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		until, next := found.Expires, end.from(now)
 		if end == (expiry{}) {
 			next = now.UnixNano()
 		}
 		later := next/int64(time.Millisecond) - until/int64(time.Millisecond)
 		if !found.Exists || nx && until != 0 || xx && until == 0 || gt && (until == 0 || later <= 0) || lt && until != 0 && later >= 0 {
-			return keep(integer(0))
+			return Keep(resp.Integer(0))
 		}
 		if next <= now.UnixNano() {
-			return drop(integer(1))
+			return drop(resp.Integer(1))
 		}
-		return store(found.Value, next, integer(1))
+		return store(found.Value, next, resp.Integer(1))
 	}})
 }
 
-func persist(found *coord.State, _ time.Time) (coord.Mutation, reply) {
+func persist(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 	if !found.Exists || found.Expires == 0 {
-		return keep(integer(0))
+		return Keep(resp.Integer(0))
 	}
-	return store(found.Value, 0, integer(1))
+	return store(found.Value, 0, resp.Integer(1))
 }
 
 // left returns how many milliseconds a value has left, -1 if it does not expire, and -2 if
@@ -117,21 +119,21 @@ func left(found *coord.State, now time.Time) int64 {
 	return max((found.Expires-now.UnixNano())/int64(time.Millisecond), 0)
 }
 
-func pttl(found *coord.State, now time.Time) (coord.Mutation, reply) {
-	return keep(integer(left(found, now)))
+func pttl(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return Keep(resp.Integer(left(found, now)))
 }
 
-func ttl(found *coord.State, now time.Time) (coord.Mutation, reply) {
+func ttl(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 	ms := left(found, now)
 	if ms < 0 {
-		return keep(integer(ms))
+		return Keep(resp.Integer(ms))
 	}
-	return keep(integer((ms + 500) / 1000))
+	return Keep(resp.Integer((ms + 500) / 1000))
 }
 
-func expireTime(found *coord.State, now time.Time) (coord.Mutation, reply) {
+func expireTime(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 	if ms := left(found, now); ms < 0 {
-		return keep(integer(ms))
+		return Keep(resp.Integer(ms))
 	}
-	return keep(integer((found.Expires/int64(time.Millisecond) + 500) / 1000))
+	return Keep(resp.Integer((found.Expires/int64(time.Millisecond) + 500) / 1000))
 }

@@ -1,4 +1,4 @@
-package redis
+package command
 
 import (
 	"math"
@@ -7,34 +7,35 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // window counts within a time that begins with the first count. The answer is the sum, and
 // how many milliseconds are left.
-func window(points []byte, unit string, length []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
+func window(points []byte, unit string, length []byte) Func {
+	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		by, valid := entry.ParseNumber(points)
 		if !valid {
-			return keep(failure(errNotInteger))
+			return Keep(resp.Error(NotIntegerError))
 		}
-		end, refusal := ending(unit, length)
-		if refusal != nil {
-			return keep(*refusal)
+		end, rejection := ending(unit, length)
+		if rejection != nil {
+			return Keep(*rejection)
 		}
 		state := *found
 		if !state.Exists || state.Expires == 0 {
 			state.Expires = end.from(now)
 		}
-		return add(by, func(sum int64) reply {
-			return array(integer(sum), integer(left(&coord.State{Exists: true, Expires: state.Expires}, now)))
+		return add(by, func(sum int64) resp.Reply {
+			return resp.Array(resp.Integer(sum), resp.Integer(left(&coord.State{Exists: true, Expires: state.Expires}, now)))
 		})(&state, now)
 	}
 }
 
 // hit counts one request within a time in milliseconds. With restart, the time begins anew.
-func hit(length []byte, restart bool) function {
+func hit(length []byte, restart bool) Func {
 	count := window([]byte("1"), "PX", length)
-	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
+	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		state := *found
 		if state.Expires == 0 {
 			state = coord.State{}
@@ -47,21 +48,21 @@ func hit(length []byte, restart bool) function {
 }
 
 // counted returns a count and how many milliseconds are left.
-func counted(found *coord.State, now time.Time) (coord.Mutation, reply) {
-	return keep(array(value(found), integer(left(found, now))))
+func counted(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return Keep(resp.Array(value(found), resp.Integer(left(found, now))))
 }
 
 // addIfPresent adds to a number. The answer is null if there is none.
-func addIfPresent(delta []byte) function {
-	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
+func addIfPresent(delta []byte) Func {
+	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		by, valid := entry.ParseNumber(delta)
 		switch {
 		case !found.Exists:
-			return keep(null)
+			return Keep(resp.Null())
 		case !valid:
-			return keep(failure(errNotInteger))
+			return Keep(resp.Error(NotIntegerError))
 		}
-		return add(by, integer)(found, now)
+		return add(by, resp.Integer)(found, now)
 	}
 }
 
@@ -74,13 +75,13 @@ const bucketEpoch = 1483228800
 // added as fits. The answer is how much was added, how much more fits, and the seconds until
 // the next attempt and until the bucket is empty. The steps of the calculation are those of
 // the script, so that the same requests are allowed.
-func bucket(args [][]byte, most bool) function {
-	return func(found *coord.State, now time.Time) (coord.Mutation, reply) {
+func bucket(args [][]byte, most bool) Func {
+	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		var numbers [4]float64
 		for i := range numbers {
 			var err error
 			if numbers[i], err = strconv.ParseFloat(string(args[i]), 64); err != nil {
-				return keep(failure(errNotFloat))
+				return Keep(resp.Error(errNotFloat))
 			}
 		}
 		interval, cost := numbers[2]/numbers[1], numbers[3]
@@ -89,7 +90,7 @@ func bucket(args [][]byte, most bool) function {
 		if found.Exists {
 			stored, err := strconv.ParseFloat(string(found.Value), 64)
 			if err != nil {
-				return keep(failure(errNotFloat))
+				return Keep(resp.Error(errNotFloat))
 			}
 			empty = max(stored, clock)
 		}
@@ -100,20 +101,20 @@ func bucket(args [][]byte, most bool) function {
 		free := clock - (empty + interval*asked - interval*numbers[0])
 		rest := free / interval
 		if rest < least {
-			return keep(array(integer(0), integer(0), float(interval*least-free), float(empty-clock)))
+			return Keep(resp.Array(resp.Integer(0), resp.Integer(0), float(interval*least-free), float(empty-clock)))
 		}
 		if most {
 			cost, rest = min(cost, rest), max(rest-cost, 0)
 		}
 		empty += interval * cost
-		answer := array(integer(int64(cost)), integer(int64(rest)), float(-1), float(empty-clock))
+		reply := resp.Array(resp.Integer(int64(cost)), resp.Integer(int64(rest)), float(-1), float(empty-clock))
 		switch seconds := math.Ceil(empty - clock); {
 		case seconds <= 0:
-			return keep(answer)
+			return Keep(reply)
 		case seconds <= maxBucketSeconds:
-			return store(strconv.AppendFloat(nil, empty, 'g', 17, 64), now.Add(time.Duration(seconds)*time.Second).UnixNano(), answer)
+			return store(strconv.AppendFloat(nil, empty, 'g', 17, 64), now.Add(time.Duration(seconds)*time.Second).UnixNano(), reply)
 		}
-		return keep(failure(errNotFloat))
+		return Keep(resp.Error(errNotFloat))
 	}
 }
 
@@ -123,4 +124,4 @@ const maxBucketSeconds = 100 * 365 * 24 * 3600
 const errNotFloat = "ERR value is not a valid float"
 
 // float is a number as scripts turn it into text.
-func float(n float64) reply { return text(strconv.FormatFloat(n, 'g', 14, 64)) }
+func float(n float64) resp.Reply { return resp.String(strconv.FormatFloat(n, 'g', 14, 64)) }

@@ -1,4 +1,4 @@
-package redis
+package resp
 
 import (
 	"bytes"
@@ -19,10 +19,10 @@ func (r *room) Hold(bytes int)         { r.left -= bytes }
 // commandsOf returns the commands in a stream, each as its quoted arguments, and the error
 // that has ended it.
 func commandsOf(from io.Reader) (commands []string, err error) {
-	r := reader{from: from, memory: &room{left: 1 << 30}}
-	defer r.close()
+	r := Reader{from: from, memory: &room{left: 1 << 30}}
+	defer r.Close()
 	for {
-		args, more, err := r.next()
+		args, more, err := r.Next()
 		switch {
 		case err != nil:
 			return commands, err
@@ -30,7 +30,7 @@ func commandsOf(from io.Reader) (commands []string, err error) {
 			commands = append(commands, fmt.Sprintf("%q", args))
 			continue
 		}
-		if err := r.fill(); err != nil {
+		if err := r.Fill(); err != nil {
 			return commands, err
 		}
 	}
@@ -64,12 +64,12 @@ func TestReader(t *testing.T) {
 
 // TestReaderTrustsNoLength sends only the length of a large value.
 func TestReaderTrustsNoLength(t *testing.T) {
-	r := reader{from: strings.NewReader("*1\r\n$10000000\r\nabc"), memory: &room{}}
+	r := Reader{from: strings.NewReader("*1\r\n$10000000\r\nabc"), memory: &room{}}
 	for {
-		if _, _, err := r.next(); err != nil {
+		if _, _, err := r.Next(); err != nil {
 			t.Fatal(err)
 		}
-		if err := r.fill(); err != nil {
+		if err := r.Fill(); err != nil {
 			break
 		}
 	}
@@ -80,17 +80,17 @@ func TestReaderTrustsNoLength(t *testing.T) {
 
 func TestReaderMemory(t *testing.T) {
 	memory := &room{left: 300_000}
-	r := reader{from: io.MultiReader(strings.NewReader("*1\r\n$1000000\r\n"), bytes.NewReader(make([]byte, 1_000_000))), memory: memory}
+	r := Reader{from: io.MultiReader(strings.NewReader("*1\r\n$1000000\r\n"), bytes.NewReader(make([]byte, 1_000_000))), memory: memory}
 	var err error
 	for err == nil {
-		if _, _, err = r.next(); err == nil {
-			err = r.fill()
+		if _, _, err = r.Next(); err == nil {
+			err = r.Fill()
 		}
 	}
-	if !errors.Is(err, errNoMemory) {
+	if !errors.Is(err, ErrNoMemory) {
 		t.Errorf("error %v", err)
 	}
-	if r.close(); memory.left != 300_000 {
+	if r.Close(); memory.left != 300_000 {
 		t.Errorf("%d bytes are still counted", 300_000-memory.left)
 	}
 }

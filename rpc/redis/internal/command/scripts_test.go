@@ -1,4 +1,4 @@
-package redis
+package command
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // TestScripts calls scripts one after another with the same key.
@@ -32,51 +33,51 @@ func TestScripts(t *testing.T) {
 		after  time.Duration // since the call before
 		script string
 		args   []string
-		want   reply
+		want   resp.Reply
 	}
-	two := func(a, b int64) reply { return array(integer(a), integer(b)) }
-	rate := func(allowed, rest int64, retry, empty string) reply {
-		return array(integer(allowed), integer(rest), text(retry), text(empty))
+	two := func(a, b int64) resp.Reply { return resp.Array(resp.Integer(a), resp.Integer(b)) }
+	rate := func(allowed, rest int64, retry, empty string) resp.Reply {
+		return resp.Array(resp.Integer(allowed), resp.Integer(rest), resp.String(retry), resp.String(empty))
 	}
 	soon := fmt.Sprint(time.Unix(1_800_000_060, 0).UnixMilli())
 	for name, calls := range map[string][]call{
 		"redlock": {
-			{0, redlockTake, []string{"a", "1000"}, integer(1)},
-			{0, redlockTake, []string{"b", "1000"}, integer(0)},
-			{0, redlockExtend, []string{"b", "9000"}, integer(0)},
-			{0, redlockExtend, []string{"a", "9000"}, integer(1)},
-			{5 * time.Second, redlockTake, []string{"b", "1000"}, integer(0)},
-			{0, redlockRelease, []string{"b"}, integer(0)},
-			{0, redlockRelease, []string{"a"}, integer(1)},
-			{0, redlockTake, []string{"b", "1000"}, integer(1)},
+			{0, redlockTake, []string{"a", "1000"}, resp.Integer(1)},
+			{0, redlockTake, []string{"b", "1000"}, resp.Integer(0)},
+			{0, redlockExtend, []string{"b", "9000"}, resp.Integer(0)},
+			{0, redlockExtend, []string{"a", "9000"}, resp.Integer(1)},
+			{5 * time.Second, redlockTake, []string{"b", "1000"}, resp.Integer(0)},
+			{0, redlockRelease, []string{"b"}, resp.Integer(0)},
+			{0, redlockRelease, []string{"a"}, resp.Integer(1)},
+			{0, redlockTake, []string{"b", "1000"}, resp.Integer(1)},
 		},
 		"redsync": {
-			{0, redsyncExtend, []string{"a", "1000"}, integer(1)},
-			{0, redsyncExtend, []string{"b", "1000"}, integer(0)},
-			{2 * time.Second, redsyncExtend, []string{"b", "1000"}, integer(1)},
-			{2 * time.Second, redsyncRelease, []string{"b"}, integer(-1)},
+			{0, redsyncExtend, []string{"a", "1000"}, resp.Integer(1)},
+			{0, redsyncExtend, []string{"b", "1000"}, resp.Integer(0)},
+			{2 * time.Second, redsyncExtend, []string{"b", "1000"}, resp.Integer(1)},
+			{2 * time.Second, redsyncRelease, []string{"b"}, resp.Integer(-1)},
 		},
 		"rueidislock": {
-			{0, rueidisTake, []string{"a", soon}, ok},
-			{0, rueidisTake, []string{"a", soon}, null},
-			{time.Minute, rueidisTake, []string{"a", "1800000090000"}, ok},
-			{0, rueidisForce, []string{"b", "1000"}, ok},
-			{0, rueidisTake, []string{"a", soon}, null},
+			{0, rueidisTake, []string{"a", soon}, resp.OK()},
+			{0, rueidisTake, []string{"a", soon}, resp.Null()},
+			{time.Minute, rueidisTake, []string{"a", "1800000090000"}, resp.OK()},
+			{0, rueidisForce, []string{"b", "1000"}, resp.OK()},
+			{0, rueidisTake, []string{"a", soon}, resp.Null()},
 		},
 		"redislock": {
-			{0, redislockTake, []string{"token-1", "5", "1000"}, ok},
-			{0, redislockTake, []string{"token-2", "5", "2000"}, ok},
-			{0, redislockTake, []string{"to", "5", "1000"}, null},
-			{0, redislockLeft, []string{"token-2"}, integer(2000)},
-			{0, redislockLeft, []string{"token-1"}, integer(-3)},
+			{0, redislockTake, []string{"token-1", "5", "1000"}, resp.OK()},
+			{0, redislockTake, []string{"token-2", "5", "2000"}, resp.OK()},
+			{0, redislockTake, []string{"to", "5", "1000"}, resp.Null()},
+			{0, redislockLeft, []string{"token-2"}, resp.Integer(2000)},
+			{0, redislockLeft, []string{"token-1"}, resp.Integer(-3)},
 		},
 		"rate-limit-redis": {
-			{0, hits, nil, array(null, integer(-2))},
+			{0, hits, nil, resp.Array(resp.Null(), resp.Integer(-2))},
 			{0, hitOnce, []string{"1000"}, two(1, 1000)},
 			{400 * time.Millisecond, hitOnce, []string{"1000"}, two(2, 600)},
 			{0, hitRestart, []string{"0", "1000"}, two(3, 600)},
 			{0, hitRestart, []string{"1", "1000"}, two(4, 1000)},
-			{0, hits, nil, array(text("4"), integer(1000))},
+			{0, hits, nil, resp.Array(resp.String("4"), resp.Integer(1000))},
 			{time.Second, hitOnce, []string{"1000"}, two(1, 1000)},
 		},
 		"redis_rate": { // 2 at once, and 2 in 10 seconds
@@ -87,14 +88,14 @@ func TestScripts(t *testing.T) {
 			{time.Second, rateAllow, []string{"2", "2", "10", "1"}, rate(1, 0, "-1", "10")},
 			{time.Minute, rateAtMost, []string{"2", "2", "10", "9"}, rate(2, 0, "-1", "10")},
 			{0, rateAtMost, []string{"2", "2", "10", "9"}, rate(0, 0, "5", "10")},
-			{0, rateAllow, []string{"2", "0", "10", "1"}, failure(errNotFloat)},
-			{0, rateAllow, []string{"2", "x", "10", "1"}, failure(errNotFloat)},
+			{0, rateAllow, []string{"2", "0", "10", "1"}, resp.Error(errNotFloat)},
+			{0, rateAllow, []string{"2", "x", "10", "1"}, resp.Error(errNotFloat)},
 		},
 		"django-redis": {
-			{0, djangoAdd, []string{"2"}, null},
+			{0, djangoAdd, []string{"2"}, resp.Null()},
 			{0, hitOnce, []string{"1000"}, two(1, 1000)},
-			{0, djangoAdd, []string{"2"}, integer(3)},
-			{time.Second, djangoAdd, []string{"2"}, null},
+			{0, djangoAdd, []string{"2"}, resp.Integer(3)},
+			{time.Second, djangoAdd, []string{"2"}, resp.Null()},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -108,7 +109,7 @@ func TestScripts(t *testing.T) {
 				if state.Expires != 0 && state.Expires <= now.UnixNano() {
 					state = coord.State{}
 				}
-				update, got := scripts()[c.script].function(args)(&state, now)
+				update, got := scripts()[c.script].build(args)(&state, now)
 				if !reflect.DeepEqual(got, c.want) {
 					t.Fatalf("call %d: got %+v instead of %+v", i, got, c.want)
 				}

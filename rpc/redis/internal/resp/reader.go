@@ -1,4 +1,4 @@
-package redis
+package resp
 
 import (
 	"bytes"
@@ -21,17 +21,18 @@ const (
 	largeBuffer = 64 << 10 // from this size on, buffers count as memory of clients
 )
 
-// memory limits the bytes that all clients together may occupy.
-type memory interface {
+// Memory limits the bytes that all clients together may occupy.
+type Memory interface {
 	HasRoom(bytes int) bool
 	Hold(bytes int)
 }
 
-// reader splits what a client sends into commands: arrays of bulk strings, or lines of
-// words. It trusts no length that a client states.
-type reader struct {
+// Reader splits what a client sends into commands: arrays of bulk strings, or lines of
+// words. Its buffer grows with the bytes received, never with a length that a client declares.
+// It is not safe for concurrent use.
+type Reader struct {
 	from   io.Reader
-	memory memory
+	memory Memory
 
 	buf      []byte
 	start    int    // of the command that is being parsed
@@ -45,14 +46,21 @@ type reader struct {
 // span is where an argument is, counted from the start of the command.
 type span struct{ from, to int }
 
-var (
-	errTooLarge = errors.New("the command is too large")
-	errNoMemory = errors.New("too many bytes of commands are in memory")
-)
+var errTooLarge = errors.New("the command is too large")
 
-// next returns the next command. More is true if it is not complete: fill must be called
+// ErrNoMemory means that Memory has no room for a larger buffer.
+var ErrNoMemory = errors.New("too many bytes of commands are in memory")
+
+// NewReader returns a Reader whose large buffers count against memory until Close.
+func NewReader(from io.Reader, memory Memory) *Reader { return &Reader{from: from, memory: memory} }
+
+// Offset returns the position of the next command in the buffer. It grows by the size of each
+// command that Next returns, and Fill may reset it.
+func (r *Reader) Offset() int { return r.start }
+
+// Next returns the next command. More is true if it is not complete: Fill must be called
 // first. The arguments are valid until then.
-func (r *reader) next() (args [][]byte, more bool, err error) {
+func (r *Reader) Next() (args [][]byte, more bool, err error) {
 	if r.missing == 0 {
 		line, ok, err := r.line()
 		if !ok || err != nil {
@@ -103,7 +111,7 @@ func (r *reader) next() (args [][]byte, more bool, err error) {
 }
 
 // line returns the next line without its end. Ok is false if it is not complete.
-func (r *reader) line() (line []byte, ok bool, err error) {
+func (r *Reader) line() (line []byte, ok bool, err error) {
 	n := bytes.IndexByte(r.buf[r.at:], '\n')
 	if n < 0 {
 		if len(r.buf)-r.at > maxLineBytes {
@@ -133,8 +141,8 @@ func size(text []byte, most int) (n int, err error) {
 	return n, nil
 }
 
-// fill waits for more bytes.
-func (r *reader) fill() error {
+// Fill waits for more bytes. It returns ErrNoMemory or the error of the underlying reader.
+func (r *Reader) Fill() error {
 	rest := len(r.buf) - r.start
 	switch {
 	case r.detached, rest == 0 && cap(r.buf) >= largeBuffer, cap(r.buf) == 0:
@@ -160,9 +168,9 @@ func (r *reader) fill() error {
 }
 
 // move continues with another buffer.
-func (r *reader) move(size int) error {
+func (r *Reader) move(size int) error {
 	if size >= largeBuffer && !r.memory.HasRoom(size) {
-		return errNoMemory
+		return ErrNoMemory
 	}
 	next := make([]byte, len(r.buf)-r.start, size)
 	copy(next, r.buf[r.start:])
@@ -172,20 +180,21 @@ func (r *reader) move(size int) error {
 	return nil
 }
 
-func (r *reader) hold(bytes int) {
+func (r *Reader) hold(bytes int) {
 	if bytes >= largeBuffer || bytes <= -largeBuffer {
 		r.memory.Hold(bytes)
 	}
 }
 
-func (r *reader) close() {
+// Close releases the buffer. It does not close the underlying reader.
+func (r *Reader) Close() {
 	r.hold(-cap(r.buf))
 	r.buf = nil
 }
 
-// own returns a copy of an argument. The copy of a large one is the buffer itself, which the
-// reader then gives up.
-func (r *reader) own(argument []byte) []byte {
+// Own returns an argument that stays valid after Fill. It copies a small one. For a large one,
+// the Reader gives up its buffer instead.
+func (r *Reader) Own(argument []byte) []byte {
 	if len(argument) >= largeBuffer && len(argument) > cap(r.buf)/2 {
 		r.detached = true
 		return argument
