@@ -282,11 +282,11 @@ func (c *Client) attempt(ctx context.Context, call *call) *Error {
 	if err != nil {
 		return err
 	}
-	if len(call.value) > inlineBytes || call.alone != nil || l.alone() {
+	if len(call.value) > inlineBytes || call.alone != nil {
 		return l.invoke(ctx, call)
 	}
 	err = l.do(ctx, call)
-	if err == errOmitted || err == errNoPipeline {
+	if err == errOmitted {
 		return l.invoke(ctx, call)
 	}
 	return err

@@ -79,16 +79,6 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 	}
 }
 
-// sleep waits. It fails if ctx ends first.
-func sleep(ctx context.Context, pause time.Duration) error {
-	select {
-	case <-time.After(pause):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // condition returns the condition of the request, nil if it has none.
 func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 	var all []*coordinatorpb.Condition

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"io"
 	"runtime"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -26,23 +24,15 @@ const (
 	maxMessage = 32 << 20
 )
 
-// unaryFor is how long the client uses single RPCs after a coordinator has answered
-// that it does not support Pipeline.
-const unaryFor = time.Minute
-
 // The pauses between attempts to open a stream grow from reopenMin to reopenMax.
 const (
 	reopenMin = 20 * time.Millisecond
 	reopenMax = time.Second
 )
 
-// Callers never see these errors: the call is sent in an RPC of its own.
-var (
-	// errOmitted means that the value is larger than inlineBytes.
-	errOmitted = &Error{Message: "value omitted"}
-	// errNoPipeline means that the coordinator does not support Pipeline.
-	errNoPipeline = &Error{Message: "no pipeline"}
-)
+// errOmitted means that the value is larger than inlineBytes. Callers never see it, because
+// the read is repeated as a unary RPC.
+var errOmitted = &Error{Message: "value omitted"}
 
 // lane is one connection with a stream, and the calls in flight on it.
 //
@@ -63,10 +53,6 @@ type lane struct {
 	wake   chan struct{}   // holds a token when there is work for send or, without a stream, for run
 	redial *stream.Redial
 	over   func() // called when a stream has ended
-
-	// unaryUntil, in Unix nanoseconds, is set if the coordinator does not support
-	// Pipeline: until then each call is an RPC of its own.
-	unaryUntil atomic.Int64
 }
 
 // newLane returns a lane that ends with ctx.
@@ -87,12 +73,6 @@ func newLane(ctx context.Context, conn *grpc.ClientConn, maxBytes int, over func
 	l.inFlight.init()
 	go l.run()
 	return l
-}
-
-// alone reports whether each call is an RPC of its own.
-func (l *lane) alone() bool {
-	until := l.unaryUntil.Load()
-	return until != 0 && time.Now().UnixNano() < until
 }
 
 var callOptions = []grpc.CallOption{
@@ -170,10 +150,6 @@ func (l *lane) run() {
 			l.abandon(func(c *call, _ bool) *Error {
 				return lost(c.mutates(), false, "the coordinator has ended the stream")
 			})
-		case status.Code(err) == codes.Unimplemented:
-			l.unaryUntil.Store(time.Now().Add(unaryFor).UnixNano())
-			l.down.Store(nil)
-			l.abandon(func(*call, bool) *Error { return errNoPipeline })
 		default:
 			l.fail(callError(err, false))
 			l.redial.Pause(l.ctx, lasted)
@@ -193,7 +169,7 @@ func (l *lane) fail(e *Error) {
 		down.Code, down.kind = e.Code, nil
 	}
 	l.down.Store(down)
-	refused := e.Reason == "SHUTTING_DOWN" || e.Reason == "STARTING"
+	refused := e.Reason == "SHUTTING_DOWN" || e.Reason == "STARTING" || e.Code == codes.Unimplemented
 	l.abandon(func(c *call, sent bool) *Error {
 		// Before it shuts down, a coordinator answers all calls that it has started.
 		if !sent || refused {

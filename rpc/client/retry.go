@@ -101,15 +101,15 @@ func pauseAfter(e *Error, attempt int, due time.Time) time.Duration {
 
 // rest waits. It returns false if the pause does not end before due and before ctx.
 func rest(ctx context.Context, pause time.Duration, due time.Time) bool {
-	if time.Until(due) <= pause {
-		return false
-	}
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
+	return time.Until(due) > pause && sleep(ctx, pause) == nil
+}
+
+// sleep waits. It fails if ctx ends first.
+func sleep(ctx context.Context, pause time.Duration) error {
 	select {
-	case <-timer.C:
-		return true
+	case <-time.After(pause):
+		return nil
 	case <-ctx.Done():
-		return false
+		return ctx.Err()
 	}
 }

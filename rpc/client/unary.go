@@ -13,7 +13,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// invoke sends a call in an RPC of its own.
+// invoke sends a call as a unary RPC. That is for large values, and for requests that the
+// stream does not carry.
 func (l *lane) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
@@ -57,26 +58,7 @@ func (l *lane) rpc(ctx context.Context, c *call, options []grpc.CallOption) erro
 		if c.full {
 			c.found.Clock = clockOf(r.VectorClock, new(stream.Strings))
 		}
-	case coordinatorpb.PipelineOperation_KIND_DELETE:
-		r, err := l.stub.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{
-			TenantId: c.tenant, Key: c.key, Consistency: string(c.level), IdempotencyKey: c.idempotencyKey,
-			Condition: c.condition,
-		}, options...)
-		if err != nil {
-			return err
-		}
-		c.wrote((*coordinatorpb.WriteKeyValueResponse)(r)) // the messages have the same fields
-	case coordinatorpb.PipelineOperation_KIND_INCREMENT:
-		by := c.increment
-		r, err := l.stub.IncrementKeyValue(ctx, &coordinatorpb.IncrementKeyValueRequest{
-			TenantId: c.tenant, Key: c.key, Delta: by.Delta, Min: by.Min, Max: by.Max, Initial: by.Initial, TtlSeconds: seconds(c.ttl),
-			IdempotencyKey: c.idempotencyKey,
-		}, options...)
-		if err != nil {
-			return err
-		}
-		c.number = r.Value
-	default:
+	default: // a write, because deletes and increments always fit into the stream
 		r, err := l.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level), IdempotencyKey: c.idempotencyKey,
 			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL, ExpiresAtMs: c.expiresAt,

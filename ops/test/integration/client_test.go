@@ -534,54 +534,19 @@ func pass(to, from net.Conn) {
 	}
 }
 
-// unaryOnly is a coordinator that does not support Pipeline.
-type unaryOnly struct {
-	pb.UnimplementedCoordinatorServiceServer
-	engine *engine
-}
-
-func (u *unaryOnly) WriteKeyValue(ctx context.Context, q *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
-	r, err := u.engine.Write(ctx, coord.WriteRequest{Key: q.Key, Value: bytes.Clone(q.Value)})
-	return &pb.WriteKeyValueResponse{Success: true, ReplicaCount: int32(r.Replicas), Consistency: "quorum"}, err
-}
-
-func (u *unaryOnly) DeleteKeyValue(ctx context.Context, q *pb.DeleteKeyValueRequest) (*pb.DeleteKeyValueResponse, error) {
-	_, err := u.engine.Write(ctx, coord.WriteRequest{Key: q.Key, Delete: true})
-	return &pb.DeleteKeyValueResponse{Success: true}, err
-}
-
-func (u *unaryOnly) ReadKeyValue(ctx context.Context, q *pb.ReadKeyValueRequest) (*pb.ReadKeyValueResponse, error) {
-	r, err := u.engine.Read(ctx, coord.ReadRequest{Key: q.Key})
-	if err != nil {
-		return nil, status.Error(codes.NotFound, "key not found")
-	}
-	return &pb.ReadKeyValueResponse{Success: true, Value: r.Value}, nil
-}
-
-func TestACoordinatorWithoutPipeline(t *testing.T) {
+// A server that is not a coordinator is reported at once, and the write is not retried.
+func TestServerWithoutPipeline(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
-	pb.RegisterCoordinatorServiceServer(server, &unaryOnly{engine: newEngine()})
 	go server.Serve(lis)
 	defer server.Stop()
-	c, ctx := dial(t, lis.Addr().String(), client.Options{}), testContext(t)
-	for i := range 4 {
-		key := fmt.Sprint(i)
-		if err := c.Put(ctx, key, []byte("v")); err != nil {
-			t.Fatal(err)
-		}
-		if v, err := c.Get(ctx, key); err != nil || string(v) != "v" {
-			t.Errorf("get: %q, %v", v, err)
-		}
-		if err := c.Delete(ctx, key); err != nil {
-			t.Error(err)
-		}
-		if _, err := c.Get(ctx, key); status.Code(err) != codes.NotFound {
-			t.Errorf("get of a deleted key: %v", err)
-		}
+	err = dial(t, lis.Addr().String(), client.Options{}).Put(testContext(t), "k", nil)
+	var failed *client.Error
+	if !errors.As(err, &failed) || failed.Code != codes.Unimplemented || failed.Outcome != client.NotApplied || failed.Attempts > 1 {
+		t.Errorf("got %#v, want UNIMPLEMENTED and not applied after one attempt", err)
 	}
 }
 
