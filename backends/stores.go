@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends/badger"
+	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/backends/redis"
 	"github.com/pairdb/coordinator/backends/sqlite"
@@ -81,6 +82,7 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		s.open.failure = err
 		s.mu.Unlock()
 		waiting(doing, err)
+		backoff.Sleep(ctx, backoff.Delay(attempt, retryMin, retryMax))
 	}
 	if o.Badger != nil {
 		// SQLite waits on a full disk, and would hide this error.
@@ -120,19 +122,14 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 // Retry calls a function until it does not fail because a store is unavailable, or until ctx
 // ends. Waiting receives each such failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
-	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+	for attempt := 0; ; attempt++ {
 		value, err := try()
 		unavailable := errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrIdempotencyUnavailable)
 		if !unavailable || ctx.Err() != nil {
 			return value, err
 		}
 		waiting(doing, err)
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-		}
+		backoff.Sleep(ctx, backoff.Delay(attempt, retryMin, retryMax))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 )
 
@@ -56,15 +57,10 @@ func patiently(ctx context.Context, f func(context.Context) error) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		longest = min(longest, time.Until(deadline)/2)
 	}
-	for pause := reconnectMin; ; pause *= 2 {
+	for attempt := 0; ; attempt++ {
 		err := f(ctx)
-		pause = min(pause, longest-time.Since(began))
-		if !isBroken(err) && !isAbsent(err) || pause <= 0 {
-			return err
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		pause := backoff.Delay(attempt, reconnectMin, longest-time.Since(began))
+		if !isBroken(err) && !isAbsent(err) || pause <= 0 || !backoff.Sleep(ctx, pause) {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -252,7 +253,7 @@ func (s *session) do(ctx context.Context, r *request) error {
 // may have missed changes.
 func (s *session) reconnect() *pgx.Conn {
 	former := s.found
-	for pause := reconnectMin; ; pause = min(2*pause, reconnectMax) {
+	for attempt := 0; ; attempt++ {
 		conn, err := s.resume(former)
 		if err == nil {
 			s.lost()
@@ -261,6 +262,7 @@ func (s *session) reconnect() *pgx.Conn {
 		if s.ctx.Err() != nil {
 			return nil
 		}
+		pause := backoff.Delay(attempt, reconnectMin, reconnectMax)
 		again := time.NewTimer(pause/2 + rand.N(pause))
 		for waiting := true; waiting; {
 			select {

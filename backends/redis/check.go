@@ -10,6 +10,8 @@ import (
 	"time"
 
 	driver "github.com/redis/go-redis/v9"
+
+	"github.com/pairdb/coordinator/backends/internal/backoff"
 )
 
 const (
@@ -124,7 +126,7 @@ func (s *Store) watch(ctx context.Context) {
 			}
 			known = risks
 		}
-		if !sleep(ctx, wait) {
+		if !backoff.Sleep(ctx, wait) {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	driver "github.com/redis/go-redis/v9"
 
+	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -145,7 +146,7 @@ func (s *Store) sendBatch(batch []*step) {
 	for attempt := 0; len(waiting) > 0; attempt++ {
 		s.roundTrip(ctx, waiting)
 		var pause bool
-		if waiting, pause = s.settle(waiting); pause && !sleep(ctx, backoff(attempt)) {
+		if waiting, pause = s.settle(waiting); pause && !backoff.Sleep(ctx, retryDelay(attempt)) {
 			for _, st := range waiting {
 				close(st.done)
 			}
@@ -189,21 +190,9 @@ func (st *step) timeLeft() time.Duration {
 	return time.Until(deadline)
 }
 
-// sleep waits, and reports whether the time has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// backoff returns the pause after an attempt: about 10 ms, doubled with each attempt
+// retryDelay returns the pause after an attempt: about 10 ms, doubled with each attempt
 // up to 40 ms.
-func backoff(attempt int) time.Duration {
+func retryDelay(attempt int) time.Duration {
 	d := 10 * time.Millisecond << min(attempt, 2)
 	return d/2 + rand.N(d)
 }
