@@ -1,10 +1,13 @@
 package pebble
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -71,4 +74,92 @@ func (d *diskSpace) usedFraction() float64 {
 		return 0
 	}
 	return used / (used + free)
+}
+
+// ballastBytes is enough for a commit with the largest value, and for what the node stores
+// about itself.
+const ballastBytes = 16 << 20
+
+// ballast is a file that only takes up space. When others have filled the disk, the node
+// removes it and has room for the commit in progress, which it cannot take back.
+type ballast struct {
+	fs   vfs.FS
+	path string
+
+	mu   sync.Mutex
+	held bool
+}
+
+func newBallast(fs vfs.FS, dir string) *ballast {
+	b := &ballast{fs: fs, path: fs.PathJoin(dir, "BALLAST")}
+	_, err := fs.Stat(b.path)
+	b.held = err == nil
+	return b
+}
+
+// release frees the space, and reports whether there was any to free.
+func (b *ballast) release() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	released := b.held && b.fs.Remove(b.path) == nil
+	b.held = false
+	return released
+}
+
+// renew takes the space, unless it is taken already or the disk is full.
+func (b *ballast) renew() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.held {
+		return nil
+	}
+	f, err := b.fs.Create(b.path, vfs.WriteCategoryUnspecified)
+	if err == nil {
+		err = f.Preallocate(0, ballastBytes)
+		if closed := f.Close(); err == nil {
+			err = closed
+		}
+	}
+	if isFull(err) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("reserve disk space: %w", err)
+	}
+	b.held = true
+	return nil
+}
+
+const (
+	reclaimEvery = 5 * time.Second
+	reclaimLeast = 4 << 20
+)
+
+// reclaim gives the disk space of deleted data back on an idle node. A deletion frees space
+// when compactions have brought it to the data. On a busy node, other writes cause them. A
+// node that refuses writes because its disk is full has to do it by itself.
+func (n *Node) reclaim() {
+	ctx, cancel := context.WithCancel(context.Background())
+	n.running.Go(func() {
+		<-n.stop
+		cancel()
+	})
+	look := time.NewTicker(reclaimEvery)
+	defer look.Stop()
+	for {
+		select {
+		case <-n.stop:
+			return
+		case <-look.C:
+		}
+		idle := n.commits.written.Swap(0) < reclaimLeast
+		deleted := n.commits.deleted.Load()
+		if !idle || deleted < reclaimLeast || deleted < int64(n.Stats().FileBytes/4) {
+			continue
+		}
+		n.commits.deleted.Add(-deleted)
+		if err := n.db.Compact(ctx, []byte{nsIndex}, []byte{nsValue + 1}, true); err != nil && ctx.Err() == nil {
+			n.warn(fmt.Errorf("reclaim disk space: %w", explain(err)))
+		}
+	}
 }
