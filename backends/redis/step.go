@@ -193,7 +193,7 @@ func (st *step) timeLeft() time.Duration {
 // retryDelay returns the pause after an attempt: about 10 ms, doubled with each attempt
 // up to 40 ms.
 func retryDelay(attempt int) time.Duration {
-	d := 10 * time.Millisecond << min(attempt, 2)
+	d := backoff.Delay(attempt, 10*time.Millisecond, 40*time.Millisecond)
 	return d/2 + rand.N(d)
 }
 

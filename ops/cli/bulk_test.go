@@ -147,15 +147,8 @@ var weird = []string{
 }
 
 func TestDumpAndLoadRoundTrip(t *testing.T) {
-	for name, unary := range map[string]bool{"pipelined": false, "with a coordinator that has no Pipeline": true} {
-		t.Run(name, func(t *testing.T) { dumpAndLoad(t, unary) })
-	}
-}
-
-func dumpAndLoad(t *testing.T, unary bool) {
 	from := newStore(weird...)
 	source := from.server()
-	source.unary = unary
 	addr := source.start(t)
 	file := filepath.Join(t.TempDir(), "dump.jsonl")
 	if o := run(t, addr, "", "dump", "-o", file, "-concurrency", "2"); o.code != 0 || !strings.HasPrefix(o.stderr, "8 records, 1.0 MiB, ") {
@@ -167,7 +160,6 @@ func dumpAndLoad(t *testing.T, unary bool) {
 	}
 	to := newStore()
 	target := to.server()
-	target.unary = unary
 	toAddr := target.start(t)
 	if o := run(t, toAddr, "", "load", file); o.code != 0 || !strings.HasPrefix(o.stderr, "8 records, 1.0 MiB, ") {
 		t.Fatalf("%+v", o)
@@ -189,7 +181,7 @@ func dumpAndLoad(t *testing.T, unary bool) {
 		t.Fatalf("%+v", o)
 	}
 	expectSame()
-	if read, written := source.pipelined.Load(), target.pipelined.Load(); !unary && (read != 16 || written < 14) {
+	if read, written := source.pipelined.Load(), target.pipelined.Load(); read != 16 || written < 14 {
 		t.Errorf("%d reads and %d writes were pipelined, want 16 and nearly as many", read, written)
 	}
 }

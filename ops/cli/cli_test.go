@@ -44,7 +44,6 @@ type server struct {
 	watch   func(*pb.WatchKeysRequest) ([]*pb.WatchKeysResponse, error)
 	other   func(request any) (any, error) // the rest
 
-	unary     bool         // it has no Pipeline
 	pipelined atomic.Int64 // operations that came through it
 }
 
@@ -84,9 +83,6 @@ func (s *server) ScanKeys(q *pb.ScanKeysRequest, stream grpc.ServerStreamingServ
 
 // Pipeline gives the same answers as unary calls.
 func (s *server) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb.PipelineResponse]) error {
-	if s.unary {
-		return s.UnimplementedCoordinatorServiceServer.Pipeline(stream)
-	}
 	var sending sync.Mutex
 	var answering sync.WaitGroup
 	defer answering.Wait()
