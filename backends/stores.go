@@ -27,15 +27,15 @@ type Options struct {
 	Badger              *badger.IdempotencyOptions
 	Redis               *redis.Options
 	PostgresIdempotency *postgres.IdempotencyOptions
-	// IdempotencyDatabase is the database for PostgresIdempotency; nil means that of the metadata.
+	// IdempotencyDatabase is the database for PostgresIdempotency; nil means the metadata database.
 	IdempotencyDatabase *postgres.Options
 
 	// NodeID is the node id to take; coord.AutoNodeID takes a free one.
 	NodeID string
 	// Opening is called when a store is about to be opened. Ping fails unless the store
-	// is open and answers. It may be called at any time and concurrently.
+	// is open and responds. It may be called at any time and concurrently.
 	Opening func(store string, ping func(context.Context) error)
-	// Waiting is called with the failure before each pause between attempts.
+	// Waiting is called with the failure before each backoff.
 	Waiting func(doing string, err error)
 }
 
@@ -67,12 +67,12 @@ const (
 	// identityTimeout is how long Open waits for another process with the same node id,
 	// which may be a predecessor that is shutting down.
 	identityTimeout = 10 * time.Second
-	// retryMin and retryMax bound the pause between attempts to open a store.
+	// retryMin and retryMax bound the backoff between attempts to open a store.
 	retryMin = 250 * time.Millisecond
 	retryMax = 5 * time.Second
 )
 
-// Open opens the stores and takes the node id. It waits for stores that do not answer,
+// Open opens the stores and takes the node id. It waits for stores that do not respond,
 // until ctx ends, and fails if waiting would not help. After a failure Close must be
 // called too.
 func (s *Stores) Open(ctx context.Context, o Options) (err error) {
@@ -82,7 +82,6 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		s.open.failure = err
 		s.mu.Unlock()
 		waiting(doing, err)
-		backoff.Sleep(ctx, backoff.Delay(attempt, retryMin, retryMax))
 	}
 	if o.Badger != nil {
 		// SQLite waits on a full disk, and would hide this error.

@@ -22,11 +22,11 @@ type diskGuard struct {
 	spent atomic.Int64 // bytes written since the last look
 }
 
-// look asks for the free space. If that fails, nothing changes.
-func (g *diskGuard) look() error {
+// poll asks for the free space. If that fails, nothing changes.
+func (g *diskGuard) poll() error {
 	space, err := g.probe(g.dir)
 	if err != nil {
-		return fmt.Errorf("look up free space of %s: %w", g.dir, err)
+		return fmt.Errorf("measure free space of %s: %w", g.dir, err)
 	}
 	g.spent.Store(0)
 	g.free.Store(space.Free)
@@ -45,6 +45,6 @@ func (g *diskGuard) want(bytes uint64) error {
 // part of the reserve.
 func (g *diskGuard) spend(bytes int) {
 	if g.spent.Add(int64(bytes)) > int64(g.minFree/8) {
-		_ = g.look() // the periodic look reports errors
+		_ = g.poll() // the periodic look reports errors
 	}
 }

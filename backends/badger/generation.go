@@ -17,7 +17,7 @@ import (
 // An older copy of the directory lacks records, so retries would take effect twice. It
 // is recognised by a generation, which the directory contains and Checkpoints knows. The
 // generation is raised at every opening, every minute in which records have changed, and
-// at the end. Requests with an idempotency key are refused until the missing records
+// at the end. Requests with an idempotency key are rejected until the missing records
 // would have expired.
 
 // Checkpoints remembers the generation of a directory. coord.Metadata implements it.
@@ -44,7 +44,7 @@ var directoryKey = []byte("directory")
 func (d *directory) checkpoint() string { return "idempotency/" + d.UUID }
 
 // recognise reads the description of the directory and compares its generation with the
-// greatest known one.
+// highest known one.
 func (c *Idempotency) recognise() error {
 	if c.opts.Checkpoints == nil {
 		return nil
@@ -132,6 +132,6 @@ func (c *Idempotency) older(now time.Time) error {
 	if c.directory.Older.IsZero() || !now.Before(until) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s is an older copy, so retries could take effect twice; requests with an idempotency key are refused until %s (to accept the risk, delete the directory and restart)",
+	return fmt.Errorf("%w: %s is an older copy, so retries could take effect twice; requests with an idempotency key are rejected until %s (to accept the risk, delete the directory and restart)",
 		coord.ErrIdempotencyUnavailable, c.opts.Dir, until.Format(time.RFC3339))
 }

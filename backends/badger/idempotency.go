@@ -20,8 +20,8 @@ import (
 type IdempotencyOptions struct {
 	Dir string        // the data directory, created if needed
 	TTL time.Duration // of records from RecordMinted on; default coord.DefaultIdempotencyTTL
-	// Sync makes each change wait for the disk. Without it, a change survives the
-	// death of the process, but not of the machine.
+	// Sync makes each change wait for the disk. Without it, a change survives a crash of the
+	// process, but not of the machine.
 	Sync bool
 	// Wall is the clock by which leases and the TTL end; default time.Now.
 	Wall func() time.Time
@@ -75,8 +75,8 @@ const (
 	// closingBytes is the space for what Badger writes when it is closed: the memtable.
 	closingBytes = 2 * idempotencyMemTable
 
-	// idempotencyFormat is the version of what the directory contains. Badger refuses to
-	// open a directory with another one.
+	// idempotencyFormat is the version of what the directory contains. Badger does not open a
+	// directory with another one.
 	idempotencyFormat = 2
 
 	diskCheckEvery = time.Second
@@ -163,7 +163,7 @@ func OpenIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 }
 
 func (c *Idempotency) checkSpace() error {
-	if err := c.disk.look(); err != nil {
+	if err := c.disk.poll(); err != nil {
 		return err
 	}
 	return c.disk.want(c.disk.minFree)
@@ -206,13 +206,13 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
-	if _, err := idempotency.EncodeMinted(&version, answer); err != nil {
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	return c.do(ctx, "mint", &key, func(r *storedRecord, now time.Time) {
+	return c.do(ctx, "assign version in", &key, func(r *storedRecord, now time.Time) {
 		if r.State == coord.RecordReserved && r.Attempt == attempt {
-			r.State, r.Version, r.Response, r.ends = coord.RecordAssigned, version, answer, now.Add(c.opts.TTL)
+			r.State, r.Version, r.Response, r.ends = coord.RecordAssigned, version, response, now.Add(c.opts.TTL)
 		}
 	})
 }
@@ -320,7 +320,7 @@ func (c *Idempotency) run() {
 			}
 			c.handle(batch)
 		case <-check.C:
-			c.warn(c.disk.look())
+			c.warn(c.disk.poll())
 		case <-raise.C:
 			c.raiseIfChanged()
 		}
@@ -427,19 +427,20 @@ func getRecord(txn *badger.Txn, key []byte) (storedRecord, error) {
 	return r, err
 }
 
-// end raises the generation and closes the database. If there is no space for what Badger writes then, the
-// database is left as if the process had been killed, and the next opening recovers it.
+// end raises the generation and closes the database. If there is no space for what Badger
+// writes then, the database is left as if the process had been killed, and the next opening
+// recovers it.
 func (c *Idempotency) end() error {
 	c.saving.Wait()
 	c.raiseIfChanged()
 	c.saving.Wait()
-	err := c.disk.look()
+	err := c.disk.poll()
 	if err == nil {
 		err = c.disk.want(closingBytes)
 	}
 	if err != nil {
 		if c.opts.Warn != nil {
-			c.opts.Warn("idempotency records are left in the log, and not put into tables: " + err.Error())
+			c.opts.Warn("idempotency records were not flushed from the log to tables: " + err.Error())
 		}
 		return nil
 	}
@@ -455,7 +456,7 @@ func (c *Idempotency) closeDB() error {
 	return err
 }
 
-// Close implements coord.Idempotency. It finishes waiting calls and refuses new ones.
+// Close implements coord.Idempotency. It finishes waiting calls and rejects new ones.
 // Further calls of Close do nothing.
 func (c *Idempotency) Close() error {
 	c.closeOnce.Do(func() {

@@ -20,7 +20,7 @@ func numberedKey(i int) coord.IdempotentRequest {
 	return coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: strconv.Itoa(i)}
 }
 
-// TestIdempotencyVictim mints records and prints a line for each until it is killed.
+// TestIdempotencyVictim assigns records and prints a line for each until it is killed.
 func TestIdempotencyVictim(t *testing.T) {
 	dir := os.Getenv(idempotencyVictim)
 	if dir == "" {
@@ -40,7 +40,7 @@ func TestIdempotencyVictim(t *testing.T) {
 }
 
 // A process that writes without sync is killed. Its successor finds all records that
-// were minted.
+// were assigned.
 func TestIdempotencyRecordsSurviveKill(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestIdempotencyVictim$")
@@ -53,23 +53,23 @@ func TestIdempotencyRecordsSurviveKill(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	minted := 0
+	assigned := 0
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		if minted++; minted == 1000 {
+		if assigned++; assigned == 1000 {
 			if err := cmd.Process.Kill(); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	_ = cmd.Wait() // it fails because the process was killed
-	if minted < 1000 {
-		t.Fatalf("the process ended after %d records", minted)
+	if assigned < 1000 {
+		t.Fatalf("the process ended after %d records", assigned)
 	}
 	c := openTestIdempotency(t, IdempotencyOptions{Dir: dir})
-	for i := range minted {
+	for i := range assigned {
 		record, err := c.Reserve(t.Context(), numberedKey(i), coord.Fingerprint{9}, coord.AttemptID{9}, time.Minute)
 		if err != nil || record.State != coord.RecordAssigned || record.Version.Timestamp != int64(i+1) {
-			t.Fatalf("record %d of %d: got %+v, error %v", i, minted, record, err)
+			t.Fatalf("record %d of %d: got %+v, error %v", i, assigned, record, err)
 		}
 	}
 }

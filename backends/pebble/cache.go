@@ -86,7 +86,7 @@ func (c *cache) stage(before, after *entry) {
 	c.count(c.slot(&after.key).Swap(after), after)
 }
 
-// clear forgets everything. Nobody may read from the database meanwhile.
+// clear forgets everything. The database must not be read concurrently.
 func (c *cache) clear() {
 	for i := range c.slots {
 		c.slots[i].Store(nil)

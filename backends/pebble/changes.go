@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// changeLog remembers which keys have changed in the keyspaces that somebody watches. The
+// changeLog remembers which keys have changed in the keyspaces that are watched. The
 // committer writes each change together with the version that it reports.
 //
 // Positions count the changes of the node. They begin anew at each start, far above the
@@ -37,7 +37,7 @@ type watchedKeyspace struct {
 	written uint64        // newest change in a batch
 	durable uint64        // newest change that may be shown
 	asked   time.Time     // when somebody last asked
-	changed chan struct{} // closed at the next change; nil if nobody waits
+	changed chan struct{} // closed at the next change; nil without waiters
 }
 
 // period is a part of the log that is forgotten at once.
@@ -161,13 +161,13 @@ func (l *changeLog) publish() {
 	defer l.mu.Unlock()
 	for _, k := range l.fresh {
 		k.durable = k.written
-		k.tell()
+		k.notify()
 	}
 	clear(l.fresh)
 	l.fresh = l.fresh[:0]
 }
 
-func (k *watchedKeyspace) tell() {
+func (k *watchedKeyspace) notify() {
 	if k.changed != nil {
 		close(k.changed)
 		k.changed = nil
@@ -178,7 +178,7 @@ func (l *changeLog) wakeAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, k := range l.keyspaces {
-		k.tell()
+		k.notify()
 	}
 }
 
@@ -208,7 +208,7 @@ func (l *changeLog) trim(b *batch, now time.Duration) {
 			b.remove(watchKey(keyspace))
 			b.keep(b.DeleteRange(changeKey(keyspace, 0), changeKey(keyspace, ^uint64(0)), nil))
 			delete(l.keyspaces, keyspace)
-			k.tell()
+			k.notify()
 			continue
 		}
 		if forgotten > k.since {
@@ -236,7 +236,7 @@ func (l *changeLog) clear() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, k := range l.keyspaces {
-		k.tell()
+		k.notify()
 	}
 	clear(l.keyspaces)
 	l.watching.Store(0)
@@ -283,8 +283,8 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage || req.Keyspace == "" || strings.IndexByte(req.Keyspace, 0) >= 0 {
 		return page, fmt.Errorf("%w: %w: changes of keyspace %q, limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Keyspace, req.Limit)
 	}
-	patience := time.NewTimer(req.Wait)
-	defer patience.Stop()
+	timeout := time.NewTimer(req.Wait)
+	defer timeout.Stop()
 	for known := n.epoch.current.Load(); ; {
 		if err := n.Unavailable(); err != nil {
 			return page, err
@@ -308,7 +308,7 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 		}
 		select {
 		case <-changed:
-		case <-patience.C:
+		case <-timeout.C:
 			return coord.ChangesPage{Next: end, Epoch: epoch}, nil
 		case <-n.stop:
 		case <-ctx.Done():

@@ -14,78 +14,78 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// maxSumsWork is the number of read records and returned sums after which an answer begins no
-// further span.
-const maxSumsWork = 64 << 10
+// maxChecksumWork is the number of read records and returned checksums after which a response
+// begins no further span.
+const maxChecksumWork = 64 << 10
 
-// sumTable adds up the keys of a span by keyspace.
-type sumTable struct {
-	only string // keyspace; empty: all
-	sums map[string]coord.KeyspaceChecksum
-	read int // records, of all spans
+// checksumTable adds up the keys of a span by keyspace.
+type checksumTable struct {
+	only      string // keyspace; empty: all
+	checksums map[string]coord.KeyspaceChecksum
+	read      int // records, of all spans
 }
 
-func (t *sumTable) add(keyspace string, keys int64, sum uint64) {
+func (t *checksumTable) add(keyspace string, keys int64, sum uint64) {
 	if t.only == "" || keyspace == t.only {
-		s := t.sums[keyspace]
-		t.sums[keyspace] = coord.KeyspaceChecksum{Keyspace: keyspace, Keys: s.Keys + keys, Checksum: s.Checksum ^ sum}
+		s := t.checksums[keyspace]
+		t.checksums[keyspace] = coord.KeyspaceChecksum{Keyspace: keyspace, Keys: s.Keys + keys, Checksum: s.Checksum ^ sum}
 	}
 }
 
 // addRecord adds a record, for Node.visit.
-func (t *sumTable) addRecord(at coord.Position, rec *record) (more bool, err error) {
+func (t *checksumTable) addRecord(at coord.Position, rec *record) (more bool, err error) {
 	t.read++
 	t.add(at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
 	return true, nil
 }
 
-// take returns the sums, sorted, and empties the table.
-func (t *sumTable) take() coord.SpanChecksums {
-	sums := make(coord.SpanChecksums, 0, len(t.sums))
-	for _, s := range t.sums {
+// take returns the checksums, sorted, and empties the table.
+func (t *checksumTable) take() coord.SpanChecksums {
+	checksums := make(coord.SpanChecksums, 0, len(t.checksums))
+	for _, s := range t.checksums {
 		if s.Keys != 0 {
-			sums = append(sums, s)
+			checksums = append(checksums, s)
 		}
 	}
-	clear(t.sums)
-	slices.SortFunc(sums, func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) })
-	return sums
+	clear(t.checksums)
+	slices.SortFunc(checksums, func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) })
+	return checksums
 }
 
-// Checksums implements coord.Replica. The hash tree has the sums of whole leaves. The ends of
+// Checksums implements coord.Replica. The hash tree has the checksums of whole leaves. The ends of
 // each span are read from the database, and everything until the tree is complete.
 func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, fmt.Errorf("%w: sums of %d spans, at most %d are accepted", coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
+		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted", coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
 	}
 	end, err := n.beginScan(ctx, req.Epoch, 0)
 	if err != nil {
-		return nil, fmt.Errorf("sums: %w", err)
+		return nil, fmt.Errorf("checksums: %w", err)
 	}
 	defer end()
 	// All spans share one iterator. Each would read its block again, which may be large.
 	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsRecord}, UpperBound: []byte{nsRecord + 1}})
 	if err != nil {
-		return nil, fmt.Errorf("%w: sums: %w", coord.ErrReplicaUnavailable, explain(err))
+		return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, explain(err))
 	}
 	defer it.Close()
-	table := sumTable{only: req.Keyspace, sums: make(map[string]coord.KeyspaceChecksum)}
+	table := checksumTable{only: req.Keyspace, checksums: make(map[string]coord.KeyspaceChecksum)}
 	all, total := make([]coord.SpanChecksums, len(req.Spans)), 0
 	for i, span := range req.Spans {
 		if span.First > span.Last {
-			return nil, fmt.Errorf("%w: sums: span %d ends before it begins", coord.ErrReplicaRejected, i)
+			return nil, fmt.Errorf("%w: checksums: span %d ends before it begins", coord.ErrReplicaRejected, i)
 		}
-		for _, part := range n.tree.sums(span, &table) {
+		for _, part := range n.tree.checksums(span, &table) {
 			if err = ctx.Err(); err == nil {
 				first, end := recordsOf(part, nil)
 				err = n.visitKeyspace(ctx, it, req.Keyspace, first, end, table.addRecord)
 			}
 			if err != nil {
-				return nil, fmt.Errorf("%w: sums: %w", coord.ErrReplicaUnavailable, err)
+				return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, err)
 			}
 		}
 		all[i] = table.take()
-		if total += len(all[i]); total+table.read >= maxSumsWork {
+		if total += len(all[i]); total+table.read >= maxChecksumWork {
 			all = all[:i+1]
 			break
 		}

@@ -21,13 +21,13 @@ type committer struct {
 	inFlight inFlight
 	calls    []*coord.Call
 
-	changes []change
-	byKey   map[coord.Position]int // indexes of changes
-	waiting []*coord.Call          // for the commit
-	answers []answer               // for each waiting call
-	promise int64                  // the number to store for promises; 0: as it is
-	floors  []coord.LowWaterMark   // to raise for promises
-	now     moment                 // of the batch
+	changes       []change
+	byKey         map[coord.Position]int // indexes of changes
+	waiting       []*coord.Call          // for the commit
+	responses     []response             // for each waiting call
+	promise       int64                  // the number to store for promises; 0: as it is
+	lowWaterMarks []coord.LowWaterMark   // to raise for promises
+	now           moment                 // of the batch
 
 	key, record []byte // buffers
 }
@@ -36,12 +36,12 @@ type committer struct {
 type change struct {
 	before, after *entry
 	value         []byte // of after; belongs to a call that is not finished yet
-	floor         int64  // greatest timestamp of a dropped deletion; 0: none
+	lowWater      int64  // highest timestamp of a dropped deletion; 0: none
 	reported      bool   // it belongs into the change log
 }
 
-// answer is what a call receives once the batch is durable.
-type answer struct {
+// response is what a call receives once the batch is durable.
+type response struct {
 	change int    // an apply or drop: index of its change
 	found  *entry // a prepare: what the node holds after all earlier calls
 	value  []byte // of found
@@ -111,15 +111,15 @@ func (c *committer) process(calls []*coord.Call) {
 	n := c.node
 	now, wall, size := time.Now(), n.opts.Wall(), int64(0)
 	c.now.clock = max(n.opts.Clock(), c.now.clock+1)
-	refusal := n.space.refusal()
+	rejection := n.space.rejection()
 	for _, call := range calls {
 		var err error
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
 			n.read(call) // it waited here for its epoch
 			continue
-		case refusal != nil && call.Kind == coord.CallApply:
-			err = refusal
+		case rejection != nil && call.Kind == coord.CallApply:
+			err = rejection
 		case expired(call, now):
 			err = errLate
 		default:
@@ -152,10 +152,10 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	}
 	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
 	at, staged := c.byKey[key]
-	floor := n.floors.of(call.Token)
+	lowWater := n.lowWaterMarks.of(call.Token)
 	var current *entry
 	if staged {
-		current, floor = c.changes[at].after, max(floor, c.changes[at].floor)
+		current, lowWater = c.changes[at].after, max(lowWater, c.changes[at].lowWater)
 	} else if current = n.cache.get(&key); current == nil {
 		var err error
 		if current, _, err = n.load(&key, &c.key, false); err != nil {
@@ -165,16 +165,16 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	var store bool
 	switch call.Kind {
 	case coord.CallPrepare:
-		found := answer{found: current, value: current.value, valued: current.known}
+		found := response{found: current, value: current.value, valued: current.known}
 		if staged {
 			found.value, found.valued = c.changes[at].value, true
 		}
-		return c.prepare(call, &key, found, floor)
+		return c.prepare(call, &key, found, lowWater)
 	case coord.CallDrop:
 		store = current.head.Compare(&call.Version.Head) == 0
 	default:
 		var err error
-		if store, err = coord.Admit(&current.head, floor, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset); err != nil {
+		if store, err = coord.Admit(&current.head, lowWater, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset); err != nil {
 			return err
 		}
 		c.cover(&key, n.promises.Accept(&key, &call.Version.Head, store, c.now.clock))
@@ -193,15 +193,15 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		c.stage(&c.changes[at], current, call, wall)
 	}
 	c.waiting = append(c.waiting, call)
-	c.answers = append(c.answers, answer{change: at})
+	c.responses = append(c.responses, response{change: at})
 	return nil
 }
 
-// prepare promises the ballot of a call. The answer waits for the batch, because it may
+// prepare promises the ballot of a call. The response waits for the batch, because it may
 // contain what the batch writes, and the number that covers the promise.
-func (c *committer) prepare(call *coord.Call, key *coord.Position, found answer, floor int64) error {
+func (c *committer) prepare(call *coord.Call, key *coord.Position, found response, lowWater int64) error {
 	n := c.node
-	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, &found.found.head, floor, c.now.clock, call.Hold)
+	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, &found.found.head, lowWater, c.now.clock, call.Hold)
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found answer,
 	}
 	found.valued = found.valued && found.found.size <= preparedValueBytes
 	c.waiting = append(c.waiting, call)
-	c.answers = append(c.answers, found)
+	c.responses = append(c.responses, found)
 	return nil
 }
 
@@ -223,7 +223,7 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found answer,
 func (c *committer) cover(key *coord.Position, cover coord.Cover) {
 	c.promise = max(c.promise, cover.Stored)
 	if cover.LowWaterMark != 0 {
-		c.floors = append(c.floors, coord.LowWaterMark{Range: coord.RangeOf(key.Token), Timestamp: cover.LowWaterMark})
+		c.lowWaterMarks = append(c.lowWaterMarks, coord.LowWaterMark{Range: coord.RangeOf(key.Token), Timestamp: cover.LowWaterMark})
 	}
 }
 
@@ -241,7 +241,7 @@ func checkMutation(call *coord.Call) error {
 	return nil
 }
 
-// checkAge refuses a mutation that was sent to another incarnation of the node, or too
+// checkAge rejects a mutation that was sent to another incarnation of the node, or too
 // long ago: it may be older than a deletion that was dropped since.
 func (m moment) checkAge(call *coord.Call) error {
 	switch age := m.clock - call.NodeClock; {
@@ -267,7 +267,7 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		ch.after.held, ch.value = c.node.own(call), call.Version.Value
 		ch.reported = ch.reported || call.Intent.Reported()
 	} else if current.head.Tombstone || current.head.Expired(wall) {
-		ch.floor = max(ch.floor, current.head.Timestamp)
+		ch.lowWater = max(ch.lowWater, current.head.Timestamp)
 	}
 }
 
@@ -289,7 +289,7 @@ func (n *Node) own(call *coord.Call) held {
 	return h
 }
 
-// commit writes all changes in one batch and answers the calls that waited for it.
+// commit writes all changes in one batch and completes the calls that waited for it.
 func (c *committer) commit() {
 	n := c.node
 	b := n.newBatch()
@@ -305,12 +305,12 @@ func (c *committer) commit() {
 	if c.promise != 0 {
 		b.setNumber(promiseKey, uint64(c.promise))
 	}
-	for _, f := range c.floors {
-		n.floors.raise(f.Range, f.Timestamp, b)
+	for _, f := range c.lowWaterMarks {
+		n.lowWaterMarks.raise(f.Range, f.Timestamp, b)
 	}
 	c.inFlight.set(c.waiting)
 	var err error
-	if len(c.changes) > 0 || c.promise != 0 || len(c.floors) > 0 {
+	if len(c.changes) > 0 || c.promise != 0 || len(c.lowWaterMarks) > 0 {
 		err = c.makeDurable(b)
 	}
 	if err == nil {
@@ -318,7 +318,7 @@ func (c *committer) commit() {
 		n.tree.committed(c.changes, c.now.clock)
 		n.changes.publish()
 	}
-	for i, a := range c.answers {
+	for i, a := range c.responses {
 		call := c.inFlight.take(i)
 		switch {
 		case call == nil:
@@ -330,7 +330,7 @@ func (c *committer) commit() {
 			if a.valued {
 				call.Held.Value = bytes.Clone(a.value)
 			}
-			call.LowWaterMark, call.Age = n.floors.of(call.Token), c.now.clock-a.found.changed
+			call.LowWaterMark, call.Age = n.lowWaterMarks.of(call.Token), c.now.clock-a.found.changed
 		}
 		call.Finish(err)
 	}
@@ -342,9 +342,9 @@ func (c *committer) commit() {
 	}
 	clear(c.changes)
 	clear(c.waiting)
-	clear(c.answers)
+	clear(c.responses)
 	clear(c.byKey)
-	c.changes, c.waiting, c.answers, c.floors, c.promise = c.changes[:0], c.waiting[:0], c.answers[:0], c.floors[:0], 0
+	c.changes, c.waiting, c.responses, c.lowWaterMarks, c.promise = c.changes[:0], c.waiting[:0], c.responses[:0], c.lowWaterMarks[:0], 0
 }
 
 // makeDurable commits the batch. Its changes become visible if that succeeds.
@@ -369,8 +369,8 @@ func (c *committer) write(b *batch, ch *change) (created int64) {
 	n, before, after := c.node, ch.before, ch.after
 	key := &after.key
 	c.key = appendKey(c.key[:0], nsRecord, key.Token, key.Keyspace, key.Key)
-	if ch.floor != 0 {
-		n.floors.raise(coord.RangeOf(key.Token), ch.floor, b)
+	if ch.lowWater != 0 {
+		n.lowWaterMarks.raise(coord.RangeOf(key.Token), ch.lowWater, b)
 	}
 	if before.head.Exists() {
 		created--

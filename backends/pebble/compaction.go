@@ -59,13 +59,13 @@ func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() {
 
 // run starts the compactions that had to wait.
 func (s *compactionScheduler) run() {
-	look := time.NewTicker(100 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(100 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-s.stop:
 			return
-		case <-look.C:
+		case <-ticker.C:
 		case <-s.wake:
 		}
 		for s.startWaiting() {

@@ -18,7 +18,7 @@ import (
 )
 
 // formatMajorVersion is the format of Pebble's files. A directory with an older format is
-// upgraded when it is opened; earlier releases then refuse to open it.
+// upgraded when it is opened; earlier releases then reject to open it.
 const formatMajorVersion = pebble.FormatTableFormatV6
 
 // options are Pebble's, for the database of a node.
@@ -33,7 +33,7 @@ func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options 
 		MaxOpenFiles:                maxOpenFiles,
 		Logger:                      log,
 		// The statistics help to free the space of deletions, which Node.reclaim does. Pebble
-		// would read them from a damaged table again and again, without a pause.
+		// would read them from a damaged table in a busy loop.
 		DisableTableStats: true,
 		EventListener: &pebble.EventListener{
 			BackgroundError: log.background,

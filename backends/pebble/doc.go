@@ -2,15 +2,15 @@
 // key-value store.
 //
 // One goroutine, the committer, decides on all writes and commits those that wait
-// together, so batches grow while a commit is in progress. A cache of keys answers
-// most reads and most of the committer's questions. Other reads go to the readers.
+// together, so batches grow while a commit is in progress. A cache of keys serves most reads
+// and most of the committer's lookups. Other reads go to the readers.
 //
 // # Stored keys
 //
 // The first byte of a key in the database is its namespace:
 //
 //	'm'  state of the node: identity, number of keys, incarnation, epoch, topology
-//	'f'  floor of a range of tokens
+//	'f'  low-water mark of a range of tokens
 //	'r'  record of a key: head, and the value if it is short (record.go)
 //	'v'  longer value of a key
 //	'k'  index of the records by keyspace (index.go)

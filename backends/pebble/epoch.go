@@ -49,7 +49,7 @@ func (s *epochState) load(n *Node) error {
 // behind reports whether an epoch is higher than the node's.
 func (s *epochState) behind(epoch uint64) bool { return epoch > s.current.Load() }
 
-// check refuses an epoch that is lower than the node's. 0 is not checked.
+// check rejects an epoch that is lower than the node's. 0 is not checked.
 func (s *epochState) check(epoch uint64) error {
 	if current := s.current.Load(); epoch != 0 && epoch < current {
 		return &coord.StaleRingError{Epoch: current}
@@ -103,7 +103,7 @@ func (n *Node) Adopt(ctx context.Context, epoch uint64, encoded []byte) error {
 	})
 }
 
-// reach makes the node know an epoch, or refuses a lower one.
+// reach makes the node know an epoch, or rejects a lower one.
 func (n *Node) reach(ctx context.Context, epoch uint64) error {
 	if n.epoch.behind(epoch) {
 		return n.Adopt(ctx, epoch, nil)

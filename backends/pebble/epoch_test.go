@@ -24,15 +24,15 @@ func TestOldMessagesAreRefused(t *testing.T) {
 	clock.advance(time.Hour)
 	n := openTestNode(t, NodeOptions{Clock: clock.read})
 	reported := n.Heartbeat()
-	incarnation, heard := reported.Incarnation, reported.Clock
-	if heard != time.Hour || incarnation == 0 {
-		t.Fatalf("heard incarnation %d and clock %v, want one and 1h", incarnation, heard)
+	incarnation, heartbeat := reported.Incarnation, reported.Clock
+	if heartbeat != time.Hour || incarnation == 0 {
+		t.Fatalf("heard incarnation %d and clock %v, want one and 1h", incarnation, heartbeat)
 	}
 	messages := func() []*coord.Call {
 		return []*coord.Call{
-			{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: testVersion(1, []byte("v")), Incarnation: incarnation, NodeClock: heard},
-			{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "long", Version: testVersion(1, make([]byte, 2*inlineBytes)), Incarnation: incarnation, NodeClock: heard},
-			{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: testVersion(1, nil), Incarnation: incarnation, NodeClock: heard},
+			{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: testVersion(1, []byte("v")), Incarnation: incarnation, NodeClock: heartbeat},
+			{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "long", Version: testVersion(1, make([]byte, 2*inlineBytes)), Incarnation: incarnation, NodeClock: heartbeat},
+			{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: testVersion(1, nil), Incarnation: incarnation, NodeClock: heartbeat},
 		}
 	}
 	clock.advance(coord.MessageLifetime + 1)
@@ -46,7 +46,7 @@ func TestOldMessagesAreRefused(t *testing.T) {
 			t.Errorf("key %s: got %s, error %v", key, &got.Held.Head, got.Err)
 		}
 	}
-	heard = clock.read() - coord.MessageLifetime + time.Microsecond // the commits before took some nanoseconds
+	heartbeat = clock.read() - coord.MessageLifetime + time.Microsecond // the commits before took some nanoseconds
 	for _, call := range messages() {
 		if do(n, call); call.Err != nil {
 			t.Errorf("%s with the oldest accepted message: %v", call.Kind, call.Err)

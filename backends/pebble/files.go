@@ -64,7 +64,7 @@ func (fs *files) failure() error {
 	}
 }
 
-// retryAfter is the pause before something that failed is tried again.
+// retryAfter is the delay before a failed operation is retried.
 const retryAfter = time.Second
 
 // change runs do, which changes the named file, unless the files are frozen. If the disk is

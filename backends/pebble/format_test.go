@@ -39,7 +39,7 @@ func TestFormats(t *testing.T) {
 		{"record key", appendKey(nil, nsRecord, 0x0102030405060708, "tenant", "key")},
 		{"value key", appendKey(nil, nsValue, ^ring.Token(0), "t", "")},
 		{"index key", appendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
-		{"floor key", floorKey(0x0a0b)},
+		{"floor key", lowWaterKey(0x0a0b)},
 		{"record with a short value", appendRecord(nil, &held{head: version.Head, size: 5}, []byte("value"), now)},
 		{"record with a long value", appendRecord(nil, &held{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now)},
 		{"record that expires", appendRecord(nil, &held{head: expires}, nil, now)},
@@ -136,7 +136,7 @@ func TestNewerFormatsAreRefused(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // a refusal changes nothing
+	for range 2 { // a rejection changes nothing
 		if _, err := OpenNode(n.opts); err == nil || !strings.Contains(err.Error(), "its format is 3, and this release knows formats up to 2") {
 			t.Errorf("a newer data format: error %v", err)
 		}

@@ -10,7 +10,7 @@ import (
 
 // generation is the number by which coordinators recognise an older copy of the data
 // directory (see coord.Replica.Advance). Only coordinators raise it, after they have
-// compared it. If the node did so by itself, an older copy could catch up.
+// compared it. If the node raised it, an older copy could catch up.
 type generation struct {
 	disk    atomic.Uint64 // durable
 	changed atomic.Bool   // the database has changed, or may have, since it was raised
@@ -69,7 +69,7 @@ func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, erro
 }
 
 // clear deletes everything except the epoch and the topology. A cleared directory has
-// generation 0, so connections that expect the one before are still refused.
+// generation 0, so connections that expect the one before are still rejected.
 func (n *Node) clear(below uint64, uuid string) (bool, error) {
 	n.content.Lock()
 	defer n.content.Unlock()
@@ -82,7 +82,7 @@ func (n *Node) clear(below uint64, uuid string) (bool, error) {
 	b := n.newBatch()
 	defer b.Close()
 	b.sync = true
-	for _, ns := range []byte{nsFloor, nsIndex, nsRecord, nsValue, nsChange, nsWatch} {
+	for _, ns := range []byte{nsLowWater, nsIndex, nsRecord, nsValue, nsChange, nsWatch} {
 		b.keep(b.DeleteRange([]byte{ns}, []byte{ns + 1}, nil))
 	}
 	b.setIdentity(identity{Format: dataFormat, ID: n.opts.ID, UUID: uuid})
@@ -94,8 +94,8 @@ func (n *Node) clear(below uint64, uuid string) (bool, error) {
 	n.uuid = uuid
 	n.generation.disk.Store(0)
 	n.keys.Store(0)
-	for at := range n.floors {
-		n.floors[at].Store(0)
+	for at := range n.lowWaterMarks {
+		n.lowWaterMarks[at].Store(0)
 	}
 	n.cache.clear()
 	n.tree.empty()

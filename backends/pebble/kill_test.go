@@ -123,7 +123,7 @@ func TestKillKeepsAcknowledgedWrites(t *testing.T) {
 	}
 }
 
-func TestKillKeepsEpochsAndFloors(t *testing.T) {
+func TestKillKeepsEpochsAndLowWaterMarks(t *testing.T) {
 	dir, began := t.TempDir(), uint64(time.Now().UnixMilli())
 	acknowledged := killChild(t, "reaper", dir, false, 500)
 	n := openTestNode(t, NodeOptions{Dir: dir, Wall: func() time.Time { return time.Unix(0, 0) }})

@@ -13,40 +13,40 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// floors are the greatest timestamps of dropped deletions and of promises far ahead, by range.
-// They only rise. A drop raises its floor before it becomes visible itself.
-type floors [1 << coord.RangeBits]atomic.Int64
+// lowWaterMarks are the highest timestamps of dropped deletions and of promises far ahead, by range.
+// They only rise. A drop raises its low-water mark before it becomes visible itself.
+type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
 
-func (f *floors) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
+func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
 
-// floorOf returns coord.Call.Floor for a key.
-func (n *Node) floorOf(key *coord.Position) int64 {
-	return n.promises.LowWaterMark(key, n.floors.of(key.Token))
+// lowWaterMarkOf returns coord.Call.LowWaterMark for a key.
+func (n *Node) lowWaterMarkOf(key *coord.Position) int64 {
+	return n.promises.LowWaterMark(key, n.lowWaterMarks.of(key.Token))
 }
 
-// raise makes a floor at least timestamp, in memory and in a batch. Only the committer
+// raise makes a low-water mark at least timestamp, in memory and in a batch. Only the committer
 // calls it.
-func (f *floors) raise(at uint16, timestamp int64, b *batch) {
+func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *batch) {
 	if timestamp > f[at].Load() {
 		f[at].Store(timestamp)
-		b.set(floorKey(at), binary.BigEndian.AppendUint64(nil, uint64(timestamp)))
+		b.set(lowWaterKey(at), binary.BigEndian.AppendUint64(nil, uint64(timestamp)))
 	}
 }
 
-func (f *floors) load(n *Node) error {
-	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsFloor}, UpperBound: []byte{nsFloor + 1}})
+func (f *lowWaterMarks) load(n *Node) error {
+	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsLowWater}, UpperBound: []byte{nsLowWater + 1}})
 	if err != nil {
-		return fmt.Errorf("read floors: %w", explain(err))
+		return fmt.Errorf("read low-water marks: %w", explain(err))
 	}
 	defer it.Close()
 	for it.First(); it.Valid(); it.Next() {
 		if len(it.Key()) != 3 || len(it.Value()) != 8 {
-			return fmt.Errorf("read floor %x: %w", it.Key(), coord.ErrCorrupt)
+			return fmt.Errorf("read low-water mark %x: %w", it.Key(), coord.ErrCorrupt)
 		}
 		f[binary.BigEndian.Uint16(it.Key()[1:])].Store(int64(binary.BigEndian.Uint64(it.Value())))
 	}
 	if err := it.Error(); err != nil {
-		return fmt.Errorf("read floors: %w", explain(err))
+		return fmt.Errorf("read low-water marks: %w", explain(err))
 	}
 	return nil
 }
@@ -54,8 +54,8 @@ func (f *floors) load(n *Node) error {
 // LowWaterMarks implements coord.Replica.
 func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	for _, r := range raise {
-		if int(r.Range) >= len(n.floors) || r.Timestamp <= 0 {
-			return nil, fmt.Errorf("%w: raise floor of range %d to %d", coord.ErrReplicaRejected, r.Range, r.Timestamp)
+		if int(r.Range) >= len(n.lowWaterMarks) || r.Timestamp <= 0 {
+			return nil, fmt.Errorf("%w: raise low-water mark of range %d to %d", coord.ErrReplicaRejected, r.Range, r.Timestamp)
 		}
 	}
 	err := n.generation.check(generation)
@@ -63,30 +63,30 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 		err = n.reach(ctx, epoch)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("floors: %w", err)
+		return nil, fmt.Errorf("low-water marks: %w", err)
 	}
 	if len(raise) > 0 {
 		raise = slices.Clone(raise)
-		if err := n.run(ctx, epoch, func() error { return n.raiseFloors(raise) }); err != nil {
-			return nil, fmt.Errorf("raise floors: %w", err)
+		if err := n.run(ctx, epoch, func() error { return n.raiseLowWaterMarks(raise) }); err != nil {
+			return nil, fmt.Errorf("raise low-water marks: %w", err)
 		}
 	}
 	var all []coord.LowWaterMark
 	promised := n.promised.Load()
-	for at := range n.floors {
+	for at := range n.lowWaterMarks {
 		// The nodes that get the range must not accept less than this one has promised.
-		if timestamp := max(n.floors[at].Load(), promised); timestamp != 0 {
+		if timestamp := max(n.lowWaterMarks[at].Load(), promised); timestamp != 0 {
 			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}
 	}
 	return all, n.epoch.check(epoch)
 }
 
-func (n *Node) raiseFloors(raise []coord.LowWaterMark) error {
+func (n *Node) raiseLowWaterMarks(raise []coord.LowWaterMark) error {
 	b := n.newBatch()
 	defer b.Close()
 	for _, r := range raise {
-		n.floors.raise(r.Range, r.Timestamp, b)
+		n.lowWaterMarks.raise(r.Range, r.Timestamp, b)
 	}
 	return b.commit()
 }

@@ -25,14 +25,14 @@ type NodeOptions struct {
 	ID  string // of the node; must stay the same for a directory
 	Dir string // created if it does not exist
 	// Sync makes each commit wait for the disk. Without it, an acknowledged write
-	// survives the death of the process, but not that of the machine.
+	// survives a crash of the process, but not a crash of the machine.
 	Sync bool
 	// MemoryBytes limits the memory for caches, memtables and waiting calls;
 	// default DefaultMemoryBytes.
 	MemoryBytes int64
 	// MaxOpenFiles is how many files the node keeps open, approximately; default 1000.
 	MaxOpenFiles int
-	// MinFreeBytes is the free disk space below which writes are refused with
+	// MinFreeBytes is the free disk space below which writes are rejected with
 	// coord.ErrDiskFull; default: twice MemoryBytes.
 	MinFreeBytes uint64
 	// MaxQueuedCalls limits the calls that wait, for reads and for writes separately;
@@ -50,7 +50,7 @@ type NodeOptions struct {
 	// Clock counts from the opening of the node and never falls; default: the
 	// monotonic clock of the machine.
 	Clock func() time.Duration
-	// FS is the file system; default: that of the machine.
+	// FS is the file system; default: the operating system's.
 	FS vfs.FS
 
 	// Warn is called with problems of background work, one line each. It may be called
@@ -114,22 +114,22 @@ func (o *NodeOptions) check() error {
 
 // Node is a storage node on a directory. It implements coord.Replica.
 type Node struct {
-	opts        NodeOptions
-	incarnation uint64 // rises with each opening
-	files       *files
-	db          *pebble.DB
-	lock        *pebble.Lock
-	space       *diskSpace
-	cache       *cache
-	ids         *internTable
-	tree        *tree
-	keys        atomic.Int64 // that have a record, tombstones included
-	epoch       epochState
-	floors      floors
-	promises    *coord.Promises
-	promised    atomic.Int64 // all ballots that were promised before the current epoch are below it
-	generation  generation
-	changes     changeLog
+	opts          NodeOptions
+	incarnation   uint64 // rises with each opening
+	files         *files
+	db            *pebble.DB
+	lock          *pebble.Lock
+	space         *diskSpace
+	cache         *cache
+	ids           *internTable
+	tree          *tree
+	keys          atomic.Int64 // that have a record, tombstones included
+	epoch         epochState
+	lowWaterMarks lowWaterMarks
+	promises      *coord.Promises
+	promised      atomic.Int64 // all ballots that were promised before the current epoch are below it
+	generation    generation
+	changes       changeLog
 
 	// content is held to read from the database, and by clear. It protects uuid.
 	content sync.RWMutex
@@ -234,7 +234,7 @@ func (n *Node) loadState() error {
 	if err := n.epoch.load(n); err != nil {
 		return err
 	}
-	if err := n.floors.load(n); err != nil {
+	if err := n.lowWaterMarks.load(n); err != nil {
 		return err
 	}
 	promised, err := n.number(promiseKey)
@@ -285,7 +285,7 @@ var (
 	errUnknownCall = fmt.Errorf("%w: unknown kind of call", coord.ErrReplicaRejected)
 )
 
-// Do implements coord.Replica. Reads of cached keys are answered before it returns.
+// Do implements coord.Replica. Reads of cached keys complete before it returns.
 func (n *Node) Do(call *coord.Call) {
 	if err := n.Unavailable(); err != nil {
 		call.Finish(err)
@@ -297,7 +297,7 @@ func (n *Node) Do(call *coord.Call) {
 	}
 	switch call.Kind {
 	case coord.CallApply:
-		if err := n.space.refusal(); err != nil {
+		if err := n.space.rejection(); err != nil {
 			call.Finish(err)
 			return
 		}
@@ -388,7 +388,7 @@ func (n *Node) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
 	}
 	sizes, known := n.tree.sizesOf(keyspaces)
 	if !known {
-		return nil, fmt.Errorf("%w: node %s still counts its keys", coord.ErrReplicaUnavailable, n.opts.ID)
+		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
 	}
 	return sizes, nil
 }
@@ -410,7 +410,7 @@ func (n *Node) Close() error {
 		}
 		if isFull(err) {
 			// What was acknowledged is on disk. The next start recovers it, as after a crash.
-			n.warn(fmt.Errorf("the node was closed without putting its files in order: %w", err))
+			n.warn(fmt.Errorf("the node was not closed cleanly: %w", err))
 			err = nil
 		}
 		if err != nil && !n.reported.Load() {

@@ -16,7 +16,7 @@ import (
 // readBatch is how many reads a reader takes at a time.
 const readBatch = 64
 
-// reader answers reads that need the database.
+// reader serves reads that need the database.
 type reader struct {
 	node     *Node
 	inFlight inFlight
@@ -86,13 +86,13 @@ func (r *reader) read(i int, now time.Time) {
 	}
 }
 
-// finishRead answers a read, unless the node has reached a higher epoch meanwhile.
+// finishRead completes a read, unless the node has reached a higher epoch meanwhile.
 func (n *Node) finishRead(call *coord.Call, version coord.Version, err error) {
 	if err == nil {
 		err = n.epoch.check(call.Epoch)
 	}
 	if err == nil {
-		call.Held, call.LowWaterMark = version, n.floorOf(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key})
+		call.Held, call.LowWaterMark = version, n.lowWaterMarkOf(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key})
 	}
 	call.Finish(err)
 }
@@ -171,7 +171,7 @@ func (n *Node) awaitDurable(stored moment) error {
 	n.committing.RLock()
 	defer n.committing.RUnlock()
 	if int64(stored.clock) > n.cache.committed.Load() {
-		return errors.New("the commit that wrote it has failed")
+		return errors.New("the commit that wrote it failed")
 	}
 	return nil
 }

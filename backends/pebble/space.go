@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// diskSpace watches how much space is left. Writes are refused while there is still room
+// diskSpace watches how much space is left. Writes are rejected while there is still room
 // for flushes and compactions, which need it to free some.
 type diskSpace struct {
 	fs      vfs.FS
@@ -33,7 +33,7 @@ func (d *diskSpace) measure() error {
 		usage, err = vfs.DiskUsage{AvailBytes: math.MaxUint64}, nil
 	}
 	if err != nil {
-		return fmt.Errorf("look up free disk space: %w", err)
+		return fmt.Errorf("measure free disk space: %w", err)
 	}
 	d.written.Store(0)
 	d.free.Store(usage.AvailBytes)
@@ -49,11 +49,11 @@ func (d *diskSpace) write(bytes int64) {
 	}
 }
 
-// refusal returns the error of a write if the disk is full, else nil. A full disk is
+// rejection returns the error of a write if the disk is full, else nil. A full disk is
 // measured each time, so that writes are accepted as soon as there is room again.
-func (d *diskSpace) refusal() error { return d.shortage(d.minFree) }
+func (d *diskSpace) rejection() error { return d.shortage(d.minFree) }
 
-// shortage is refusal for something that is possible with less free space.
+// shortage is rejection for something that is possible with less free space.
 func (d *diskSpace) shortage(minFree uint64) error {
 	if d.free.Load() < minFree {
 		_ = d.measure() // the periodic measurement reports errors
@@ -135,22 +135,22 @@ const (
 	reclaimLeast = 4 << 20
 )
 
-// reclaim gives the disk space of deleted data back on an idle node. A deletion frees space
+// reclaim frees the disk space of deleted data on an idle node. A deletion frees space
 // when compactions have brought it to the data. On a busy node, other writes cause them. A
-// node that refuses writes because its disk is full has to do it by itself.
+// node that rejects writes because its disk is full has to start them itself.
 func (n *Node) reclaim() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.running.Go(func() {
 		<-n.stop
 		cancel()
 	})
-	look := time.NewTicker(reclaimEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(reclaimEvery)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-n.stop:
 			return
-		case <-look.C:
+		case <-ticker.C:
 		}
 		idle := n.commits.written.Swap(0) < reclaimLeast
 		deleted := n.commits.deleted.Load()

@@ -7,7 +7,7 @@ type NodeStats struct {
 	Keys             int64   // tombstones included
 	DiskUsedFraction float64 // of the file system, 0 to 1
 	DiskFreeBytes    uint64  // on the file system
-	DiskFull         bool    // writes are refused
+	DiskFull         bool    // writes are rejected
 
 	QueuedReads, QueuedWrites int   // waiting calls
 	QueuedBytes               int64 // of both
@@ -41,7 +41,7 @@ func (n *Node) Stats() NodeStats {
 	total := m.Total()
 	s := NodeStats{
 		Keys: n.keys.Load(), DiskUsedFraction: n.space.usedFraction(),
-		DiskFreeBytes: n.space.free.Load(), DiskFull: n.space.refusal() != nil,
+		DiskFreeBytes: n.space.free.Load(), DiskFull: n.space.rejection() != nil,
 
 		Commits: uint64(n.commits.count.Load()), CommitTime: time.Duration(n.commits.nanoseconds.Load()),
 

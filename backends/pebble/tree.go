@@ -226,7 +226,7 @@ func (t *tree) begin(since time.Duration) *tree {
 	return t.snapshot
 }
 
-// empty makes the tree that of an empty database.
+// empty resets the tree to an empty database.
 func (t *tree) empty() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -278,9 +278,9 @@ func (t *tree) sizesOf(keyspaces []string) (sizes []int64, known bool) {
 	return sizes, t.counted
 }
 
-// sums adds up the leaves that lie within a span, and returns the rest of the span at its
+// checksums adds up the leaves that lie within a span, and returns the rest of the span at its
 // ends. That is all of it until the tree is complete.
-func (t *tree) sums(span ring.Span, into *sumTable) (rest []ring.Span) {
+func (t *tree) checksums(span ring.Span, into *checksumTable) (rest []ring.Span) {
 	for from, more := span.First, true; more; {
 		from, rest, more = t.addLeaves(from, span.Last, into, rest)
 	}
@@ -290,8 +290,8 @@ func (t *tree) sums(span ring.Span, into *sumTable) (rest []ring.Span) {
 // leavesAtOnce is how many leaves are added up before a commit may change the tree.
 const leavesAtOnce = 1024
 
-// addLeaves continues sums at from, and returns where to continue next.
-func (t *tree) addLeaves(from, last ring.Token, into *sumTable, rest []ring.Span) (ring.Token, []ring.Span, bool) {
+// addLeaves continues checksums at from, and returns where to continue next.
+func (t *tree) addLeaves(from, last ring.Token, into *checksumTable, rest []ring.Span) (ring.Token, []ring.Span, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.counted {

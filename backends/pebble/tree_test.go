@@ -15,8 +15,8 @@ import (
 // naiveTree keeps every key.
 type naiveTree map[coord.Position]coord.Head
 
-func (n naiveTree) sums(span ring.Span, keyspace string) coord.SpanChecksums {
-	table := sumTable{only: keyspace, sums: map[string]coord.KeyspaceChecksum{}}
+func (n naiveTree) checksums(span ring.Span, keyspace string) coord.SpanChecksums {
+	table := checksumTable{only: keyspace, checksums: map[string]coord.KeyspaceChecksum{}}
 	for p, h := range n {
 		if span.Contains(p.Token) {
 			table.add(p.Keyspace, 1, coord.VersionChecksum(p.Key, &h))
@@ -25,13 +25,13 @@ func (n naiveTree) sums(span ring.Span, keyspace string) coord.SpanChecksums {
 	return table.take()
 }
 
-// sumsOf returns the sums of a tree in a span. What the tree leaves at the ends comes from a
-// naive one.
-func sumsOf(t *tree, span ring.Span, keyspace string, rest naiveTree) (sums coord.SpanChecksums, left []ring.Span) {
-	table := sumTable{only: keyspace, sums: map[string]coord.KeyspaceChecksum{}}
-	left = t.sums(span, &table)
+// checksumsOf returns the checksums of a tree in a span. What the tree leaves at the ends comes
+// from a naive one.
+func checksumsOf(t *tree, span ring.Span, keyspace string, rest naiveTree) (checksums coord.SpanChecksums, left []ring.Span) {
+	table := checksumTable{only: keyspace, checksums: map[string]coord.KeyspaceChecksum{}}
+	left = t.checksums(span, &table)
 	for _, part := range left {
-		for _, s := range rest.sums(part, keyspace) {
+		for _, s := range rest.checksums(part, keyspace) {
 			table.add(s.Keyspace, s.Keys, s.Checksum)
 		}
 	}
@@ -75,8 +75,8 @@ func TestTreeAgainstNaive(t *testing.T) {
 						span = ring.Everything()
 					}
 					keyspace := []string{"", "s1", "none"}[rng.IntN(3)]
-					got, left := sumsOf(live, span, keyspace, all)
-					if want := all.sums(span, keyspace); !slices.Equal(got, want) {
+					got, left := checksumsOf(live, span, keyspace, all)
+					if want := all.checksums(span, keyspace); !slices.Equal(got, want) {
 						t.Fatalf("span %x, keyspace %q: got %+v, want %+v", span, keyspace, got, want)
 					}
 					if len(left) > 2 || span == ring.Everything() && len(left) > 0 {
@@ -94,7 +94,7 @@ func TestTreeAgainstNaive(t *testing.T) {
 			for range 500 {
 				apply()
 			}
-			if _, left := sumsOf(live, ring.Everything(), "", nil); len(left) != 1 || left[0] != ring.Everything() {
+			if _, left := checksumsOf(live, ring.Everything(), "", nil); len(left) != 1 || left[0] != ring.Everything() {
 				t.Fatalf("before it is complete, %x of everything are left", left)
 			}
 			for p, h := range snapshot {
@@ -151,8 +151,8 @@ func TestTreeIsCompletedDuringWrites(t *testing.T) {
 	for i := 0; i < 300 || !complete(); i++ {
 		mustApply(t, n, fmt.Sprint("k", i*7%4000), testVersion(int64(i+2), []byte("longer")))
 	}
-	table := sumTable{sums: map[string]coord.KeyspaceChecksum{}}
-	if left := n.tree.sums(ring.Everything(), &table); len(left) != 0 {
+	table := checksumTable{checksums: map[string]coord.KeyspaceChecksum{}}
+	if left := n.tree.checksums(ring.Everything(), &table); len(left) != 0 {
 		t.Fatalf("%x are left of everything", left)
 	}
 	got := table.take()
@@ -166,7 +166,7 @@ func TestTreeIsCompletedDuringWrites(t *testing.T) {
 
 // A block with a large value does not fit into the cache. A comparison of replicas asks for
 // many spans, and must not read such a block for each of them.
-func TestSumsReadABlockOnce(t *testing.T) {
+func TestChecksumsReadABlockOnce(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, make([]byte, 8<<20)))
 	n = reopen(t, n)
@@ -176,12 +176,12 @@ func TestSumsReadABlockOnce(t *testing.T) {
 		spans[i] = ring.Span{First: first + 1, Last: first | (1<<52 - 2)}
 	}
 	before := n.db.Metrics().BlockCache.Misses
-	sums, err := n.Checksums(t.Context(), coord.ChecksumRequest{Spans: spans})
+	checksums, err := n.Checksums(t.Context(), coord.ChecksumRequest{Spans: spans})
 	if err != nil {
 		t.Fatal(err)
 	}
 	keys := int64(0)
-	for _, span := range sums {
+	for _, span := range checksums {
 		for _, s := range span {
 			keys += s.Keys
 		}

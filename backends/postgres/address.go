@@ -148,11 +148,11 @@ func inspect(ctx context.Context, conn *pgx.Conn) (server, error) {
 	return s, nil
 }
 
-// errUnsuitable means that the server answers, but cannot be used as configured.
+// errUnsuitable means that the server responds, but cannot be used as configured.
 var errUnsuitable = errors.New("unsuitable Postgres")
 
-// isPoolerRefusal reports whether a pooler refused a setting that it does not know.
-func isPoolerRefusal(err error) bool {
+// isPoolerRejection reports whether a pooler rejected a setting that it does not know.
+func isPoolerRejection(err error) bool {
 	var e *pgconn.PgError
 	return errors.As(err, &e) && e.Code == codeProtocolViolation && strings.Contains(e.Message, "startup parameter")
 }
@@ -165,7 +165,7 @@ func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (conn *pgx.C
 	}
 	direct := config.Copy()
 	s.apply(direct, false)
-	if conn, err = pgx.ConnectConfig(ctx, direct); isPoolerRefusal(err) {
+	if conn, err = pgx.ConnectConfig(ctx, direct); isPoolerRejection(err) {
 		pooled := config.Copy()
 		s.apply(pooled, true)
 		conn, err = pgx.ConnectConfig(ctx, pooled)

@@ -33,27 +33,27 @@ func openPool(config *pgxpool.Config, opts *Options, pooled bool) (*database, er
 	config.BeforeConnect = renewTLS
 	pool, err := pgxpool.NewWithConfig(context.Background(), config)
 	if err != nil {
-		return nil, fmt.Errorf("make a pool of connections: %w", err)
+		return nil, fmt.Errorf("create connection pool: %w", err)
 	}
 	return &database{pool, settings.transaction(pooled), opts.ConnectTimeout + opts.StatementTimeout}, nil
 }
 
-// patience is how long a call waits for a server that cannot be reached, for
+// retryWindow is how long a call waits for a server that cannot be reached, for
 // example because it restarts.
-const patience = time.Second
+const retryWindow = time.Second
 
 // retrying calls f, and calls it again while the server cannot be reached or the
 // connection breaks. Repeating f must change nothing.
 func (d *database) retrying(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	return patiently(ctx, f)
+	return retryWhileUnreachable(ctx, f)
 }
 
-// patiently is retrying within the time of ctx. It uses at most half of that time,
+// retryWhileUnreachable retries f within the deadline of ctx. It uses at most half of that time,
 // so that the caller still learns the reason.
-func patiently(ctx context.Context, f func(context.Context) error) error {
-	began, longest := time.Now(), patience
+func retryWhileUnreachable(ctx context.Context, f func(context.Context) error) error {
+	began, longest := time.Now(), retryWindow
 	if deadline, ok := ctx.Deadline(); ok {
 		longest = min(longest, time.Until(deadline)/2)
 	}
@@ -76,7 +76,7 @@ func (d *database) Update(ctx context.Context, f func(sqlstore.Tx) error) error 
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
 	var tx pgx.Tx
-	err := patiently(ctx, func(ctx context.Context) (err error) {
+	err := retryWhileUnreachable(ctx, func(ctx context.Context) (err error) {
 		tx, err = d.pool.BeginTx(ctx, d.begin)
 		return err
 	})

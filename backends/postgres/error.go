@@ -49,8 +49,8 @@ func hasClass(err error, classes ...string) bool {
 	return false
 }
 
-// isRejected reports whether the server will answer the same statement with the
-// same error however often it is repeated.
+// isRejected reports whether the server would reject every retry of the statement with the same
+// error.
 func isRejected(err error) bool {
 	return hasClass(err, classUnsupported, classData, classConstraint, classSyntaxOrAccess, classLimit)
 }
@@ -71,7 +71,7 @@ func isAbsent(err error) bool {
 // isBroken reports whether an established connection broke, so that another one
 // may work.
 func isBroken(err error) bool {
-	if err == nil || sqlstore.IsAnswer(err) || noRows(err) || errors.Is(err, puddle.ErrClosedPool) ||
+	if err == nil || sqlstore.IsResponse(err) || noRows(err) || errors.Is(err, puddle.ErrClosedPool) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return false
 	}

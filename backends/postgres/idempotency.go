@@ -116,8 +116,8 @@ const recordColumns = "state, level, fingerprint, attempt, minted"
 func scanRecord(row pgx.Row) (coord.IdempotencyRecord, error) {
 	var c coord.IdempotencyRecord
 	var state, level int16
-	var fingerprint, attempt, minted []byte
-	if err := row.Scan(&state, &level, &fingerprint, &attempt, &minted); err != nil {
+	var fingerprint, attempt, assigned []byte
+	if err := row.Scan(&state, &level, &fingerprint, &attempt, &assigned); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
 	c.State, c.Level = coord.RecordState(state), coord.Level(level)
@@ -128,7 +128,7 @@ func scanRecord(row pgx.Row) (coord.IdempotencyRecord, error) {
 	if c.State == coord.RecordReserved {
 		return c, nil
 	}
-	return c, idempotency.DecodeMinted(&c, minted)
+	return c, idempotency.DecodeAssigned(&c, assigned)
 }
 
 // versionID returns the same bytes for two heads exactly if they are of the same
@@ -154,16 +154,16 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
-	minted, err := idempotency.EncodeMinted(&version, answer)
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	assigned, err := idempotency.EncodeAssigned(&version, response)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
 	id := idempotency.Hash(&key)
-	return c.step(ctx, "mint", func(b *pgx.Batch) {
+	return c.step(ctx, "assign version in", func(b *pgx.Batch) {
 		b.Queue(`UPDATE idempotency_records SET state = 2, version = $3, minted = $4, ends = clock_timestamp() + $5::interval
 			WHERE id = $1 AND attempt = $2 AND state = 1 AND ends > clock_timestamp()`,
-			id[:], attempt[:], versionID(&version), minted, c.ttl)
+			id[:], attempt[:], versionID(&version), assigned, c.ttl)
 		b.Queue("SELECT "+recordColumns+" FROM idempotency_records WHERE id = $1 AND ends > clock_timestamp()", id[:])
 	})
 }

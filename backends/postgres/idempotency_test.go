@@ -162,9 +162,9 @@ func TestIdempotencyAfterClose(t *testing.T) {
 	closed(t, c)
 	ctx := context.Background()
 	_, reserve := c.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Minute)
-	_, mint := c.AssignVersion(ctx, someKey, someTry, head(1), nil)
+	_, assign := c.AssignVersion(ctx, someKey, someTry, head(1), nil)
 	for what, err := range map[string]error{
-		"reserve": reserve, "mint": mint, "complete": c.Complete(ctx, someKey, head(1), coord.One),
+		"reserve": reserve, "mint": assign, "complete": c.Complete(ctx, someKey, head(1), coord.One),
 		"release": c.Release(ctx, someKey, someTry), "ping": c.Ping(ctx),
 	} {
 		if !errors.Is(err, coord.ErrIdempotencyUnavailable) {
@@ -173,7 +173,7 @@ func TestIdempotencyAfterClose(t *testing.T) {
 	}
 }
 
-func BenchmarkKeyedRequest(b *testing.B) {
+func BenchmarkIdempotentRequest(b *testing.B) {
 	url := postgrestest.Shared(b).Database(b)
 	c, err := OpenIdempotency(b.Context(), Options{URL: url}, IdempotencyOptions{})
 	if err != nil {

@@ -136,7 +136,7 @@ func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string, aband
 		nodeID, os.Getpid(), host).Scan(&h.incarnation)
 	if err != nil {
 		s.giveBack(ctx, conn, h)
-		return nil, fmt.Errorf("count the incarnation: %w", err)
+		return nil, fmt.Errorf("increment the incarnation: %w", err)
 	}
 	s.held[nodeID] = h
 	return h, nil

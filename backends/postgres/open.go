@@ -5,7 +5,7 @@
 // session. Advisory locks of the session hold node ids, and the session listens for
 // changes. It must lead to the server itself: a pooler such as PgBouncer in
 // transaction mode drops locks and LISTEN at the end of each transaction, and a
-// client cannot find out which mode a pooler has. Open therefore refuses any pooler
+// client cannot find out which mode a pooler has. Open therefore rejects any pooler
 // for the session. If Options.SessionURL leads to the server, Options.URL may lead
 // through a pooler in any mode except PgBouncer's statement mode.
 //
@@ -94,7 +94,7 @@ func (o *Options) settings() settings {
 	}
 }
 
-// Store is metadata and hints in Postgres. It reconnects by itself and is safe for
+// Store is metadata and hints in Postgres. It reconnects automatically and is safe for
 // concurrent use.
 type Store struct {
 	*sqlstore.Store
@@ -190,7 +190,7 @@ func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string
 // included.
 func (s *Store) PoolStats() PoolStats { return s.db.stats() }
 
-// Close refuses new calls, waits for those in flight, and releases all node ids that
+// Close rejects new calls, waits for those in flight, and releases all node ids that
 // are still held. Idempotency stores that share the pool must be closed before.
 func (s *Store) Close() error {
 	s.session.close()

@@ -83,7 +83,7 @@ func TestThirtyStartTogether(t *testing.T) {
 }
 
 // When a newer release has changed the tables, an older one continues if it is running,
-// and refuses to start.
+// and rejects to start.
 func TestOtherReleases(t *testing.T) {
 	address := postgrestest.Shared(t).Database(t)
 	s := opened(t, Options{URL: address})

@@ -41,7 +41,7 @@ func TestServerRestarts(t *testing.T) {
 	must(s.CreateTenant(ctx, "shop", 3, 0))(t)
 	wantChange(t, changes, coord.MetadataEvent{Tenant: "shop"})
 	must(records.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
-	minted := must(records.AssignVersion(ctx, someKey, someTry, head(7), nil))(t)
+	assigned := must(records.AssignVersion(ctx, someKey, someTry, head(7), nil))(t)
 	held := must(s.AcquireIdentity(ctx, "c1"))(t)
 	given := must(s.AcquireIdentity(ctx, "c2"))(t)
 	version := uint64(0)
@@ -82,8 +82,8 @@ func TestServerRestarts(t *testing.T) {
 		server.Start(t)
 		wantChange(t, changes, coord.MetadataEvent{Lost: true})
 		must(s.Tenant(ctx, "shop"))(t)
-		if record := must(records.Reserve(ctx, someKey, coord.Fingerprint{}, coord.AttemptID{9}, time.Minute))(t); record.State != minted.State || record.Attempt != minted.Attempt {
-			t.Errorf("after the server was %s the record is %+v, want %+v", what, record, minted)
+		if record := must(records.Reserve(ctx, someKey, coord.Fingerprint{}, coord.AttemptID{9}, time.Minute))(t); record.State != assigned.State || record.Attempt != assigned.Attempt {
+			t.Errorf("after the server was %s the record is %+v, want %+v", what, record, assigned)
 		}
 		other := opened(t, Options{URL: address})
 		must(other.CreateTenant(ctx, what, 3, 0))(t)
@@ -194,7 +194,7 @@ type wire struct {
 	to       string
 	mu       sync.Mutex
 	near     []net.Conn
-	refuse   atomic.Int64 // how many more connections are closed at once
+	reject   atomic.Int64 // how many more connections are closed at once
 	before   chan func()  // runs before the next bytes reach the far side
 	group    sync.WaitGroup
 	ended    chan struct{}
@@ -223,7 +223,7 @@ func (w *wire) accept() {
 		if err != nil {
 			return
 		}
-		if w.refuse.Add(-1) >= 0 {
+		if w.reject.Add(-1) >= 0 {
 			_ = near.Close()
 			continue
 		}
@@ -335,7 +335,7 @@ func TestCallsWaitForTheServer(t *testing.T) {
 			return err
 		},
 	} {
-		w.refuse.Store(3)
+		w.reject.Store(3)
 		w.cut()
 		if err := call(); err != nil {
 			t.Errorf("%s: %v", what, err)

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Open refuses a pooler's address for the session, whether the pooler rejects unknown
+// Open rejects a pooler's address for the session, whether the pooler rejects unknown
 // settings or ignores them.
 func TestPoolerIsRefused(t *testing.T) {
 	server := postgrestest.Shared(t)
@@ -88,9 +88,9 @@ func TestPoolerForQueries(t *testing.T) {
 	if topology := must(stores[1].Topology(t.Context()))(t); topology.Version != 60 || len(topology.Nodes) != 60 {
 		t.Errorf("after 60 nodes were added: version %d, %d nodes", topology.Version, len(topology.Nodes))
 	}
-	debts := must(stores[2].Backlogs(t.Context()))(t)
-	if len(debts) != 3 || debts[0].Hints != 100 {
-		t.Errorf("after 300 hints: %+v", debts)
+	backlogs := must(stores[2].Backlogs(t.Context()))(t)
+	if len(backlogs) != 3 || backlogs[0].Hints != 100 {
+		t.Errorf("after 300 hints: %+v", backlogs)
 	}
 	must(stores[1].CreateTenant(t.Context(), "shop", 3, 0))(t)
 	for c := range changes {

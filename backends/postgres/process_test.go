@@ -93,9 +93,9 @@ func TestKilledHolderFreesItsID(t *testing.T) {
 	if _, id = startChild(t, address, coord.AutoNodeID); id != "coordinator-2" {
 		t.Fatalf("the second process has %s", id)
 	}
-	refusal := conformance.WantTaken(t, s, "coordinator-1")
-	if name := "process " + strconv.Itoa(first.Process.Pid); !strings.Contains(refusal, name) {
-		t.Errorf("%q does not name %s", refusal, name)
+	rejection := conformance.WantTaken(t, s, "coordinator-1")
+	if name := "process " + strconv.Itoa(first.Process.Pid); !strings.Contains(rejection, name) {
+		t.Errorf("%q does not name %s", rejection, name)
 	}
 	if err := first.Process.Kill(); err != nil {
 		t.Fatal(err)

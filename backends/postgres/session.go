@@ -24,7 +24,7 @@ const (
 	keepalive = 5 * time.Second
 	// sessionTimeout bounds each request and check on the session's connection.
 	sessionTimeout = 5 * time.Second
-	// reconnectMin and reconnectMax bound the pause between attempts to reconnect.
+	// reconnectMin and reconnectMax bound the backoff between attempts to reconnect.
 	reconnectMin = 25 * time.Millisecond
 	reconnectMax = time.Second
 	maxRequests  = 256 // that wait for the connection
@@ -70,8 +70,8 @@ type request struct {
 	done chan error      // unbuffered: a result is either received or undone
 }
 
-// answer passes a result to the caller, and reports whether the caller has received it.
-func (r *request) answer(err error) bool {
+// response passes a result to the caller, and reports whether the caller has received it.
+func (r *request) response(err error) bool {
 	select {
 	case r.done <- err:
 		return true
@@ -80,12 +80,12 @@ func (r *request) answer(err error) bool {
 	}
 }
 
-// refuse answers a request for which there is no connection.
-func (r *request) refuse(err error) {
+// reject fails a request for which there is no connection.
+func (r *request) reject(err error) {
 	if r.down != nil {
 		r.down()
 	}
-	r.answer(fmt.Errorf("%w: %w", errDisconnected, err))
+	r.response(fmt.Errorf("%w: %w", errDisconnected, err))
 }
 
 // prepareSession connects and creates the tables if needed. The connection is for
@@ -209,7 +209,7 @@ func (s *session) runRequests(conn *pgx.Conn) {
 			}
 			ctx, cancel := context.WithTimeout(s.ctx, sessionTimeout)
 			err := r.run(ctx, conn)
-			if !r.answer(err) && err == nil && r.undo != nil {
+			if !r.response(err) && err == nil && r.undo != nil {
 				r.undo(ctx, conn)
 			}
 			cancel()
@@ -267,7 +267,7 @@ func (s *session) reconnect() *pgx.Conn {
 		for waiting := true; waiting; {
 			select {
 			case r := <-s.requests:
-				r.refuse(err)
+				r.reject(err)
 			case <-again.C:
 				waiting = false
 			case <-s.ctx.Done():

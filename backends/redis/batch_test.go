@@ -15,11 +15,11 @@ func TestConcurrentStepsShareRoundTrips(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.mint(t.Context(), 0))
+	must(t, s.assign(t.Context(), 0))
 	reads := func() int {
-		answer, err := server.Do(t.Context(), "INFO", "stats")
+		response, err := server.Do(t.Context(), "INFO", "stats")
 		must(t, err)
-		n, err := strconv.Atoi(parseInfo(answer.(string))["total_reads_processed"])
+		n, err := strconv.Atoi(parseInfo(response.(string))["total_reads_processed"])
 		must(t, err)
 		return n
 	}
@@ -29,7 +29,7 @@ func TestConcurrentStepsShareRoundTrips(t *testing.T) {
 	for caller := range callers {
 		group.Go(func() {
 			for i := range each {
-				if err := s.mint(t.Context(), 1+caller*each+i); err != nil {
+				if err := s.assign(t.Context(), 1+caller*each+i); err != nil {
 					t.Error(err)
 					return
 				}
@@ -56,10 +56,10 @@ func TestLoneStepIsOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.mint(t.Context(), 0))
+	must(t, s.assign(t.Context(), 0))
 	before := s.Stats().RoundTrips
 	for n := range 10 {
-		must(t, s.mint(t.Context(), 1+n))
+		must(t, s.assign(t.Context(), 1+n))
 	}
 	if trips := s.Stats().RoundTrips - before; trips != 20 {
 		t.Errorf("10 reserves and mints took %d round trips, want 20", trips)
@@ -74,20 +74,20 @@ func TestMemoryOfARecord(t *testing.T) {
 	opts.KeyPrefix = "pairdb:idempotency:"
 	s := open(t, opts)
 	used := func() int {
-		answer, err := server.Do(t.Context(), "INFO", "memory")
+		response, err := server.Do(t.Context(), "INFO", "memory")
 		must(t, err)
-		n, err := strconv.Atoi(parseInfo(answer.(string))["used_memory"])
+		n, err := strconv.Atoi(parseInfo(response.(string))["used_memory"])
 		must(t, err)
 		return n
 	}
-	must(t, s.mint(t.Context(), 0))
+	must(t, s.assign(t.Context(), 0))
 	before := used()
 	const records, callers = 10_000, 50
 	var group sync.WaitGroup
 	for caller := range callers {
 		group.Go(func() {
 			for n := 1 + caller; n <= records; n += callers {
-				if err := s.mint(t.Context(), n); err != nil {
+				if err := s.assign(t.Context(), n); err != nil {
 					t.Error(err)
 					return
 				}
@@ -96,7 +96,7 @@ func TestMemoryOfARecord(t *testing.T) {
 	}
 	group.Wait()
 	total := 0
-	answer, err := server.Do(t.Context(), "EVAL", `
+	response, err := server.Do(t.Context(), "EVAL", `
 local sum, cursor = 0, '0'
 repeat
 local page = redis.call('SCAN', cursor, 'COUNT', 1000)
@@ -105,7 +105,7 @@ for _, key in ipairs(page[2]) do sum = sum + redis.call('MEMORY', 'USAGE', key) 
 until cursor == '0'
 return {sum, redis.call('DBSIZE')}`, 0)
 	must(t, err)
-	pair := answer.([]any)
+	pair := response.([]any)
 	total, keys := int(pair[0].(int64)), int(pair[1].(int64))
 	if keys != records+1 {
 		t.Fatalf("the server has %d keys, want %d", keys, records+1)
@@ -117,10 +117,10 @@ return {sum, redis.call('DBSIZE')}`, 0)
 	}
 }
 
-func BenchmarkReserveMint(b *testing.B) {
+func BenchmarkReserveAssign(b *testing.B) {
 	server := redistest.Start(b, redistest.Options{})
 	s := open(b, on(server))
-	if err := s.mint(b.Context(), 0); err != nil {
+	if err := s.assign(b.Context(), 0); err != nil {
 		b.Fatal(err)
 	}
 	for _, callers := range []int{1, 64} {
@@ -131,7 +131,7 @@ func BenchmarkReserveMint(b *testing.B) {
 			for caller := range callers {
 				group.Go(func() {
 					for n := caller; n < b.N; n += callers {
-						if err := s.mint(b.Context(), n); err != nil && !strings.Contains(err.Error(), "in state") {
+						if err := s.assign(b.Context(), n); err != nil && !strings.Contains(err.Error(), "in state") {
 							b.Error(err)
 							return
 						}

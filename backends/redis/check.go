@@ -21,7 +21,7 @@ const (
 )
 
 // Check returns a sentence for each setting of the server that may lose records, in a
-// fixed order. In a cluster it checks all primaries, and fails if one does not answer.
+// fixed order. In a cluster it checks all primaries, and fails if one does not respond.
 func (s *Store) Check(ctx context.Context) ([]string, error) {
 	var mu sync.Mutex
 	var all []string
@@ -48,7 +48,7 @@ func (s *Store) Check(ctx context.Context) ([]string, error) {
 	return all, nil
 }
 
-// appendfsync returns that setting, or "" if the server refuses CONFIG, as hosted
+// appendfsync returns that setting, or "" if the server rejects CONFIG, as hosted
 // servers often do.
 func appendfsync(ctx context.Context, server driver.Cmdable) string {
 	config, err := server.ConfigGet(ctx, "appendfsync").Result()
@@ -63,10 +63,10 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 	var risks []string
 	add := func(format string, args ...any) { risks = append(risks, fmt.Sprintf(format, args...)) }
 	if info["role"] == "slave" {
-		add("is a replica: it refuses keyed requests; give the primary's address, or the Sentinels' and the primary's name")
+		add("is a replica: it rejects idempotent requests; give the primary's address, or the Sentinels' and the primary's name")
 	}
 	if info["cluster_enabled"] == "1" && !s.opts.cluster() {
-		add("is a node of a Redis Cluster, but is configured as a single server: keyed requests fail if another node has the record")
+		add("is a node of a Redis Cluster, but is configured as a single server: idempotent requests fail if another node has the record")
 	}
 	if policy, ok := info["maxmemory_policy"]; ok && policy != "noeviction" {
 		when := "when its memory is full"
@@ -87,7 +87,7 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 	switch {
 	case err != nil || info["role"] == "slave":
 	case replicas < wait:
-		add("has %d replicas, and writes wait for %d: keyed requests are refused", replicas, wait)
+		add("has %d replicas, and writes wait for %d: idempotent requests are rejected", replicas, wait)
 	case replicas > wait && wait > 0:
 		add("has %d replicas, and writes wait for %d: a failover to another replica may lose idempotency records", replicas, wait)
 	case replicas > 0 && wait == 0 && !bounded:

@@ -51,7 +51,7 @@ func TestCheckNamesWhatPutsRecordsAtRisk(t *testing.T) {
 	opts.WaitReplicas = 1
 	want(open(t, opts))
 	opts.WaitReplicas = 2
-	want(open(t, opts), "1 replicas, and writes wait for 2: keyed requests are refused")
+	want(open(t, opts), "1 replicas, and writes wait for 2: idempotent requests are rejected")
 	set("min-replicas-to-write", "1")
 	want(s)
 	must(t, primary.Kill())

@@ -9,17 +9,17 @@
 //
 // # Records that Redis may lose
 //
-// If Redis loses a reservation, nothing happens: the mint that follows fails and the
-// request starts again. If it loses a record with a minted version, and the client
+// If Redis loses a reservation, nothing happens: the assignment that follows fails and the
+// request starts again. If it loses a record with an assigned version, and the client
 // repeats the request, the request takes effect twice. That can happen in four ways:
 //
 //   - Eviction. With any maxmemory-policy except noeviction, Redis drops records when
-//     memory runs out. With noeviction it refuses keyed requests instead.
+//     memory runs out. With noeviction it rejects idempotent requests instead.
 //   - Restart. Without appendonly, a restarted server has lost all records since its
 //     last snapshot. With appendonly and appendfsync everysec, Redis's default, a
 //     crash of the process loses nothing, and a crash of the machine up to two
 //     seconds. With appendfsync always, neither loses anything.
-//   - Failover. Replication is asynchronous: a primary confirms a mint before any
+//   - Failover. Replication is asynchronous: a primary confirms an assignment before any
 //     replica has it, and the replica that takes over may not have it. This is so with
 //     Sentinel, Cluster and hosted services.
 //   - Two primaries. A primary that is cut off from the others continues to confirm
@@ -28,9 +28,9 @@
 //
 // With min-replicas-to-write 1, a primary without replicas stops confirming after
 // min-replicas-max-lag. That limits the last case, but not the third.
-// Options.WaitReplicas limits both: Mint, and a Reserve that finds a minted version,
+// Options.WaitReplicas limits both: AssignVersion, and a Reserve that finds an assigned version,
 // succeed only when that many replicas have the record (WAIT). If it is the number of
-// all replicas, any of them can take over without a loss, and keyed requests fail while
+// all replicas, any of them can take over without a loss, and idempotent requests fail while
 // one is down. If it is lower, a replica without the record may take over. WAIT counts
 // replicas that have the record in memory, not on disk. It is not available with
 // Cluster, where each node has its own replicas; set min-replicas-to-write there.

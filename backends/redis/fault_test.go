@@ -24,7 +24,7 @@ func recovers(t *testing.T, s *Store, n int) {
 	t.Helper()
 	deadline := time.Now().Add(recoveryTimeout)
 	for {
-		err := s.mint(t.Context(), n)
+		err := s.assign(t.Context(), n)
 		if err == nil {
 			return
 		}
@@ -42,13 +42,13 @@ func TestServerRestarts(t *testing.T) {
 	opts := on(server)
 	opts.Timeout = recoveryTimeout
 	s := open(t, opts)
-	must(t, s.mint(t.Context(), 1))
+	must(t, s.assign(t.Context(), 1))
 	must(t, server.Kill())
 
 	var group sync.WaitGroup
 	for n := range 64 {
 		group.Go(func() {
-			if err := s.mint(t.Context(), 1000+n); err != nil {
+			if err := s.assign(t.Context(), 1000+n); err != nil {
 				t.Errorf("during the restart: %v", err)
 			}
 		})
@@ -63,7 +63,7 @@ func TestServerRestarts(t *testing.T) {
 	hasty := open(t, opts)
 	must(t, server.Kill())
 	refused(t, func() error {
-		err := hasty.mint(t.Context(), 2)
+		err := hasty.assign(t.Context(), 2)
 		if !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("got %v, want the reason", err)
 		}
@@ -92,7 +92,7 @@ func TestCallThatEndsWhileItWaitsHasTheReason(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	}()
-	if err := s.mint(ctx, 1); !errors.Is(err, context.Canceled) || !errors.Is(err, syscall.ECONNREFUSED) {
+	if err := s.assign(ctx, 1); !errors.Is(err, context.Canceled) || !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("got %v, want the context's error and the reason", err)
 	}
 	must(t, server.Restart())
@@ -103,7 +103,7 @@ func TestOpenNeedsNoServer(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{})
 	must(t, server.Stop())
 	s := open(t, on(server))
-	refused(t, func() error { return s.mint(t.Context(), 1) })
+	refused(t, func() error { return s.assign(t.Context(), 1) })
 	must(t, server.Restart())
 	recovers(t, s, 1)
 }
@@ -112,14 +112,14 @@ func TestPausedServerIsGivenUpInTime(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.mint(t.Context(), 1))
+	must(t, s.assign(t.Context(), 1))
 	must(t, server.Pause())
 
 	var group sync.WaitGroup
 	for n := range 16 {
 		group.Go(func() {
 			for i := range 3 {
-				refused(t, func() error { return s.mint(t.Context(), 100+16*i+n) })
+				refused(t, func() error { return s.assign(t.Context(), 100+16*i+n) })
 			}
 		})
 	}
@@ -128,7 +128,7 @@ func TestPausedServerIsGivenUpInTime(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 		defer cancel()
 		refused(t, func() error {
-			err := s.mint(ctx, 2)
+			err := s.assign(ctx, 2)
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("got %v, want the context's error", err)
 			}
@@ -146,11 +146,11 @@ func TestFullQueueRefusesAtOnce(t *testing.T) {
 	opts := on(server)
 	opts.MaxQueued = 4
 	s := open(t, opts)
-	must(t, s.mint(t.Context(), 1))
+	must(t, s.assign(t.Context(), 1))
 	must(t, server.Pause())
 	var group sync.WaitGroup
 	for n := range 64 {
-		group.Go(func() { refused(t, func() error { return s.mint(t.Context(), 100+n) }) })
+		group.Go(func() { refused(t, func() error { return s.assign(t.Context(), 100+n) }) })
 	}
 	group.Wait()
 	if stats := s.Stats(); stats.Overflows == 0 {
@@ -168,9 +168,9 @@ func TestForgottenScriptsAreSentAgain(t *testing.T) {
 	for n := range 3 {
 		_, err := server.Do(t.Context(), "SCRIPT", "FLUSH")
 		must(t, err)
-		must(t, s.mint(t.Context(), n))
-		must(t, s.Complete(t.Context(), keyedRequest(n), head(n), coord.Quorum))
-		must(t, s.Release(t.Context(), keyedRequest(n), attempt(n)))
+		must(t, s.assign(t.Context(), n))
+		must(t, s.Complete(t.Context(), idempotentRequest(n), head(n), coord.Quorum))
+		must(t, s.Release(t.Context(), idempotentRequest(n), attempt(n)))
 	}
 	if retries := s.Stats().Retries; retries != 0 {
 		t.Errorf("%d retries were spent on it, want none", retries)
@@ -181,16 +181,16 @@ func TestServerThatRefusesWrites(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))
-	must(t, s.mint(t.Context(), 1))
-	for _, refusal := range []struct{ name, set, to, back string }{
+	must(t, s.assign(t.Context(), 1))
+	for _, rejection := range []struct{ name, set, to, back string }{
 		{"no memory is left", "maxmemory", "1", "0"},
 		{"too few replicas", "min-replicas-to-write", "1", "0"},
 	} {
-		_, err := server.Do(t.Context(), "CONFIG", "SET", refusal.set, refusal.to)
+		_, err := server.Do(t.Context(), "CONFIG", "SET", rejection.set, rejection.to)
 		must(t, err)
-		t.Log(refusal.name)
+		t.Log(rejection.name)
 		refused(t, func() error { _, err := s.reserve(t.Context(), 2); return err })
-		_, err = server.Do(t.Context(), "CONFIG", "SET", refusal.set, refusal.back)
+		_, err = server.Do(t.Context(), "CONFIG", "SET", rejection.set, rejection.back)
 		must(t, err)
 		recovers(t, s, 2)
 	}
@@ -201,22 +201,22 @@ func TestReplicaIsUnavailable(t *testing.T) {
 	primary := redistest.Start(t, redistest.Options{})
 	replica := redistest.Start(t, redistest.Options{ReplicaOf: primary})
 	s := open(t, on(replica))
-	refused(t, func() error { return s.mint(t.Context(), 1) })
+	refused(t, func() error { return s.assign(t.Context(), 1) })
 	_, err := replica.Do(t.Context(), "REPLICAOF", "NO", "ONE")
 	must(t, err)
 	recovers(t, s, 1)
 }
 
-// A minted version that the replica does not have is confirmed neither by Mint nor by a
+// An assigned version that the replica does not have is confirmed neither by AssignVersion nor by a
 // Reserve that finds it.
-func TestMintWaitsForReplicas(t *testing.T) {
+func TestAssignVersionWaitsForReplicas(t *testing.T) {
 	t.Parallel()
 	primary := redistest.Start(t, redistest.Options{})
 	replica := redistest.Start(t, redistest.Options{ReplicaOf: primary})
 	opts := on(primary)
 	opts.WaitReplicas = 1
 	s := open(t, opts)
-	must(t, s.mint(t.Context(), 1))
+	must(t, s.assign(t.Context(), 1))
 	reserved, err := s.reserve(t.Context(), 2)
 	must(t, err)
 	if reserved.Attempt != attempt(2) {
@@ -225,18 +225,18 @@ func TestMintWaitsForReplicas(t *testing.T) {
 
 	must(t, replica.Pause())
 	refused(t, func() error {
-		_, err := s.AssignVersion(t.Context(), keyedRequest(2), attempt(2), head(2), nil)
+		_, err := s.AssignVersion(t.Context(), idempotentRequest(2), attempt(2), head(2), nil)
 		if !errors.Is(err, errReplicas) {
 			t.Errorf("mint: %v, want too few replicas", err)
 		}
 		return err
 	})
 	refused(t, func() error {
-		_, err := s.Reserve(t.Context(), keyedRequest(2), fingerprint(2), attempt(3), time.Minute)
+		_, err := s.Reserve(t.Context(), idempotentRequest(2), fingerprint(2), attempt(3), time.Minute)
 		return err
 	})
 	must(t, replica.Resume())
-	record, err := s.AssignVersion(t.Context(), keyedRequest(2), attempt(2), head(2), nil)
+	record, err := s.AssignVersion(t.Context(), idempotentRequest(2), attempt(2), head(2), nil)
 	if must(t, err); record.State != coord.RecordAssigned {
 		t.Errorf("the record is in state %d, want minted", record.State)
 	}
@@ -246,7 +246,7 @@ func TestMintWaitsForReplicas(t *testing.T) {
 	opts = s.opts
 	opts.Addresses, opts.WaitReplicas = []string{replica.Addr()}, 0
 	after := open(t, opts)
-	record, err = after.Reserve(t.Context(), keyedRequest(2), fingerprint(2), attempt(4), time.Minute)
+	record, err = after.Reserve(t.Context(), idempotentRequest(2), fingerprint(2), attempt(4), time.Minute)
 	if must(t, err); record.State != coord.RecordAssigned || record.Attempt != attempt(2) {
 		t.Errorf("after the failover the record is in state %d of attempt %x", record.State, record.Attempt)
 	}
@@ -260,24 +260,24 @@ func TestSentinelFailover(t *testing.T) {
 	opts := on(sentinel)
 	opts.MasterName, opts.WaitReplicas = "records", 1
 	s := open(t, opts)
-	must(t, s.mint(t.Context(), 1))
+	must(t, s.assign(t.Context(), 1))
 	// The Sentinel learns the replica from the primary when it polls it next.
 	known := ""
 	for deadline := time.Now().Add(30 * time.Second); !strings.Contains(known, "slaves=1"); {
 		if time.Now().After(deadline) {
 			t.Fatalf("the Sentinel does not learn of the replica: %s", known)
 		}
-		answer, err := sentinel.Do(t.Context(), "INFO", "sentinel")
+		response, err := sentinel.Do(t.Context(), "INFO", "sentinel")
 		must(t, err)
-		known = fmt.Sprint(answer)
+		known = fmt.Sprint(response)
 		time.Sleep(50 * time.Millisecond)
 	}
 	must(t, primary.Kill())
-	refused(t, func() error { return s.mint(t.Context(), 2) })
+	refused(t, func() error { return s.assign(t.Context(), 2) })
 	deadline := time.Now().Add(15 * time.Second)
 	for {
-		// The new primary has no replica to wait for: too few replicas is its answer.
-		if err := s.mint(t.Context(), 3); errors.Is(err, errReplicas) {
+		// The new primary has no replica to wait for: too few replicas is its response.
+		if err := s.assign(t.Context(), 3); errors.Is(err, errReplicas) {
 			break
 		} else if time.Now().After(deadline) {
 			t.Fatalf("the new primary is not found: %v", err)
@@ -290,7 +290,7 @@ func TestSentinelFailover(t *testing.T) {
 func TestClusterNodeDown(t *testing.T) {
 	t.Parallel()
 	servers := redistest.StartCluster(t, 2)
-	// By default the whole cluster refuses commands while some slots are unavailable.
+	// By default the whole cluster rejects commands while some slots are unavailable.
 	for _, server := range servers {
 		_, err := server.Do(t.Context(), "CONFIG", "SET", "cluster-require-full-coverage", "no")
 		must(t, err)
@@ -298,8 +298,8 @@ func TestClusterNodeDown(t *testing.T) {
 	s := open(t, Options{Addresses: []string{servers[0].Addr()}, Cluster: true})
 	var first, second []int // records by node
 	for n := range 40 {
-		must(t, s.mint(t.Context(), n))
-		key := keyedRequest(n)
+		must(t, s.assign(t.Context(), n))
+		key := idempotentRequest(n)
 		if slot(redisKey(s.opts.KeyPrefix, &key)) < slots/2 {
 			first = append(first, n)
 		} else {
@@ -340,17 +340,17 @@ func TestClusterSlotsMove(t *testing.T) {
 	t.Parallel()
 	servers := redistest.StartCluster(t, 2)
 	s := open(t, Options{Addresses: []string{servers[0].Addr(), servers[1].Addr()}})
-	must(t, s.mint(t.Context(), 1))
-	key := keyedRequest(1)
+	must(t, s.assign(t.Context(), 1))
+	key := idempotentRequest(1)
 	name := redisKey(s.opts.KeyPrefix, &key)
 	from, to := servers[0], servers[1]
 	if slot(name) >= slots/2 {
 		from, to = to, from
 	}
 	id := func(server *redistest.Server) any {
-		answer, err := server.Do(t.Context(), "CLUSTER", "MYID")
+		response, err := server.Do(t.Context(), "CLUSTER", "MYID")
 		must(t, err)
-		return answer
+		return response
 	}
 	fromID, toID := id(from), id(to)
 	do := func(server *redistest.Server, args ...any) {
@@ -360,7 +360,7 @@ func TestClusterSlotsMove(t *testing.T) {
 	}
 	find := func(when string) {
 		t.Helper()
-		record, err := s.Reserve(t.Context(), keyedRequest(1), fingerprint(9), attempt(9), time.Minute)
+		record, err := s.Reserve(t.Context(), idempotentRequest(1), fingerprint(9), attempt(9), time.Minute)
 		if must(t, err); record.State != coord.RecordAssigned {
 			t.Errorf("%s the record is in state %d, want minted", when, record.State)
 		}
@@ -385,7 +385,7 @@ func TestPasswordIsInNoError(t *testing.T) {
 		opts := on(server)
 		opts.Password, opts.SentinelPassword = secret, secret
 		s := open(t, opts)
-		err := s.mint(t.Context(), 1)
+		err := s.assign(t.Context(), 1)
 		if (err == nil) != (given == password) {
 			t.Errorf("with the password %q: %v", given, err)
 		}
@@ -396,7 +396,7 @@ func TestPasswordIsInNoError(t *testing.T) {
 	}
 	must(t, server.Kill())
 	s := open(t, Options{Addresses: []string{server.Addr()}, Password: NewSecret(password)})
-	texts = append(texts, fmt.Sprint(s.mint(t.Context(), 1), s.Ping(t.Context())))
+	texts = append(texts, fmt.Sprint(s.assign(t.Context(), 1), s.Ping(t.Context())))
 	for _, text := range texts {
 		for _, secret := range []string{password, wrong} {
 			if strings.Contains(text, secret) {

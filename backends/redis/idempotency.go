@@ -23,16 +23,16 @@ func (s *Store) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coo
 }
 
 // AssignVersion implements coord.Idempotency.
-func (s *Store) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
-	minted, err := idempotency.EncodeMinted(&version, answer)
+func (s *Store) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	assigned, err := idempotency.EncodeAssigned(&version, response)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	reply, err := s.do(ctx, mintScript, &key, attempt[:], minted, s.waits(), milliseconds(s.opts.TTL))
+	reply, err := s.do(ctx, assignScript, &key, attempt[:], assigned, s.waits(), milliseconds(s.opts.TTL))
 	if err != nil || reply == int64(0) {
 		return coord.IdempotencyRecord{}, err
 	}
-	return s.decode(mintScript, reply)
+	return s.decode(assignScript, reply)
 }
 
 // Complete implements coord.Idempotency.
@@ -40,7 +40,7 @@ func (s *Store) Complete(ctx context.Context, key coord.IdempotentRequest, versi
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
-	_, err := s.do(ctx, completeScript, &key, versionPrefix(&version), []byte{idempotency.StageMinted + byte(level)})
+	_, err := s.do(ctx, completeScript, &key, versionPrefix(&version), []byte{idempotency.StageAssigned + byte(level)})
 	return err
 }
 
@@ -59,7 +59,7 @@ func (s *Store) Retract(ctx context.Context, key coord.IdempotentRequest, attemp
 func (s *Store) decode(script *script, reply any) (coord.IdempotencyRecord, error) {
 	value, ok := reply.(string)
 	if !ok {
-		return coord.IdempotencyRecord{}, s.unavailable(script.name+" idempotency record", fmt.Errorf("the answer is %T, want a record", reply))
+		return coord.IdempotencyRecord{}, s.unavailable(script.name+" idempotency record", fmt.Errorf("the response is %T, want a record", reply))
 	}
 	record, err := idempotency.Decode([]byte(value))
 	if err != nil {
@@ -68,13 +68,13 @@ func (s *Store) decode(script *script, reply any) (coord.IdempotencyRecord, erro
 	return record, nil
 }
 
-// isMinted reports whether an answer is a record with a minted version.
-func isMinted(reply any) bool {
+// isAssigned reports whether a response is a record with an assigned version.
+func isAssigned(reply any) bool {
 	value, ok := reply.(string)
-	return ok && len(value) > 1 && value[1] >= idempotency.StageMinted
+	return ok && len(value) > 1 && value[1] >= idempotency.StageAssigned
 }
 
-// milliseconds rounds up to at least 1, because Redis refuses an expiry of 0.
+// milliseconds rounds up to at least 1, because Redis rejects an expiry of 0.
 func milliseconds(d time.Duration) int64 {
 	return max(int64((d+time.Millisecond-1)/time.Millisecond), 1)
 }

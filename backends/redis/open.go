@@ -54,7 +54,7 @@ type Options struct {
 	TTL time.Duration
 	// KeyPrefix is the beginning of all Redis keys. Default "pairdb:idempotency:".
 	KeyPrefix string
-	// WaitReplicas is the number of replicas that must have a minted version before it
+	// WaitReplicas is the number of replicas that must have an assigned version before it
 	// is confirmed. Default 0. Not available with Cluster. See the package comment.
 	WaitReplicas int
 
@@ -134,8 +134,7 @@ var _ coord.Idempotency = (*Store)(nil)
 // error. The errors that the driver returns say the same.
 var quiet = sync.OnceFunc(logging.Disable)
 
-// Open returns a store. It does not wait for the server: calls fail until the server
-// answers.
+// Open returns a store. It does not wait for the server: calls fail until the server responds.
 func Open(opts Options) (*Store, error) {
 	opts.setDefaults()
 	if err := opts.check(); err != nil {
@@ -193,7 +192,7 @@ func newClient(o *Options) driver.UniversalClient {
 	return driver.NewClient(shared.Simple())
 }
 
-// Ping implements coord.Idempotency. In a cluster every primary must answer.
+// Ping implements coord.Idempotency. In a cluster every primary must respond.
 func (s *Store) Ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Timeout)
 	defer cancel()
@@ -222,7 +221,7 @@ func (s *Store) unavailable(what string, err error) error {
 }
 
 // Close implements coord.Idempotency. It finishes waiting calls, for at most Timeout,
-// and refuses new ones. Further calls of Close do nothing.
+// and rejects new ones. Further calls of Close do nothing.
 func (s *Store) Close() error {
 	s.closeOnce.Do(func() {
 		s.mu.Lock()

@@ -47,7 +47,7 @@ func must(t testing.TB, err error) {
 func attempt(n int) coord.AttemptID       { return coord.AttemptID{byte(n), byte(n >> 8), 1} }
 func fingerprint(n int) coord.Fingerprint { return coord.Fingerprint{byte(n), byte(n >> 8), 2} }
 
-func keyedRequest(n int) coord.IdempotentRequest {
+func idempotentRequest(n int) coord.IdempotentRequest {
 	return coord.IdempotentRequest{Tenant: "default", Key: fmt.Sprintf("cart-%06d", n), IdempotencyKey: fmt.Sprintf("b3c1f0aa-%d", n)}
 }
 
@@ -58,15 +58,15 @@ func head(n int) coord.Head {
 }
 
 func (s *Store) reserve(ctx context.Context, n int) (coord.IdempotencyRecord, error) {
-	return s.Reserve(ctx, keyedRequest(n), fingerprint(n), attempt(n), time.Minute)
+	return s.Reserve(ctx, idempotentRequest(n), fingerprint(n), attempt(n), time.Minute)
 }
 
-// mint reserves and mints record n.
-func (s *Store) mint(ctx context.Context, n int) error {
+// assign reserves and assigns record n.
+func (s *Store) assign(ctx context.Context, n int) error {
 	if _, err := s.reserve(ctx, n); err != nil {
 		return err
 	}
-	record, err := s.AssignVersion(ctx, keyedRequest(n), attempt(n), head(n), nil)
+	record, err := s.AssignVersion(ctx, idempotentRequest(n), attempt(n), head(n), nil)
 	if err == nil && (record.State != coord.RecordAssigned || record.Attempt != attempt(n)) {
 		err = fmt.Errorf("record %d is in state %d of attempt %x", n, record.State, record.Attempt)
 	}
@@ -124,14 +124,14 @@ func TestTLSPasswordAndDatabase(t *testing.T) {
 	opts := on(server)
 	opts.TLS, opts.Password, opts.DB = server.ClientTLS(), NewSecret("open sesame"), 3
 	s := open(t, opts)
-	must(t, s.mint(t.Context(), 1))
+	must(t, s.assign(t.Context(), 1))
 	must(t, s.Ping(t.Context()))
-	answer, err := server.Do(t.Context(), "INFO", "keyspace")
-	if must(t, err); !strings.Contains(answer.(string), "db3:keys=1") {
-		t.Errorf("the record is not in database 3: %q", answer)
+	response, err := server.Do(t.Context(), "INFO", "keyspace")
+	if must(t, err); !strings.Contains(response.(string), "db3:keys=1") {
+		t.Errorf("the record is not in database 3: %q", response)
 	}
 	opts.TLS = nil
-	refused(t, func() error { return open(t, opts).mint(t.Context(), 2) })
+	refused(t, func() error { return open(t, opts).assign(t.Context(), 2) })
 }
 
 func TestConformanceInACluster(t *testing.T) {
@@ -169,17 +169,17 @@ func TestOpenReportsEveryFault(t *testing.T) {
 
 func TestInvalidArgumentsAreRefused(t *testing.T) {
 	s := open(t, Options{Addresses: []string{"127.0.0.1:1"}})
-	if _, err := s.AssignVersion(t.Context(), keyedRequest(1), attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+	if _, err := s.AssignVersion(t.Context(), idempotentRequest(1), attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("mint of no version: %v", err)
 	}
-	if err := s.Complete(t.Context(), keyedRequest(1), head(1), coord.LevelDefault); !errors.Is(err, coord.ErrInvalidRequest) {
+	if err := s.Complete(t.Context(), idempotentRequest(1), head(1), coord.LevelDefault); !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("complete without a level: %v", err)
 	}
 }
 
 func TestClosedStoreRefuses(t *testing.T) {
 	s := open(t, on(redistest.Start(t, redistest.Options{})))
-	must(t, s.mint(t.Context(), 1))
+	must(t, s.assign(t.Context(), 1))
 	must(t, s.Close())
 	if _, err := s.reserve(t.Context(), 2); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Errorf("after Close: %v", err)

@@ -11,7 +11,7 @@ type script struct {
 	name    string // what it does with a record, for errors
 	source  any    // a string
 	digest  any    // a string
-	decides bool   // the caller acts on a minted version in the answer
+	decides bool   // the caller acts on an assigned version in the response
 }
 
 func newScript(name, source string, decides bool) *script {
@@ -22,8 +22,8 @@ func newScript(name, source string, decides bool) *script {
 // Positions in a record count from 1 in Lua: 1 format, 2 stage, 3 to 18
 // fingerprint, 19 to 34 attempt, 35 the head's format, 36 its flags.
 //
-// ARGV[3] of reserve and mint is "1" if the store waits for replicas. The script then
-// writes a minted record that it finds again, unchanged. The WAIT that follows on the
+// ARGV[3] of reserveScript and assignScript is "1" if the store waits for replicas. The script then
+// writes an assigned record that it finds again, unchanged. The WAIT that follows on the
 // connection covers only writes of that connection, and the replicas may not have the
 // record yet.
 var (
@@ -37,9 +37,9 @@ redis.call('SETRANGE', KEYS[1], 1, string.sub(v, 2, 2))
 end
 return v`, true)
 
-	// mintScript: ARGV attempt, head and answer, wait, TTL in ms. It returns the current record, or
-	// 0 if there is none.
-	mintScript = newScript("mint", `
+	// assignScript: ARGV attempt, head and response, wait, TTL in ms. It returns the current
+	// record, or 0 if there is none.
+	assignScript = newScript("assign version in", `
 local v = redis.call('GET', KEYS[1])
 if not v then return 0 end
 if string.byte(v, 1) ~= 1 then return v end

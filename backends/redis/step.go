@@ -17,26 +17,26 @@ import (
 
 const (
 	// singleSenders is the number of pipelines to one server that may be in flight:
-	// one is sent while the other's answers arrive.
+	// one is sent while the other's responses arrive.
 	singleSenders = 2
 	// clusterQueues is the number of queues with a cluster. Each is for a range of hash
-	// slots and has one pipeline in flight, so that a node that does not answer delays
+	// slots and has one pipeline in flight, so that a node that does not respond delays
 	// few steps for other nodes.
 	clusterQueues = 16
 	// maxBatch bounds the steps in a pipeline.
 	maxBatch = 256
-	// dialPause is the pause between attempts to connect.
+	// dialPause is the delay between attempts to connect.
 	dialPause = 20 * time.Millisecond
-	// answerMargin is how long before its end a call stops waiting for the server, so
+	// responseMargin is how long before its end a call stops waiting for the server, so
 	// that its caller learns the reason. It has room for the attempts of the client.
-	answerMargin = 200 * time.Millisecond
+	responseMargin = 200 * time.Millisecond
 )
 
 var (
 	errClosed       = errors.New("the store is closed")
 	errTooManySteps = errors.New("too many steps are waiting")
-	errTimeout      = errors.New("no answer in time")
-	errReplicas     = errors.New("the version is minted, but too few replicas have it")
+	errTimeout      = errors.New("timed out waiting for a response")
+	errReplicas     = errors.New("the version is assigned, but too few replicas have it")
 )
 
 // step is a script that runs for one call. Its caller may read reply and err when
@@ -55,7 +55,7 @@ type step struct {
 	cmd   *driver.Cmd
 }
 
-// do runs a script for a record and returns the server's answer.
+// do runs a script for a record and returns the server's response.
 func (s *Store) do(ctx context.Context, script *script, key *coord.IdempotentRequest, args ...any) (any, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.opts.Timeout, errTimeout)
 	defer cancel()
@@ -128,7 +128,7 @@ func (s *Store) send(queue chan *step) {
 	}
 }
 
-// sendBatch sends steps until each has an answer or has failed. It skips those whose
+// sendBatch sends steps until each has a response or has failed. It skips those whose
 // callers have given up.
 func (s *Store) sendBatch(batch []*step) {
 	var latest time.Time
@@ -155,8 +155,8 @@ func (s *Store) sendBatch(batch []*step) {
 	}
 }
 
-// settle finishes the steps that have an answer or have failed for good. It returns
-// those to send again, and reports whether to pause before.
+// settle finishes the steps that have a response or have failed for good. It returns
+// those to send again, and reports whether to back off first.
 func (s *Store) settle(steps []*step) (again []*step, pause bool) {
 	again = steps[:0]
 	for _, st := range steps {
@@ -167,7 +167,7 @@ func (s *Store) settle(steps []*step) (again []*step, pause bool) {
 			again = append(again, st)
 			continue
 		case isAbsent(st.err):
-			if st.timeLeft() > answerMargin {
+			if st.timeLeft() > responseMargin {
 				st.absent.Store(new(st.err))
 				again = append(again, st)
 				pause = true
@@ -190,14 +190,14 @@ func (st *step) timeLeft() time.Duration {
 	return time.Until(deadline)
 }
 
-// retryDelay returns the pause after an attempt: about 10 ms, doubled with each attempt
+// retryDelay returns the backoff after an attempt: about 10 ms, doubled with each attempt
 // up to 40 ms.
 func retryDelay(attempt int) time.Duration {
 	d := backoff.Delay(attempt, 10*time.Millisecond, 40*time.Millisecond)
 	return d/2 + rand.N(d)
 }
 
-// roundTrip sends steps in one pipeline and stores their answers.
+// roundTrip sends steps in one pipeline and stores their responses.
 func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	s.count.roundTrips.Add(1)
 	pipe := s.client.Pipeline()
@@ -217,13 +217,13 @@ func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	_, _ = pipe.Exec(ctx) // each command has its own error
 	for _, st := range steps {
 		st.reply, st.err = st.cmd.Result()
-		if wait != nil && st.err == nil && isMinted(st.reply) {
+		if wait != nil && st.err == nil && isAssigned(st.reply) {
 			st.err = s.replicated(wait)
 		}
 	}
 }
 
-// replicaTimeout returns how long to wait for replicas, so that the answer still
+// replicaTimeout returns how long to wait for replicas, so that the response still
 // arrives before the steps end.
 func (s *Store) replicaTimeout(ctx context.Context) time.Duration {
 	left := min(s.opts.Timeout, s.opts.ReadTimeout)
@@ -262,8 +262,8 @@ func retryable(err error) bool {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return false
 	}
-	var answer driver.Error
-	if !errors.As(err, &answer) {
+	var response driver.Error
+	if !errors.As(err, &response) {
 		return true // the connection broke, or could not be made
 	}
 	for _, prefix := range []string{"LOADING", "READONLY", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "max number of clients"} {

@@ -210,7 +210,7 @@ func (s *Server) config() string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// await waits until the server answers PING and, if it is a replica, receives changes
+// await waits until the server responds PING and, if it is a replica, receives changes
 // from its primary.
 func (s *Server) await(p *process) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -274,7 +274,7 @@ func (s *Server) replicationOffset(ctx context.Context, name string) (int64, err
 	return 0, fmt.Errorf("INFO has no %s", name)
 }
 
-// Do sends a command on a new connection and returns the answer with the types of
+// Do sends a command on a new connection and returns the response with the types of
 // go-redis.
 func (s *Server) Do(ctx context.Context, args ...any) (any, error) {
 	fail := func(err error) (any, error) { return nil, fmt.Errorf("%v on %s: %w", args[0], s.Addr(), err) }
@@ -334,7 +334,7 @@ func (s *Server) end(signals ...syscall.Signal) error {
 	}
 }
 
-// Pause suspends the server (SIGSTOP). It keeps its connections, but does not answer
+// Pause suspends the server (SIGSTOP). It keeps its connections, but does not respond
 // until Resume.
 func (s *Server) Pause() error { return s.send(syscall.SIGSTOP) }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // StartSentinel starts a Sentinel that ends with the test. It monitors primary under a
-// name, decides alone, and treats a primary as down after a second without an answer.
+// name, decides alone, and treats a primary as down after a second without a response.
 func StartSentinel(t testing.TB, name string, primary *Server) *Server {
 	t.Helper()
 	dir := t.TempDir()

@@ -14,8 +14,7 @@ func failed(ctx context.Context, doing string, err error) error {
 	return sqlstore.Failed(ctx, doing, err, isRejected)
 }
 
-// isRejected reports whether SQLite will answer the same statement with the same
-// error however often it is repeated.
+// isRejected reports whether SQLite would reject every retry of the statement with the same error.
 func isRejected(err error) bool {
 	switch resultCode(err) {
 	case sqlite3.SQLITE_ERROR, sqlite3.SQLITE_CONSTRAINT, sqlite3.SQLITE_MISMATCH, sqlite3.SQLITE_TOOBIG,

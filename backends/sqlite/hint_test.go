@@ -40,9 +40,9 @@ func hintGroup(node string, group, n int, value []byte) []coord.Hint {
 	return hints
 }
 
-// TestLedgerMatchesHints compares the counts in the table of debts with the hints after
+// TestBacklogsMatchHints compares the counts in the table of debts with the hints after
 // each change.
-func TestLedgerMatchesHints(t *testing.T) {
+func TestBacklogsMatchHints(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db"), MaxHints: 700})
 	ctx := t.Context()
 	for round := range 12 {
@@ -85,8 +85,8 @@ func TestHintsThatAreRefused(t *testing.T) {
 	if err := s.MarkDirty(t.Context(), "n1", []uint16{1, 1 << coord.RangeBits}); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
 		t.Errorf("a range that does not exist: got %v, want a plain error", err)
 	}
-	if debts, err := s.Backlogs(t.Context()); len(debts) != 0 || err != nil {
-		t.Errorf("after what was refused: %+v, %v", debts, err)
+	if backlogs, err := s.Backlogs(t.Context()); len(backlogs) != 0 || err != nil {
+		t.Errorf("after what was refused: %+v, %v", backlogs, err)
 	}
 }
 

@@ -66,7 +66,7 @@ func rewriteLeases(path string, change func(leases map[string]lease, now time.Ti
 	if err != nil {
 		return err
 	}
-	// After a power cut the file may hold anything. Then nobody owns a lease.
+	// After a power cut the file may hold anything. Then no lease has a holder.
 	leases := map[string]lease{}
 	if err := json.Unmarshal(text, &leases); err != nil || leases == nil {
 		leases = map[string]lease{}

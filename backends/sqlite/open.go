@@ -21,7 +21,7 @@ const defaultBusyTimeout = 5 * time.Second
 
 // Options say where the metadata is and how it is used.
 type Options struct {
-	// Path is that of the database file. Open creates the file and missing
+	// Path names the database file. Open creates the file and missing
 	// directories.
 	Path string
 	// BusyTimeout is how long a call waits while other processes write, if its
@@ -189,7 +189,7 @@ func (s *Store) setUp(ctx context.Context) (err error) {
 	return s.createTables(ctx)
 }
 
-// Close refuses new calls and lets those in flight finish. Node ids stay held
+// Close rejects new calls and lets those in flight finish. Node ids stay held
 // until they are released or the process ends.
 func (s *Store) Close() error {
 	s.closed.Store(true)

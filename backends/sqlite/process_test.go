@@ -105,9 +105,9 @@ func TestKilledHolderFreesItsID(t *testing.T) {
 		t.Fatalf("the holder's incarnation is %d, %v; want 1", incarnation, err)
 	}
 
-	refusal := conformance.WantTaken(t, s, "c1")
-	if name := "process " + strconv.Itoa(holder.Process.Pid); !strings.Contains(refusal, name) {
-		t.Errorf("%q does not name %s", refusal, name)
+	rejection := conformance.WantTaken(t, s, "c1")
+	if name := "process " + strconv.Itoa(holder.Process.Pid); !strings.Contains(rejection, name) {
+		t.Errorf("%q does not name %s", rejection, name)
 	}
 	var group sync.WaitGroup
 	group.Go(func() {

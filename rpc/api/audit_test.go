@@ -102,9 +102,9 @@ func TestAudit(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	told := len(got)
+	reported := len(got)
 	got = slices.DeleteFunc(got, func(line string) bool { return line == "root k ImportVersions shop ok" })
-	if n := told - len(got); n < 1 || n > 2*importsASecond {
+	if n := reported - len(got); n < 1 || n > 2*importsASecond {
 		t.Errorf("%d of %d imports are recorded, want %d a second", n, imports, importsASecond)
 	}
 	const forbidden = 20 * forbiddenASecond
@@ -118,18 +118,18 @@ func TestAudit(t *testing.T) {
 	if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
 		t.Fatalf("recorded\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-	refusals := got[len(want):]
-	for _, line := range refusals {
+	rejections := got[len(want):]
+	for _, line := range rejections {
 		if line != "joe k DeleteTenant shop FORBIDDEN" {
 			t.Errorf("recorded %q", line)
 		}
 	}
-	if n := len(refusals); n < forbiddenASecond || n == forbidden {
+	if n := len(rejections); n < forbiddenASecond || n == forbidden {
 		t.Errorf("%d refusals are recorded, want %d a second", n, forbiddenASecond)
 	}
 }
 
-// RPCs with a stream of answers are reported like others.
+// RPCs with a stream of responses are reported like others.
 func TestStreamsOfAnswersAreToldOf(t *testing.T) {
 	var mu sync.Mutex
 	var audited, observed []string
@@ -194,7 +194,7 @@ func TestStreamsOfAnswersAreToldOf(t *testing.T) {
 	}
 }
 
-// A stream of answers ends when the caller's token expires.
+// A stream of responses ends when the caller's token expires.
 func TestScanEndsWithItsToken(t *testing.T) {
 	engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
 		time.Sleep(10 * time.Millisecond)

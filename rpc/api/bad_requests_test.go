@@ -20,7 +20,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
 
-// badRequest is a request that must be refused, and the reason. It must not reach the
+// badRequest is a request that must be rejected, and the reason. It must not reach the
 // engine.
 type badRequest struct {
 	name   string
@@ -350,7 +350,7 @@ func deliver(ctx context.Context, conn *grpc.ClientConn, method string, send any
 			return nil, err
 		}
 		answer := new(coordinatorpb.PipelineResponse)
-		_ = stream.SendMsg(send) // what went wrong shows in the answer
+		_ = stream.SendMsg(send) // what went wrong shows in the response
 		_ = stream.CloseSend()
 		if err := stream.RecvMsg(answer); err != nil {
 			return nil, err
@@ -372,14 +372,14 @@ func deliver(ctx context.Context, conn *grpc.ClientConn, method string, send any
 	return nil, conn.Invoke(ctx, full, send, new(coordinatorpb.GetStatusRequest), force)
 }
 
-// refuseToken is what an engine does with a resume token that it has not made. The gate does not
+// rejectToken is what an engine does with a resume token that it has not made. The gate does not
 // know what they contain.
-func refuseToken(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error {
+func rejectToken(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error {
 	return fmt.Errorf("%w: resume token", coord.ErrInvalidRequest)
 }
 
 func TestBadRequests(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{watch: refuseToken}})
+	_, conn := start(t, entry.Options{Engine: &script{watch: rejectToken}})
 	ctx := testContext(t)
 	all := badRequests()
 	for _, b := range all {

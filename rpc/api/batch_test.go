@@ -125,7 +125,7 @@ func TestInvalidBatches(t *testing.T) {
 	}
 }
 
-// The answer to a batch read is limited in size, and so are the values that are held for
+// The response to a batch read is limited in size, and so are the values that are held for
 // it.
 func TestBatchReadOfLargeValues(t *testing.T) {
 	value := bytes.Repeat([]byte("v"), 3<<20)

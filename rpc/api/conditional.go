@@ -30,7 +30,7 @@ func conditionOf(c *coordinatorpb.Condition) entry.Condition {
 	return entry.Condition{Kind: entry.ConditionUnknown}
 }
 
-// version is space for the text of a version, which almost every answer contains.
+// version is space for the text of a version, which almost every response contains.
 type version [64]byte
 
 // set returns the text of c. It is valid until the next set.

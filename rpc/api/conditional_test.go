@@ -12,12 +12,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// editing returns an engine that keeps keys and leases in memory and counts changes.
-func editing() *script {
+// updating returns an engine that keeps keys and leases in memory and counts changes.
+func updating() *script {
 	var mu sync.Mutex
 	states := map[string]coord.State{}
 	changes := int64(0)
-	return &script{edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
+	return &script{update: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		key := r.Tenant + "/" + r.Key
@@ -56,7 +56,7 @@ func currentIn(t *testing.T, err error) *coordinatorpb.CurrentValue {
 }
 
 func TestConditionalWrites(t *testing.T) {
-	client, ctx := startClient(t, editing()), testContext(t)
+	client, ctx := startClient(t, updating()), testContext(t)
 	write := &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: []byte("one"), Condition: ifAbsent()}
 	first, err := client.WriteKeyValue(ctx, write)
 	if err != nil || first.Version == "" || first.Consistency != "quorum" || first.ReplicaCount != 2 {
@@ -84,17 +84,17 @@ func TestConditionalWrites(t *testing.T) {
 	}
 }
 
-// Batches and the pipeline give the same answers as single RPCs.
+// Batches and the pipeline give the same responses as single RPCs.
 func TestConditionsOfBatchesAndPipelines(t *testing.T) {
-	client, ctx := startClient(t, editing()), testContext(t)
+	client, ctx := startClient(t, updating()), testContext(t)
 	batch, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{
 		{Key: "k", Value: []byte("5"), Condition: ifAbsent()}, {Key: "other", Delete: true, Condition: ifVersion("1-1")},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	created, refused := batch.Results[0], batch.Results[1].Status
-	if created.Response.GetVersion() == "" || refused.GetReason() != "CONDITION_NOT_MET" || !refused.GetCurrent().GetAbsent() {
+	created, rejected := batch.Results[0], batch.Results[1].Status
+	if created.Response.GetVersion() == "" || rejected.GetReason() != "CONDITION_NOT_MET" || !rejected.GetCurrent().GetAbsent() {
 		t.Fatalf("%v", batch)
 	}
 	stream, err := client.Pipeline(ctx)
@@ -132,7 +132,7 @@ func TestConditionsOfBatchesAndPipelines(t *testing.T) {
 // The errors of a batch stay below the size that gRPC clients accept by default.
 func TestLargeRefusalsOfABatch(t *testing.T) {
 	full := coord.State{Exists: true, Value: make([]byte, 4<<10), Change: coord.ChangeID{Timestamp: 1}}
-	client := startClient(t, &script{edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
+	client := startClient(t, &script{update: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
 		_, answer := r.Update(full, time.Now())
 		return coord.UpdateResult{Response: answer}, nil
 	}})
@@ -150,7 +150,7 @@ func TestLargeRefusalsOfABatch(t *testing.T) {
 }
 
 func TestIncrementKeyValue(t *testing.T) {
-	client, ctx := startClient(t, editing()), testContext(t)
+	client, ctx := startClient(t, updating()), testContext(t)
 	r := &coordinatorpb.IncrementKeyValueRequest{TenantId: "t", Key: "stock", Delta: -2, Initial: 3, Min: new(int64(0))}
 	if a, err := client.IncrementKeyValue(ctx, r); err != nil || a.Value != 1 || a.Version == "" || a.Key != "stock" {
 		t.Fatalf("%v, %v", a, err)
@@ -168,7 +168,7 @@ func TestIncrementKeyValue(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
-	client, ctx := startClient(t, editing()), testContext(t)
+	client, ctx := startClient(t, updating()), testContext(t)
 	a, err := client.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "leader", Holder: "a", TtlMs: 60_000})
 	if err != nil || a.FencingToken <= 0 || a.TtlMs != 60_000 {
 		t.Fatalf("%v, %v", a, err)
@@ -189,7 +189,7 @@ func TestLeases(t *testing.T) {
 }
 
 func TestContentionAsksForARetry(t *testing.T) {
-	client := startClient(t, &script{edit: func(coord.UpdateRequest) (coord.UpdateResult, error) {
+	client := startClient(t, &script{update: func(coord.UpdateRequest) (coord.UpdateResult, error) {
 		return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrContention}
 	}})
 	_, err := client.WriteKeyValue(testContext(t), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Condition: ifAbsent()})

@@ -20,12 +20,12 @@ import (
 func willing() *script {
 	tenant := coord.Tenant{ID: "t", ReplicationFactor: 3}
 	return &script{
-		watch: refuseToken,
+		watch: rejectToken,
 		write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 			return coord.WriteResult{Level: coord.Quorum}, nil
 		},
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) { return coord.ReadResult{}, nil },
-		edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
+		update: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
 			_, answer := r.Update(coord.State{}, time.Now())
 			return coord.UpdateResult{Response: answer, Level: coord.Quorum}, nil
 		},
@@ -56,7 +56,7 @@ func willing() *script {
 	}
 }
 
-// Whatever bytes a request contains, it is either served or refused as invalid. It never
+// Whatever bytes a request contains, it is either served or rejected as invalid. It never
 // causes an internal error.
 func FuzzRequest(f *testing.F) {
 	_, conn := start(f, entry.Options{Engine: willing()})

@@ -346,7 +346,7 @@ func TestAnswersThatNobodyReads(t *testing.T) {
 	var failed atomic.Int64
 	for range *hostileStreams {
 		go func() {
-			// The first answers fill the window of the connection. Nobody reads the
+			// The first responses fill the window of the connection. Nobody reads the
 			// stream, so the window stays full.
 			stream, err := client.Pipeline(ctx)
 			if err != nil {

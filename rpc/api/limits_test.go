@@ -218,7 +218,7 @@ func handlerOf(tb testing.TB, server *Server, name string) grpc.MethodHandler {
 	return nil
 }
 
-// unaryCall returns a function that handles an encoded request and encodes the answer.
+// unaryCall returns a function that handles an encoded request and encodes the response.
 func unaryCall(tb testing.TB, name string, request codec.Message) func() {
 	server := newServer(tb, entry.Options{Engine: &instant{value: make([]byte, 100)}, Observe: func(*entry.Call) {}})
 	tb.Cleanup(server.grpc.Stop)

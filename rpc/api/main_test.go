@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 type script struct {
 	write      func(context.Context, coord.WriteRequest) (coord.WriteResult, error)
 	read       func(context.Context, coord.ReadRequest) (coord.ReadResult, error)
-	edit       func(coord.UpdateRequest) (coord.UpdateResult, error)
+	update     func(coord.UpdateRequest) (coord.UpdateResult, error)
 	keys       func(coord.KeysRequest) (coord.KeysPage, error)
 	tenants    func(after string, limit int) ([]coord.Tenant, error)
 	tenant     func(id string) (coord.Tenant, error)
@@ -53,7 +53,7 @@ type script struct {
 	plan       func(coord.PlanRequest) (coord.Plan, error)
 	migrations []coord.MigrationState
 	cancel     func(id string) error
-	repair     func(ctx context.Context, r coord.RepairRequest, tell func(coord.RepairProgress)) error
+	repair     func(ctx context.Context, r coord.RepairRequest, callback func(coord.RepairProgress)) error
 	mark       func(previous *coord.BackupMark) (coord.BackupStart, error)
 	export     func(r coord.ExportRequest, send func(coord.ExportPage) error) error
 	watch      func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
@@ -88,10 +88,10 @@ func (s *script) StartRead(r coord.ReadRequest, w coord.Waiter) {
 	}()
 }
 func (s *script) Update(_ context.Context, r coord.UpdateRequest) (coord.UpdateResult, error) {
-	return s.edit(r)
+	return s.update(r)
 }
-func (s *script) StartUpdate(r coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
-	go func() { tell(s.edit(r)) }()
+func (s *script) StartUpdate(r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	go func() { callback(s.update(r)) }()
 }
 func (s *script) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 	return s.keys(r)
@@ -160,8 +160,8 @@ func (s *script) Watch(ctx context.Context, r coord.WatchRequest, send func(coor
 func (s *script) Import(_ context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error) {
 	return s.imports(tenant, versions)
 }
-func (s *script) Repair(ctx context.Context, r coord.RepairRequest, tell func(coord.RepairProgress)) error {
-	return s.repair(ctx, r, tell)
+func (s *script) Repair(ctx context.Context, r coord.RepairRequest, callback func(coord.RepairProgress)) error {
+	return s.repair(ctx, r, callback)
 }
 func (s *script) SetTenantLimits(_ context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
 	return s.setLimits(id, change)

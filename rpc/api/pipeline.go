@@ -19,10 +19,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// noRoom is the answer to a read whose value finds too many others waiting.
-var noRoom = entry.Explain(fmt.Errorf("%w: too many bytes of answers wait to be read from this stream", coord.ErrOverloaded), "")
+// noRoom is the response to a read whose value finds too many others waiting.
+var noRoom = entry.Explain(fmt.Errorf("%w: too many bytes of unread responses on this stream", coord.ErrOverloaded), "")
 
-// errPipelinedValue is the answer to a read without max_value_bytes whose value is too large.
+// errPipelinedValue is the response to a read without max_value_bytes whose value is too large.
 var errPipelinedValue = tooLarge("max_value_bytes")
 
 // maxPipelineTraces is how many operations of a stream may be in flight with a
@@ -30,7 +30,7 @@ var errPipelinedValue = tooLarge("max_value_bytes")
 const maxPipelineTraces = 64
 
 // pipeline is the serving side of one Pipeline stream. One goroutine receives
-// operations and starts them, and another one sends their answers, in the order in
+// operations and starts them, and another one sends their responses, in the order in
 // which the operations end.
 type pipeline struct {
 	flow    stream.Flow[*pipelined]
@@ -49,16 +49,16 @@ type pipeline struct {
 // Pipeline serves many requests on one stream.
 func (s *service) Pipeline(stream grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error {
 	err := newPipeline(s, stream).run()
-	if ended := (*refusal)(nil); errors.As(err, &ended) {
+	if ended := (*rejection)(nil); errors.As(err, &ended) {
 		return fail(stream.Context(), ended.why)
 	}
 	return err
 }
 
-// refusal ends a stream.
-type refusal struct{ why *entry.Failure }
+// rejection ends a stream.
+type rejection struct{ why *entry.Failure }
 
-func (r *refusal) Error() string { return r.why.Message }
+func (r *rejection) Error() string { return r.why.Message }
 
 func newPipeline(s *service, stream grpc.ServerStream) *pipeline {
 	p := &pipeline{service: s, stream: stream, requestID: sync.OnceValue(source{stream.Context()}.ID)}
@@ -67,23 +67,23 @@ func newPipeline(s *service, stream grpc.ServerStream) *pipeline {
 }
 
 // run serves the stream until the client or the server ends it. Unless the stream
-// breaks, all operations that were taken are answered, and no others are started.
+// breaks, every accepted operation gets a response, and no others are started.
 // Clients rely on this when they retry.
 func (p *pipeline) run() (err error) {
 	gate := p.service.gate
 	defer gate.CloseStream()
 	if err := gate.OpenStream(); err != nil {
-		return p.refuse(err)
+		return p.reject(err)
 	}
 	if p.caller, err = gate.Authenticate(tokenOf(p.stream.Context())); err != nil {
-		return p.refuse(err)
+		return p.reject(err)
 	}
 	age := time.NewTimer(p.service.opts.MaxPipelineAge)
 	defer age.Stop()
 	received := make(chan error, 1)
 	go func() { received <- p.receive() }()
 	err = p.flow.Serve(p.stream.Context(), stream.Endings{
-		Received: received, Stopping: gate.Draining(), Stopped: p.refuse(coord.ErrShuttingDown), Expired: age.C,
+		Received: received, Stopping: gate.Draining(), Stopped: p.reject(coord.ErrShuttingDown), Expired: age.C,
 	}, p.send)
 	unsent := p.flow.End()
 	for _, o := range unsent {
@@ -93,8 +93,8 @@ func (p *pipeline) run() (err error) {
 	return err
 }
 
-// refuse returns the error that ends the stream because of err.
-func (p *pipeline) refuse(err error) error { return &refusal{entry.Explain(err, p.requestID())} }
+// reject returns the error that ends the stream because of err.
+func (p *pipeline) reject(err error) error { return &rejection{entry.Explain(err, p.requestID())} }
 
 // receive starts operations until the stream ends. It may return after run: gRPC
 // reports the end of a broken stream late.
@@ -112,7 +112,7 @@ func (p *pipeline) receive() error {
 			return err
 		}
 		if request.Fault != nil {
-			return p.refuse(fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault))
+			return p.reject(fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault))
 		}
 		// When the token has expired, the stream ends gracefully. The client sends
 		// this message again, on a stream with a new token.
@@ -127,20 +127,20 @@ func (p *pipeline) receive() error {
 		if !p.flow.Admit(len(message.Operations), bytes) {
 			return nil
 		}
-		refused := p.service.gate.Enter(len(message.Operations))
+		rejected := p.service.gate.Enter(len(message.Operations))
 		for _, op := range message.Operations {
 			o := p.service.pipelined.Get().(*pipelined)
 			o.pipeline, o.id, o.expected = p, op.Id, expectedBytes(op, mean)
 			o.Caller, o.Source, o.Began = p.caller, o, now
-			o.start(op, &in, refused)
+			o.start(op, &in, rejected)
 		}
 		message.ResetVT()
 		in.Free()
 	}
 }
 
-// expectedBytes returns how much memory an operation is expected to need. Mean is
-// that of the values that were read recently.
+// expectedBytes returns how much memory an operation is expected to need. Mean is the mean size
+// of recently read values.
 func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 	if op.Kind != coordinatorpb.PipelineOperation_KIND_READ {
 		return stream.OperationBytes + len(op.Value)
@@ -151,7 +151,7 @@ func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 	return stream.OperationBytes + mean
 }
 
-// send sends the answers to operations, and releases the operations.
+// send sends the responses to operations, and releases the operations.
 func (p *pipeline) send(operations []*pipelined) error {
 	p.answers.fill(operations)
 	err := p.stream.SendMsg(&p.answers.message)
@@ -163,7 +163,7 @@ func (p *pipeline) send(operations []*pipelined) error {
 	return err
 }
 
-// release is called when the answer to an operation was sent, or never will be.
+// release is called when the response to an operation was sent, or never will be.
 func (p *pipeline) release(o *pipelined) {
 	if o.traced {
 		p.traces.Add(-1)
@@ -182,9 +182,9 @@ type pipelined struct {
 	traced   bool   // the client wants a trace
 }
 
-// start starts the operation that op describes. If refused is an error, the
+// start starts the operation that op describes. If rejected is an error, the
 // operation fails with it.
-func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, refused error) {
+func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, rejected error) {
 	p, gate := o.pipeline, o.pipeline.service.gate
 	r := copyRequest(op, in)
 	if op.Trace {
@@ -204,11 +204,11 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	case coordinatorpb.PipelineOperation_KIND_INCREMENT:
 		o.Method = entry.IncrementKey
 	default:
-		o.Method, refused = entry.WriteKey, fmt.Errorf("%w: kind is %d, want write, delete, read or increment", coord.ErrInvalidRequest, op.Kind)
+		o.Method, rejected = entry.WriteKey, fmt.Errorf("%w: kind is %d, want write, delete, read or increment", coord.ErrInvalidRequest, op.Kind)
 	}
 	switch ctx := p.stream.Context(); {
-	case refused != nil:
-		gate.Refuse(&o.Operation, &r, refused, o)
+	case rejected != nil:
+		gate.Reject(&o.Operation, &r, rejected, o)
 	case o.Method == entry.ReadKey:
 		maxValue := int(op.MaxValueBytes)
 		if maxValue == 0 {
@@ -256,7 +256,7 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	if r.Value == nil {
 		r.Value = all[names:len(all):len(all)]
 	}
-	text := unsafe.String(unsafe.SliceData(all), names) // nobody changes it: the engine does not change values
+	text := unsafe.String(unsafe.SliceData(all), names) // read-only: the engine does not modify values
 	r.Tenant, text = text[:len(op.TenantId)], text[len(op.TenantId):]
 	r.Key, r.IdempotencyKey = text[:len(op.Key)], text[len(op.Key):]
 	return r
@@ -268,7 +268,7 @@ func (o *pipelined) ID() string { return o.pipeline.requestID() + "/" + strconv.
 // Peer returns the address of the client.
 func (o *pipelined) Peer() string { return source{o.pipeline.stream.Context()}.Peer() }
 
-// Ended hands the answer to the stream.
+// Ended hands the response to the stream.
 func (o *pipelined) Ended() {
 	p, found := o.pipeline, len(o.Read.Value)
 	if o.Failure != nil && o.Failure.Current != nil {
@@ -279,23 +279,23 @@ func (o *pipelined) Ended() {
 		mean := p.meanValue.Load()
 		p.meanValue.Store(mean + (int64(found)-mean)/8)
 	}
-	if !p.flow.Finish(o, o.expected, stream.OperationBytes+found, (*pipelined).refuse) {
+	if !p.flow.Finish(o, o.expected, stream.OperationBytes+found, (*pipelined).reject) {
 		p.release(o)
 		p.service.gate.Leave(1)
 	}
 }
 
-// refuse replaces the answer, because too many bytes wait already.
-func (o *pipelined) refuse() { o.Read, o.Failure = coord.ReadResult{}, noRoom }
+// reject replaces the response, because too many bytes wait already.
+func (o *pipelined) reject() { o.Read, o.Failure = coord.ReadResult{}, noRoom }
 
-// answers is a message that is used for one batch of answers after another.
+// answers is a message that is used for one batch of responses after another.
 type answers struct {
 	message coordinatorpb.PipelineResponse
 	made    []*answer
 	filled  []*coordinatorpb.PipelineAnswer
 }
 
-// answer is an answer with space for its clock and version.
+// answer is a response with space for its clock and version.
 type answer struct {
 	coordinatorpb.PipelineAnswer
 	clock   clock

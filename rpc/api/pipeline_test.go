@@ -112,7 +112,7 @@ func (p *pipe) send(ops ...*pb.PipelineOperation) {
 	}
 }
 
-// next returns the next answer.
+// next returns the next response.
 func (p *pipe) next() *pb.PipelineAnswer {
 	p.t.Helper()
 	for len(p.left) == 0 {
@@ -260,7 +260,7 @@ func TestOneStatusForEachError(t *testing.T) {
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	p := openPipe(t, ctx, conn)
-	told := func(err error) *pb.OperationStatus {
+	reported := func(err error) *pb.OperationStatus {
 		f := failureOf(t, err)
 		return &pb.OperationStatus{Code: int32(f.code), Reason: f.reason, Message: f.message, Outcome: f.outcome,
 			RetryDelayMs: f.retryIn.Milliseconds(), RequestId: f.metadata["request_id"]}
@@ -291,7 +291,7 @@ func TestOneStatusForEachError(t *testing.T) {
 		for _, outcome := range []coord.Outcome{coord.InDoubt, coord.NotApplied} {
 			fails = &coord.WriteError{Outcome: outcome, Err: kind}
 			_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
-			want := told(err)
+			want := reported(err)
 			p.send(&pb.PipelineOperation{Kind: kindWrite, TenantId: "t", Key: "k"})
 			same("pipelined write: "+kind.Error(), p.next().Status, want)
 			p.send(&pb.PipelineOperation{Kind: kindDelete, TenantId: "t", Key: "k"})
@@ -305,7 +305,7 @@ func TestOneStatusForEachError(t *testing.T) {
 		}
 		fails = kind
 		_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
-		want := told(err)
+		want := reported(err)
 		p.send(&pb.PipelineOperation{Kind: kindRead, TenantId: "t", Key: "k"})
 		same("pipelined read: "+kind.Error(), p.next().Status, want)
 		b, err := client.BatchRead(ctx, &pb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}})
@@ -358,8 +358,7 @@ func TestInvalidOperationsFailAlone(t *testing.T) {
 	}
 }
 
-// A message that cannot be accepted ends the stream, after earlier operations have been
-// answered.
+// A message that cannot be accepted ends the stream, after earlier operations have completed.
 func TestAMessageThatCannotBeTakenEndsTheStream(t *testing.T) {
 	many := new(pb.PipelineRequest)
 	for range maxPipelineMessage + 1 {
@@ -578,7 +577,7 @@ func TestPipelinedValuesOf10MiBOverTCP(t *testing.T) {
 	}
 }
 
-// unread is a stream whose answers are not read until the test permits it.
+// unread is a stream whose responses are not read until the test permits it.
 type unread struct {
 	grpc.ServerStream
 	ctx      context.Context
@@ -654,7 +653,7 @@ func TestAClientThatDoesNotReadHoldsBoundedMemory(t *testing.T) {
 	}
 }
 
-// Reads that started before the size of their values was known are refused if too many
+// Reads that started before the size of their values was known are rejected if too many
 // values are waiting. The client may retry them.
 func TestPipelinedReadsThatFindTooMuch(t *testing.T) {
 	const size, most, count = 100_000, 1 << 20, 150

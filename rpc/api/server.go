@@ -124,8 +124,8 @@ type Server struct {
 	end     context.CancelFunc
 }
 
-// service has a handler for each RPC. A handler translates a request and its
-// answer, and returns errors as they are.
+// service has a handler for each RPC. A handler translates a request and its response, and
+// returns errors as they are.
 type service struct {
 	opts      Options
 	gate      *entry.Gate
@@ -180,7 +180,7 @@ func New(opts Options) (*Server, error) {
 // Ready reports to health checks that the gate is open.
 func (s *Server) Ready() { s.report(grpc_health_v1.HealthCheckResponse_SERVING) }
 
-// report sets the answer to health checks, for each service and for the server.
+// report sets the response to health checks, for each service and for the server.
 func (s *Server) report(status grpc_health_v1.HealthCheckResponse_ServingStatus) {
 	s.health.SetServingStatus("", status)
 	for name := range s.grpc.GetServiceInfo() {

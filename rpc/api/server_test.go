@@ -391,10 +391,10 @@ func TestPlanAndRepair(t *testing.T) {
 				Moves: []coord.PlanMove{{From: "s1", To: "s4", Ranges: 3, Keys: 30, Bytes: 300}},
 				Nodes: []coord.PlanNode{{ID: "s4", KeysAfter: 30, ShareAfter: 0.25}}}, nil
 		},
-		repair: func(_ context.Context, r coord.RepairRequest, tell func(coord.RepairProgress)) error {
+		repair: func(_ context.Context, r coord.RepairRequest, callback func(coord.RepairProgress)) error {
 			repaired = r
-			tell(coord.RepairProgress{Spans: 2, Compared: 1})
-			tell(coord.RepairProgress{Spans: 2, Compared: 2, Differed: 1, Keys: 7, Bytes: 70})
+			callback(coord.RepairProgress{Spans: 2, Compared: 1})
+			callback(coord.RepairProgress{Spans: 2, Compared: 2, Differed: 1, Keys: 7, Bytes: 70})
 			return nil
 		},
 	}

@@ -49,7 +49,7 @@ func tokenOf(ctx context.Context) entry.Token {
 	return token
 }
 
-// describe fills in what a request is about.
+// describe sets the subject of a request.
 func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetTenantId() string }); ok {
 		c.Tenant = shorten(r.GetTenantId(), coord.MaxTenantBytes)

@@ -18,8 +18,7 @@ import (
 // errorDomain is the domain of every ErrorInfo.
 const errorDomain = "pairdb"
 
-// Reads of absent keys are frequent, so their answers are prepared. Nobody may
-// change them.
+// Reads of absent keys are frequent, so their responses are prepared. They must not be modified.
 var (
 	keyNotFoundError  = newStatusError(entry.KeyNotFound)
 	keyNotFoundStatus = newOperationStatus(entry.KeyNotFound)
@@ -32,8 +31,7 @@ const (
 	outcomeTrailer = "pairdb-outcome"
 )
 
-// fail returns the error of an RPC that failed, and adds its trailers. Ctx is that of
-// the RPC.
+// fail returns the error of an RPC that failed, and adds its trailers. Ctx is the RPC's context.
 func fail(ctx context.Context, f *entry.Failure) error {
 	if f.Reason != "" {
 		trailer := metadata.Pairs(reasonTrailer, f.Reason)

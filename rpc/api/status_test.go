@@ -194,7 +194,7 @@ func TestServerWithoutEngine(t *testing.T) {
 	}
 	serving(grpc_health_v1.HealthCheckResponse_NOT_SERVING)
 	desc := pb.CoordinatorService_ServiceDesc
-	refused := func(name string, err error) {
+	rejected := func(name string, err error) {
 		t.Helper()
 		f := failureOf(t, err)
 		if f.code != codes.Unavailable || f.reason != "STARTING" || f.message != "the coordinator cannot serve requests yet: the store is away" {
@@ -202,7 +202,7 @@ func TestServerWithoutEngine(t *testing.T) {
 		}
 	}
 	for _, m := range desc.Methods {
-		refused(m.MethodName, conn.Invoke(ctx, "/"+desc.ServiceName+"/"+m.MethodName, new(pb.GetStatusRequest), new(pb.GetStatusResponse)))
+		rejected(m.MethodName, conn.Invoke(ctx, "/"+desc.ServiceName+"/"+m.MethodName, new(pb.GetStatusRequest), new(pb.GetStatusResponse)))
 	}
 	for i := range desc.Streams {
 		s := &desc.Streams[i]
@@ -211,7 +211,7 @@ func TestServerWithoutEngine(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = stream.SendMsg(new(pb.GetStatusRequest)) // RecvMsg has the reason of a failure
-		refused(s.StreamName, stream.RecvMsg(new(pb.GetStatusResponse)))
+		rejected(s.StreamName, stream.RecvMsg(new(pb.GetStatusResponse)))
 	}
 
 	server.service.gate.Open(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {

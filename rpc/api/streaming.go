@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// streaming serves an RPC with one request and a stream of answers. It passes the
+// streaming serves an RPC with one request and a stream of responses. It passes the
 // request to the generated handler handle.
 func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle grpc.StreamHandler) error {
 	ctx := stream.Context()
@@ -33,13 +33,13 @@ func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle 
 	return nil
 }
 
-// streamingRequest is an RPC with a stream of answers.
+// streamingRequest is an RPC with a stream of responses.
 type streamingRequest struct {
 	grpc.ServerStream
 	entry.Call
 
 	mu     sync.Mutex
-	unsent error // why an answer could not be sent; the handler may have returned another error
+	unsent error // why a response could not be sent; the handler may have returned another error
 	over   bool  // the handler has returned; a watch may still be sending then
 }
 
@@ -48,7 +48,7 @@ func (r *streamingRequest) RecvMsg(message any) error {
 	return receive(&r.Call, r.ServerStream.RecvMsg, message)
 }
 
-// SendMsg sends an answer. It fails if the caller's token has expired.
+// SendMsg sends a response. It fails if the caller's token has expired.
 func (r *streamingRequest) SendMsg(message any) error {
 	if err := r.beginSending(); err != nil {
 		return err

@@ -42,7 +42,7 @@ func sendTrace(ctx context.Context, t *coord.Trace) {
 		return
 	}
 	if text, err := proto.Marshal(limitTrace(TraceMessage(t))); err == nil {
-		// It fails only if the RPC has ended, and then nobody wants the trace.
+		// It fails only if the RPC has ended, and then the trace is not needed.
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(traceTrailer, string(text)))
 	}
 }

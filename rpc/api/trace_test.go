@@ -114,7 +114,7 @@ func TestExplain(t *testing.T) {
 	failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "")
 }
 
-// An operation that asks for a trace gets it with its answer, also if it fails. The
+// An operation that asks for a trace gets it with its response, also if it fails. The
 // number of operations in flight with a trace is limited.
 func TestPipelinedOperationsAreTraced(t *testing.T) {
 	engine := &held{instant: instant{}}

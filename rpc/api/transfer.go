@@ -75,7 +75,7 @@ func decodeHead(m *coordinatorpb.StoredVersion) (coord.Head, error) {
 	}
 	head, rest, err := coord.DecodeHead(m.Head, nil)
 	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("head has %d bytes behind its end", len(rest))
+		err = fmt.Errorf("head has %d trailing bytes", len(rest))
 	}
 	return head, err
 }

@@ -250,7 +250,7 @@ func TestImportOfAbsentKeys(t *testing.T) {
 			}
 			return coord.ReadResult{}, coord.ErrKeyNotFound
 		},
-		edit: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
+		update: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
 			next, answer := r.Update(states[r.Key], time.Now())
 			if next.Kind == coord.MutationSet {
 				mu.Lock()

@@ -28,7 +28,7 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 	}
 }
 
-// unaryRequest is an RPC with one answer.
+// unaryRequest is an RPC with one response.
 type unaryRequest struct {
 	entry.Call
 	source

@@ -46,7 +46,7 @@ type keySet struct {
 }
 
 // verificationKey is a key with its only algorithm. A token that names another
-// algorithm is refused.
+// algorithm is rejected.
 type verificationKey struct {
 	id        string
 	algorithm string
@@ -71,7 +71,7 @@ func (s *keySet) add(k verificationKey) error {
 		return err
 	}
 	if _, ok := s.keys[k.id]; ok {
-		return fmt.Errorf("the key id %q is there twice", k.id)
+		return fmt.Errorf("duplicate key id %q", k.id)
 	}
 	if len(s.keys) == maxKeys {
 		return fmt.Errorf("more than %d keys", maxKeys)
@@ -172,7 +172,7 @@ func fits(algorithm string, key any) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the key is none for %s", algorithm)
+	return fmt.Errorf("the key type does not match %s", algorithm)
 }
 
 // addSet adds the signing keys of a JSON Web Key Set.
@@ -190,7 +190,7 @@ func (s *keySet) addSet(path string) error {
 	for i, raw := range set.Keys {
 		var k jose.JSONWebKey
 		if err := json.Unmarshal(raw, &k); err != nil {
-			return fmt.Errorf("key %d of it is not one of a kind that is known", i+1) // err may quote the key
+			return fmt.Errorf("key %d has an unknown type", i+1) // err may quote the key
 		}
 		if k.Use != "" && k.Use != "sig" {
 			continue
@@ -199,7 +199,7 @@ func (s *keySet) addSet(path string) error {
 			k.Algorithm = usualAlgorithm(k.Key)
 		}
 		if err := s.add(verificationKey{k.KeyID, k.Algorithm, k.Key}); err != nil {
-			return fmt.Errorf("key %d of it: %w", i+1, err)
+			return fmt.Errorf("key %d: %w", i+1, err)
 		}
 	}
 	return nil

@@ -17,12 +17,12 @@ import (
 // to the caller.
 var (
 	ErrMalformed   = errors.New("the token is malformed")
-	ErrSignature   = errors.New("the token's signature is not valid, or its key or algorithm is not known")
+	ErrSignature   = errors.New("invalid token signature, or unknown key or algorithm")
 	ErrExpired     = errors.New("the token has expired")
 	ErrNotYetValid = errors.New("the token is not valid yet")
-	ErrIssuer      = errors.New("the token is of another issuer")
-	ErrAudience    = errors.New("the token is for another audience")
-	ErrClaims      = errors.New("the token lacks a claim that is needed, or one is not of the expected type")
+	ErrIssuer      = errors.New("invalid token issuer")
+	ErrAudience    = errors.New("invalid token audience")
+	ErrClaims      = errors.New("a required token claim is missing or has the wrong type")
 )
 
 // MaxTokenBytes is the size limit of a token.
@@ -96,7 +96,7 @@ func (v *Verifier) Paths() []string {
 	return paths
 }
 
-// Reload reads the keys again. Tokens of removed keys are refused from then on. If a
+// Reload reads the keys again. Tokens of removed keys are rejected from then on. If a
 // file is invalid, Reload fails and the keys do not change.
 func (v *Verifier) Reload() error {
 	keys, err := readKeys(v.opts.Keys, v.opts.JWKSFile)
@@ -154,7 +154,7 @@ func (v *Verifier) verify(keys *keySet, token string) (*Principal, error) {
 	claims := jwt.MapClaims{}
 	p := &Principal{keys: keys}
 	_, err := v.parser.ParseWithClaims(token, claims, func(t *jwt.Token) (any, error) {
-		// A verifier must refuse tokens with critical extensions that it does not know.
+		// A verifier must reject tokens with critical extensions that it does not know.
 		// This one knows none.
 		if _, critical := t.Header["crit"]; critical {
 			return nil, ErrMalformed
@@ -198,7 +198,7 @@ func plain(err error) error {
 	return ErrClaims
 }
 
-// read copies from the claims what they say about the caller.
+// read copies from the claims the caller's identity and permissions.
 func (v *Verifier) read(p *Principal, claims jwt.MapClaims) error {
 	expires, err := claims.GetExpirationTime()
 	if err != nil || expires == nil {

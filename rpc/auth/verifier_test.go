@@ -206,7 +206,7 @@ func TestWhatAPrincipalMay(t *testing.T) {
 	}
 }
 
-// A cached token is refused when it has expired, and when its key was removed.
+// A cached token is rejected when it has expired, and when its key was removed.
 func TestRememberedTokensEnd(t *testing.T) {
 	now := time.Now()
 	v := verifier(t, func() time.Time { return now })

@@ -20,9 +20,9 @@ const cachedWeight = 256
 // CacheOptions configure a Cache. A zero field takes the default in brackets.
 type CacheOptions struct {
 	Prefix string // of the keys to keep
-	// MaxAge is how old answers from memory may be [30 s]. They are usually not older than a few
-	// milliseconds, but only every 15 s it is certain that no change is missing, and then only up
-	// to ten seconds before. So a Cache with a limit below 25 s often has to read.
+	// MaxAge is how old cached values may be [30 s]. Changes usually arrive within
+	// milliseconds. But the watch confirms only every 15 s that none is missing, and that
+	// confirmation lags by ten seconds. So a Cache with a limit below 25 s often has to read.
 	MaxAge time.Duration
 	// MaxBytes limits the memory of keys and values [64 MiB]. If they need more, those that
 	// were used last are kept. A value that needs more than a quarter of it is always read.
@@ -37,17 +37,17 @@ type Cache struct {
 	opts   CacheOptions
 	cancel context.CancelFunc
 
-	mu      sync.Mutex
-	heard   time.Time                // all changes until then have arrived
-	listed  bool                     // all existing keys have arrived
-	evicted bool                     // some of them are not in entries
-	entries map[string]*list.Element // of *cached
-	recent  list.List                // the entries, last used first, and then those that were never used
-	bytes   int
-	reads   map[string]*cached // results of reads in progress, unless the key has changed since they began
+	mu       sync.Mutex
+	syncedAt time.Time                // all changes until then have arrived
+	listed   bool                     // all existing keys have arrived
+	evicted  bool                     // some of them are not in entries
+	entries  map[string]*list.Element // of *cached
+	recent   list.List                // the entries, last used first, and then those that were never used
+	bytes    int
+	reads    map[string]*cached // results of reads in progress, unless the key has changed since they began
 }
 
-// cached is what is known about a key. If there is no value and the key is not absent, it must be
+// cached is the entry of a key. If there is no value and the key is not absent, it must be
 // read.
 type cached struct {
 	key     string
@@ -83,16 +83,16 @@ func (c *Cache) Close() {
 	c.client.caches.Store(new(slices.DeleteFunc(slices.Clone(*c.client.caches.Load()), func(x *Cache) bool { return x == c })))
 }
 
-// Age returns how old answers from memory may be at most: all changes that were committed before that
+// Age returns how old cached values may be at most: all changes that were committed before that
 // time are known. Until the existing keys have arrived, the age is more than a century.
 func (c *Cache) Age() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return time.Since(c.heard)
+	return time.Since(c.syncedAt)
 }
 
 // Get returns the value of a key. The caller must not change it. Get fails with ErrKeyNotFound if
-// the key is absent. What is not in memory or too old is read from a quorum. Get never
+// the key is absent. A missing or stale entry is read from a quorum. Get never
 // returns an older value than one that the same Client has written before.
 func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 	value, read := c.lookup(key)
@@ -114,7 +114,7 @@ func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 func (c *Cache) lookup(key string) (value []byte, read *cached) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.heard) <= c.opts.MaxAge && strings.HasPrefix(key, c.opts.Prefix) {
+	if time.Since(c.syncedAt) <= c.opts.MaxAge && strings.HasPrefix(key, c.opts.Prefix) {
 		at := c.entries[key]
 		if at == nil && c.listed && !c.evicted {
 			return nil, nil
@@ -180,7 +180,7 @@ func (c *Cache) update(u *WatchUpdate) {
 	c.evict()
 	c.listed = !u.Resync
 	if len(u.Changes) == 0 && !u.Resync { // nothing is missing
-		c.heard = time.Now().Add(-coord.WatchLag)
+		c.syncedAt = time.Now().Add(-coord.WatchLag)
 	}
 }
 
@@ -230,7 +230,7 @@ func (c *Cache) wrote(key, version string) {
 	c.evict()
 }
 
-// store replaces what is known about a key.
+// store replaces the entry of a key.
 func (c *Cache) store(e *cached) *list.Element {
 	if e.weight() > c.opts.MaxBytes/4 {
 		e.value = nil

@@ -15,7 +15,7 @@ import (
 // to its key and value.
 const operationWeight = 4 << 10
 
-// call is an operation: its request and, when done holds a token, its answer.
+// call is an operation: its request and, when done holds a token, its response.
 // Calls are reused.
 type call struct {
 	kind           coordinatorpb.PipelineOperation_Kind
@@ -24,13 +24,13 @@ type call struct {
 	value          []byte
 	idempotencyKey string
 	due            time.Time
-	full           bool // the caller also wants the clock and what else comes with the answer
+	full           bool // the caller also wants the clock and what else comes with the response
 	ttl            time.Duration
 	condition      *coordinatorpb.Condition
 	keepTTL        bool
 	expiresAt      int64             // Unix milliseconds; 0: see ttl
 	increment      *IncrementRequest // nil for other kinds of operations
-	alone          request           // sent instead of all this if it is not nil
+	unary          request           // sent instead of all this if it is not nil
 	traceparent    string            // W3C trace context of the caller; may be empty
 
 	written WriteResult
@@ -60,7 +60,7 @@ func (c *Client) release(done *call) {
 
 func (c *call) mutates() bool { return c.kind != coordinatorpb.PipelineOperation_KIND_READ }
 
-// check returns an error if the coordinator would certainly refuse the operation
+// check returns an error if the coordinator would certainly reject the operation
 // because of its size. Such an operation is not sent: a message that is too large for
 // gRPC would end the stream, and leave the operation in doubt.
 func (c *call) check() *Error {
@@ -86,7 +86,7 @@ func (c *call) check() *Error {
 // is sent.
 func (c *call) repeatable() bool {
 	_, version := c.condition.GetTest().(*coordinatorpb.Condition_Version)
-	return c.idempotencyKey != "" || version || c.alone != nil
+	return c.idempotencyKey != "" || version || c.unary != nil
 }
 
 // seconds returns a lifetime in seconds, rounded up.

@@ -16,7 +16,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Level is the consistency level: how many replicas must answer.
+// Level is the consistency level: how many replicas must respond.
 type Level string
 
 const (
@@ -38,8 +38,8 @@ type Client struct {
 	background sync.WaitGroup
 	names      []*name
 
-	mu     sync.Mutex // held to replace lanes and caches
-	lanes  atomic.Pointer[[]*lane]
+	mu     sync.Mutex // held to replace conns and caches
+	conns  atomic.Pointer[[]*conn]
 	caches atomic.Pointer[[]*Cache]
 }
 
@@ -54,8 +54,8 @@ func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 		return nil, errors.New("new client: no connection")
 	}
 	c := newClient(opts)
-	for _, conn := range conns {
-		c.replace(nil, []*lane{newLane(c.ctx, conn, opts.MaxBytes, func() {})})
+	for _, cc := range conns {
+		c.replace(nil, []*conn{newConn(c.ctx, cc, opts.MaxBytes, func() {})})
 	}
 	return c, nil
 }
@@ -63,19 +63,19 @@ func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 func newClient(opts Options) *Client {
 	c := &Client{opts: opts, calls: sync.Pool{New: newCall}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.lanes.Store(new([]*lane))
+	c.conns.Store(new([]*conn))
 	c.caches.Store(new([]*Cache))
 	c.budget.credit.Store(maxCredit)
 	return c
 }
 
-// replace changes which lanes the client uses.
-func (c *Client) replace(old, added []*lane) {
+// replace changes which conns the client uses.
+func (c *Client) replace(old, added []*conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	lanes := slices.DeleteFunc(slices.Clone(*c.lanes.Load()), func(l *lane) bool { return slices.Contains(old, l) })
-	lanes = append(lanes, added...)
-	c.lanes.Store(&lanes)
+	conns := slices.DeleteFunc(slices.Clone(*c.conns.Load()), func(cn *conn) bool { return slices.Contains(old, cn) })
+	conns = append(conns, added...)
+	c.conns.Store(&conns)
 }
 
 // Close closes the client. Operations in flight fail with ErrClosed.
@@ -83,8 +83,8 @@ func (c *Client) Close() error {
 	c.cancel()
 	c.background.Wait()
 	var errs []error
-	for _, l := range *c.lanes.Swap(new([]*lane)) {
-		errs = append(errs, l.close())
+	for _, cn := range *c.conns.Swap(new([]*conn)) {
+		errs = append(errs, cn.close())
 	}
 	return errors.Join(errs...)
 }
@@ -147,12 +147,12 @@ type WriteRequest struct {
 	IdempotencyKey string
 }
 
-// WriteResult is the answer to a write or delete that succeeded.
+// WriteResult is the response to a write or delete that succeeded.
 type WriteResult struct {
 	Clock     []ClockEntry
 	Replicas  int   // how many replicas have acknowledged it, as the level requires
 	Level     Level // as asked, or the default
-	Duplicate bool  // the answer is that of an earlier request with the same idempotency key
+	Duplicate bool  // the response is that of an earlier request with the same idempotency key
 	Version   string
 }
 
@@ -163,7 +163,7 @@ type ClockEntry struct {
 }
 
 // Write is like Put, Delete, Create, PutIf, DeleteIf and Update, with all options and
-// the full answer.
+// the full response.
 func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, error) {
 	condition, invalid := req.condition()
 	if invalid != nil {
@@ -198,7 +198,7 @@ type ReadRequest struct {
 	Level  Level  // empty: Options.Level
 }
 
-// ReadResult is the answer to a successful read.
+// ReadResult is the response to a successful read.
 type ReadResult struct {
 	Value     []byte
 	Clock     []ClockEntry
@@ -207,7 +207,7 @@ type ReadResult struct {
 	ExpiresAt time.Time // likewise; zero: never
 }
 
-// Read is like Get, with all options and the full answer.
+// Read is like Get, with all options and the full response.
 func (c *Client) Read(ctx context.Context, req ReadRequest) (ReadResult, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, either(req.Tenant, c.opts.Tenant), req.Key,
 		Level(either(string(req.Level), string(c.opts.Level))))
@@ -233,7 +233,7 @@ func asError(e *Error) error {
 	return e
 }
 
-// do carries out an operation, with retries.
+// do executes an operation, with retries.
 func (c *Client) do(ctx context.Context, call *call) *Error {
 	if err := call.check(); err != nil {
 		return err
@@ -243,11 +243,11 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(call.due) {
 		call.due = deadline
 	}
-	if c.opts.IdempotentWrites && call.mutates() && call.alone == nil && call.idempotencyKey == "" {
+	if c.opts.IdempotentWrites && call.mutates() && call.unary == nil && call.idempotencyKey == "" {
 		call.idempotencyKey = newIdempotencyKey()
 	}
 	var caches []*Cache
-	if call.mutates() && call.alone == nil {
+	if call.mutates() && call.unary == nil {
 		caches = *c.caches.Load()
 		call.full = call.full || len(caches) > 0 // they need the version
 	}
@@ -267,7 +267,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 			c.budget.earn()
 			return err
 		}
-		if !c.mayRetry(call, err, attempt) || !rest(ctx, pauseAfter(err, attempt, call.due), call.due) {
+		if !c.mayRetry(call, err, attempt) || !waitToRetry(ctx, retryDelay(err, attempt, call.due), call.due) {
 			return call.failure(err, doubt, attempt)
 		}
 		if doubt == nil && err.Outcome == InDoubt {
@@ -278,40 +278,40 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 
 // attempt tries an operation once.
 func (c *Client) attempt(ctx context.Context, call *call) *Error {
-	l, err := c.lane(ctx, call)
+	cn, err := c.pick(ctx, call)
 	if err != nil {
 		return err
 	}
-	if len(call.value) > inlineBytes || call.alone != nil {
-		return l.invoke(ctx, call)
+	if len(call.value) > inlineBytes || call.unary != nil {
+		return cn.invoke(ctx, call)
 	}
-	err = l.do(ctx, call)
+	err = cn.do(ctx, call)
 	if err == errOmitted {
-		return l.invoke(ctx, call)
+		return cn.invoke(ctx, call)
 	}
 	return err
 }
 
-// lane returns the next connection in turn, and skips those that are down unless all are.
-func (c *Client) lane(ctx context.Context, call *call) (*lane, *Error) {
-	lanes := *c.lanes.Load()
-	if len(lanes) == 0 {
+// pick returns the next connection in turn, and skips those that are down unless all are.
+func (c *Client) pick(ctx context.Context, call *call) (*conn, *Error) {
+	conns := *c.conns.Load()
+	if len(conns) == 0 {
 		var err *Error
-		if lanes, err = c.firstLanes(ctx, call); err != nil {
+		if conns, err = c.firstConns(ctx, call); err != nil {
 			return nil, err
 		}
 	}
-	n := uint32(len(lanes))
+	n := uint32(len(conns))
 	first := c.next.Add(1)
 	for i := range n {
-		if l := lanes[(first+i)%n]; l.down.Load() == nil {
-			return l, nil
+		if cn := conns[(first+i)%n]; cn.down.Load() == nil {
+			return cn, nil
 		}
 	}
 	for _, n := range c.names {
 		n.redial.Need()
 	}
-	return lanes[first%n], nil
+	return conns[first%n], nil
 }
 
 func newIdempotencyKey() string {

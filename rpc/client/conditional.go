@@ -32,7 +32,7 @@ func (c *Client) DeleteIf(ctx context.Context, key, version string) error {
 	return err
 }
 
-// Update replaces the value of a key by what change makes of it. If somebody else
+// Update replaces the value of a key with the result of change. If another client
 // changes the key in the meantime, Update calls change again with the newer value, so
 // no change is lost. An absent key is nil, both as the old value and as the new one.
 // An error of change ends Update and is returned. The value keeps its expiry.
@@ -41,8 +41,8 @@ func (c *Client) Update(ctx context.Context, key string, change func(old []byte)
 	return err
 }
 
-// maxUpdatePause limits the pause between two rounds of an update.
-const maxUpdatePause = 100 * time.Millisecond
+// maxUpdateBackoff limits the backoff between two rounds of an update.
+const maxUpdateBackoff = 100 * time.Millisecond
 
 func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
@@ -50,7 +50,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 	change, keepTTL, idempotencyKey := req.Update, req.KeepTTL, req.IdempotencyKey
 	req.Update = nil
 	current := &Current{Omitted: true}
-	for round, pause := 1, time.Millisecond; ; round, pause = round+1, min(2*pause, maxUpdatePause) {
+	for round, pause := 1, time.Millisecond; ; round, pause = round+1, min(2*pause, maxUpdateBackoff) {
 		if current.Omitted {
 			found, err := c.Read(ctx, ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level})
 			if err != nil && !errors.Is(err, ErrKeyNotFound) {
@@ -64,7 +64,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		}
 		req.Value, req.Delete, req.KeepTTL = value, value == nil, keepTTL && value != nil
 		req.IfAbsent, req.IfVersion = current.Absent, current.Version
-		if idempotencyKey != "" && round > 1 { // the key of the round before belongs to its refusal
+		if idempotencyKey != "" && round > 1 { // the key of the round before belongs to its rejection
 			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
 		}
 		result, err := c.Write(ctx, req)

@@ -24,7 +24,7 @@ const (
 	maxMessage = 32 << 20
 )
 
-// The pauses between attempts to open a stream grow from reopenMin to reopenMax.
+// The backoff between attempts to open a stream grows from reopenMin to reopenMax.
 const (
 	reopenMin = 20 * time.Millisecond
 	reopenMax = time.Second
@@ -34,45 +34,45 @@ const (
 // the read is repeated as a unary RPC.
 var errOmitted = &Error{Message: "value omitted"}
 
-// lane is one connection with a stream, and the calls in flight on it.
+// conn is one connection with a stream, and the calls in flight on it.
 //
-// Two goroutines serve a lane: run opens the stream and receives answers, and send
+// Two goroutines serve a conn: run opens the stream and receives responses, and send
 // sends the queue. The stream is first opened when there is something to send, so
 // that unused connections can be closed. After a failure it is opened again as soon
-// as possible, and until then the lane refuses calls, because another one may work.
-type lane struct {
+// as possible, and until then the conn rejects calls, because another one may work.
+type conn struct {
 	inFlight
-	conn   *grpc.ClientConn
-	owned  bool // conn is closed together with the lane
-	stub   coordinatorpb.CoordinatorServiceClient
-	room   *semaphore.Weighted
-	size   int64 // of room
-	cancel context.CancelFunc
-	ctx    context.Context // of the lane
-	ended  chan struct{}   // closed when run has returned
-	wake   chan struct{}   // holds a token when there is work for send or, without a stream, for run
-	redial *stream.Redial
-	over   func() // called when a stream has ended
+	cc       *grpc.ClientConn
+	owned    bool // cc is closed together with the conn
+	stub     coordinatorpb.CoordinatorServiceClient
+	capacity *semaphore.Weighted
+	size     int64 // of room
+	cancel   context.CancelFunc
+	ctx      context.Context // of the conn
+	ended    chan struct{}   // closed when run has returned
+	wake     chan struct{}   // holds a token when there is work for send or, without a stream, for run
+	redial   *stream.Redial
+	onEnd    func() // called when a stream has ended
 }
 
-// newLane returns a lane that ends with ctx.
-func newLane(ctx context.Context, conn *grpc.ClientConn, maxBytes int, over func()) *lane {
+// newConn returns a conn that ends with ctx.
+func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, onEnd func()) *conn {
 	ctx, cancel := context.WithCancel(ctx)
-	l := &lane{
-		conn:   conn,
-		over:   over,
-		stub:   coordinatorpb.NewCoordinatorServiceClient(conn),
-		size:   int64(maxBytes),
-		room:   semaphore.NewWeighted(int64(maxBytes)),
-		ctx:    ctx,
-		cancel: cancel,
-		ended:  make(chan struct{}),
-		wake:   make(chan struct{}, 1),
-		redial: stream.NewRedial(reopenMin, reopenMax),
+	cn := &conn{
+		cc:       cc,
+		onEnd:    onEnd,
+		stub:     coordinatorpb.NewCoordinatorServiceClient(cc),
+		size:     int64(maxBytes),
+		capacity: semaphore.NewWeighted(int64(maxBytes)),
+		ctx:      ctx,
+		cancel:   cancel,
+		ended:    make(chan struct{}),
+		wake:     make(chan struct{}, 1),
+		redial:   stream.NewRedial(reopenMin, reopenMax),
 	}
-	l.inFlight.init()
-	go l.run()
-	return l
+	cn.inFlight.init()
+	go cn.run()
+	return cn
 }
 
 var callOptions = []grpc.CallOption{
@@ -81,125 +81,125 @@ var callOptions = []grpc.CallOption{
 	grpc.MaxCallSendMsgSize(maxMessage),
 }
 
-// do sends a call on the stream, and waits for its answer or for the end of ctx.
-func (l *lane) do(ctx context.Context, call *call) *Error {
+// do sends a call on the stream, and waits for its response or for the end of ctx.
+func (cn *conn) do(ctx context.Context, call *call) *Error {
 	if err := ctx.Err(); err != nil {
-		return overdue(call.mutates(), false, err)
+		return timedOut(call.mutates(), false, err)
 	}
-	weight := min(call.weight(), l.size)
-	if !l.room.TryAcquire(weight) {
+	weight := min(call.weight(), cn.size)
+	if !cn.capacity.TryAcquire(weight) {
 		limited, cancel := context.WithDeadline(ctx, call.due)
-		err := l.room.Acquire(limited, weight)
+		err := cn.capacity.Acquire(limited, weight)
 		cancel()
 		if err != nil {
-			return overdue(call.mutates(), false, err)
+			return timedOut(call.mutates(), false, err)
 		}
 	}
-	defer l.room.Release(weight)
-	t, first, err := l.add(call)
+	defer cn.capacity.Release(weight)
+	t, first, err := cn.add(call)
 	if err != nil {
-		l.redial.Need()
+		cn.redial.Need()
 		return err
 	}
 	if first {
-		l.signal()
+		cn.signal()
 	}
 	select {
 	case <-call.done:
 		return call.err
 	case <-ctx.Done():
 	}
-	sent, mine := l.withdraw(t)
+	sent, mine := cn.withdraw(t)
 	if !mine {
 		<-call.done // it has just been finished
 		return call.err
 	}
-	return overdue(call.mutates(), sent, ctx.Err())
+	return timedOut(call.mutates(), sent, ctx.Err())
 }
 
-func (l *lane) signal() {
+func (cn *conn) signal() {
 	select {
-	case l.wake <- struct{}{}:
+	case cn.wake <- struct{}{}:
 	default:
 	}
 }
 
 // run keeps a stream open while there is something to send.
-func (l *lane) run() {
-	defer close(l.ended)
+func (cn *conn) run() {
+	defer close(cn.ended)
 	for {
-		if l.down.Load() == nil {
+		if cn.down.Load() == nil {
 			select {
-			case <-l.wake:
-			case <-l.ctx.Done():
+			case <-cn.wake:
+			case <-cn.ctx.Done():
 			}
 		}
-		if l.ctx.Err() != nil {
-			l.end()
+		if cn.ctx.Err() != nil {
+			cn.end()
 			return
 		}
-		if !l.pending() && l.down.Load() == nil {
+		if !cn.pending() && cn.down.Load() == nil {
 			continue
 		}
-		l.signal() // for send
-		lasted, err := l.session()
-		l.over()
+		cn.signal() // for send
+		lasted, err := cn.session()
+		cn.onEnd()
 		switch {
-		case l.ctx.Err() != nil:
+		case cn.ctx.Err() != nil:
 		case err == nil:
-			l.abandon(func(c *call, _ bool) *Error {
+			cn.abandon(func(c *call, _ bool) *Error {
 				return lost(c.mutates(), false, "the coordinator has ended the stream")
 			})
 		default:
-			l.fail(callError(err, false))
-			l.redial.Pause(l.ctx, lasted)
+			cn.fail(callError(err, false))
+			cn.redial.Pause(cn.ctx, lasted)
 		}
 	}
 }
 
-// fail refuses new calls until there is another stream, and finishes those in flight.
-func (l *lane) fail(e *Error) {
+// fail rejects new calls until there is another stream, and finishes those in flight.
+func (cn *conn) fail(e *Error) {
 	reason := Cause(e.Message)
 	if e.Code != codes.Unavailable {
 		reason = e.Code.String() + ": " + reason
 	}
-	down := lost(false, false, fmt.Sprintf("no stream to the coordinator at %s: %s", l.conn.Target(), reason))
+	down := lost(false, false, fmt.Sprintf("no stream to the coordinator at %s: %s", cn.cc.Target(), reason))
 	down.Reason = e.Reason
 	if !e.temporary() {
 		down.Code, down.kind = e.Code, nil
 	}
-	l.down.Store(down)
-	refused := e.Reason == "SHUTTING_DOWN" || e.Reason == "STARTING" || e.Code == codes.Unimplemented
-	l.abandon(func(c *call, sent bool) *Error {
-		// Before it shuts down, a coordinator answers all calls that it has started.
-		if !sent || refused {
+	cn.down.Store(down)
+	rejected := e.Reason == "SHUTTING_DOWN" || e.Reason == "STARTING" || e.Code == codes.Unimplemented
+	cn.abandon(func(c *call, sent bool) *Error {
+		// Before it shuts down, a coordinator responds to all calls that it has started.
+		if !sent || rejected {
 			return down.unsentBy(c)
 		}
-		return lost(c.mutates(), true, "the stream ended before the answer: "+e.Message)
+		return lost(c.mutates(), true, "the stream ended before the response: "+e.Message)
 	})
 }
 
 // session opens a stream and serves it until it ends. It returns how long the stream
 // lasted, and no error if the coordinator has ended it gracefully.
-func (l *lane) session() (lasted time.Duration, err error) {
-	ctx, cancel := context.WithCancel(l.ctx)
+func (cn *conn) session() (lasted time.Duration, err error) {
+	ctx, cancel := context.WithCancel(cn.ctx)
 	defer cancel()
-	stream.EndBackoff(l.conn)
-	pipeline, err := l.stub.Pipeline(ctx, callOptions...)
+	stream.EndBackoff(cn.cc)
+	pipeline, err := cn.stub.Pipeline(ctx, callOptions...)
 	if err != nil {
 		return 0, err
 	}
-	l.down.Store(nil)
+	cn.down.Store(nil)
 	opened := time.Now()
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
 		// If the stream has ended, sending fails with io.EOF, and receive returns the reason.
-		if err := l.send(ctx, pipeline); err != nil && !errors.Is(err, io.EOF) {
+		if err := cn.send(ctx, pipeline); err != nil && !errors.Is(err, io.EOF) {
 			cancel()
 		}
 	}()
-	err = l.receive(pipeline)
+	err = cn.receive(pipeline)
 	cancel()
 	<-sent
 	return time.Since(opened), err
@@ -207,19 +207,19 @@ func (l *lane) session() (lasted time.Duration, err error) {
 
 // send sends the queue. Calls that arrive while a message is being sent share the
 // next one.
-func (l *lane) send(ctx context.Context, pipeline grpc.ClientStream) error {
+func (cn *conn) send(ctx context.Context, pipeline grpc.ClientStream) error {
 	var m outgoing
 	var encoded codec.Encoded
 	for {
 		select {
-		case <-l.wake:
+		case <-cn.wake:
 		case <-ctx.Done():
 			return nil
 		}
 		for {
 			// Goroutines that are ready to run may add calls to this message.
 			runtime.Gosched()
-			some, err := l.encode(&m, &encoded)
+			some, err := cn.encode(&m, &encoded)
 			if err != nil {
 				return err
 			}
@@ -233,8 +233,8 @@ func (l *lane) send(ctx context.Context, pipeline grpc.ClientStream) error {
 	}
 }
 
-// receive finishes calls with their answers until the stream ends.
-func (l *lane) receive(pipeline grpc.ClientStream) error {
+// receive finishes calls with their responses until the stream ends.
+func (cn *conn) receive(pipeline grpc.ClientStream) error {
 	response := coordinatorpb.PipelineResponseFromVTPool()
 	defer response.ReturnToVTPool()
 	in := codec.Inbound{Message: response}
@@ -248,10 +248,10 @@ func (l *lane) receive(pipeline grpc.ClientStream) error {
 			}
 			return err
 		}
-		calls = l.answered(response, calls[:0])
+		calls = cn.takeCalls(response, calls[:0])
 		for i, call := range calls {
 			if call != nil {
-				call.finish(call.answer(response.Answers[i], &in, known))
+				call.finish(call.decode(response.Answers[i], &in, known))
 			}
 			response.Answers[i].Value = nil
 		}
@@ -261,12 +261,12 @@ func (l *lane) receive(pipeline grpc.ClientStream) error {
 	}
 }
 
-// close closes the lane. Calls in flight fail.
-func (l *lane) close() error {
-	l.cancel()
-	<-l.ended
-	if l.owned {
-		return l.conn.Close()
+// close closes the conn. Calls in flight fail.
+func (cn *conn) close() error {
+	cn.cancel()
+	<-cn.ended
+	if cn.owned {
+		return cn.cc.Close()
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ func (o *Options) transport() (credentials.TransportCredentials, error) {
 	case o.TLS != nil && o.CA+o.Cert+o.Key != "":
 		return nil, errors.New("client options: both TLS and CA, Cert or Key are set")
 	case (o.Cert == "") != (o.Key == ""):
-		return nil, errors.New("client options: Cert and Key need each other")
+		return nil, errors.New("client options: Cert and Key must be set together")
 	case o.TLS != nil:
 		return credentials.NewTLS(o.TLS), nil
 	case o.CA+o.Cert == "":

@@ -47,13 +47,13 @@ func Dial(addresses string, opts Options) (*Client, error) {
 	}
 	c := newClient(opts)
 	for _, t := range targets {
-		var lanes []*lane
+		var conns []*conn
 		if t.dns != nil {
 			err = c.follow(t, settings)
 		} else {
-			lanes, err = c.connect(t.text, settings, func() {})
+			conns, err = c.connect(t.text, settings, func() {})
 		}
-		c.replace(nil, lanes)
+		c.replace(nil, conns)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("dial coordinator %s: %w", t.text, err), c.Close())
 		}
@@ -61,20 +61,20 @@ func Dial(addresses string, opts Options) (*Client, error) {
 	return c, nil
 }
 
-// connect returns lanes with connections of their own to a gRPC target. It fails only if
+// connect returns conns with connections of their own to a gRPC target. It fails only if
 // the settings are wrong.
-func (c *Client) connect(target string, settings []grpc.DialOption, over func()) ([]*lane, error) {
-	var lanes []*lane
+func (c *Client) connect(target string, settings []grpc.DialOption, onEnd func()) ([]*conn, error) {
+	var conns []*conn
 	for range c.opts.Connections {
-		conn, err := grpc.NewClient(target, settings...)
+		cc, err := grpc.NewClient(target, settings...)
 		if err != nil {
 			return nil, err
 		}
-		l := newLane(c.ctx, conn, c.opts.MaxBytes, over)
-		l.owned = true
-		lanes = append(lanes, l)
+		cn := newConn(c.ctx, cc, c.opts.MaxBytes, onEnd)
+		cn.owned = true
+		conns = append(conns, cn)
 	}
-	return lanes, nil
+	return conns, nil
 }
 
 // settings returns the options of connections to the targets.

@@ -4,7 +4,7 @@
 // Create one Client and share it: its methods are safe for concurrent use. The
 // client collects the operations of many goroutines and sends them together on a
 // few connections. Callers need not build batches, and each operation costs a
-// fraction of an RPC. A value above 256 KiB is sent in an RPC of its own, so that
+// fraction of an RPC. A value above 256 KiB is sent as a unary RPC, so that
 // it does not delay small ones.
 //
 // If a context contains an OpenTelemetry span, the coordinator's spans are part of it.
@@ -27,11 +27,10 @@
 //   - a write that requires a version. If it has no idempotency key and the retry
 //     finds another version, the outcome stays unknown.
 //
-// So a restart of a coordinator, or of what it needs, appears as latency and not as
+// So a restart of a coordinator, or of its dependencies, appears as latency and not as
 // errors. With the addresses of several coordinators the others take over at once.
 //
-// The pauses between attempts grow, are random, and are never shorter than the
-// coordinator asks for. After refusals because of load, the number of retries is
-// limited to a fraction of the successful operations, so that retries do not keep a
-// coordinator overloaded.
+// Retries use exponential backoff with jitter, and never come sooner than the coordinator
+// requests. A retry budget limits the retries after overload to a fraction of the successful
+// operations, so that retries do not keep a coordinator overloaded.
 package client

@@ -84,8 +84,8 @@ type Error struct {
 	Code    codes.Code
 	Reason  string // as the coordinator's documentation lists them; empty if the coordinator sent none
 	Message string
-	// Outcome is that of all attempts of a write or delete together. It may also
-	// be set for a read that was refused because of load.
+	// Outcome covers all attempts of a write or delete. It may also
+	// be set for a read that was rejected because of load.
 	Outcome Outcome
 	// RetryDelay is how long the coordinator asks clients to wait, or 0.
 	RetryDelay time.Duration
@@ -182,7 +182,7 @@ func (e *Error) GRPCStatus() *status.Status {
 
 const errorDomain = "pairdb"
 
-// errNotFound is the error of all reads of absent keys. Nobody may change it.
+// errNotFound is the error of all reads of absent keys. It must not be modified.
 var errNotFound = &Error{Code: codes.NotFound, Reason: "KEY_NOT_FOUND", Message: ErrKeyNotFound.Error(), Attempts: 1}
 
 // operationError returns the error of one operation of a stream.
@@ -245,7 +245,7 @@ func outcomeOf(s string) Outcome {
 	return ""
 }
 
-// lost returns the error of an operation whose stream ended without an answer.
+// lost returns the error of an operation whose stream ended without a response.
 // Begun is false if the coordinator has certainly not started the operation.
 func lost(mutation, begun bool, message string) *Error {
 	e := &Error{Code: codes.Unavailable, Message: message, kind: ErrUnavailable, unsent: !begun}
@@ -258,8 +258,7 @@ func lost(mutation, begun bool, message string) *Error {
 	return e
 }
 
-// unsentBy returns the error, which is that of a connection, for a call that was not
-// sent because of it.
+// unsentBy returns a connection's error as the error of a call that was not sent.
 func (e *Error) unsentBy(c *call) *Error {
 	failed := *e
 	if c.mutates() {
@@ -268,9 +267,9 @@ func (e *Error) unsentBy(c *call) *Error {
 	return &failed
 }
 
-// overdue returns the error of an operation without an answer in time.
-func overdue(mutation, sent bool, cause error) *Error {
-	e := &Error{Code: codes.DeadlineExceeded, Message: "no answer in time", kind: ErrDeadlineExceeded, cause: cause}
+// timedOut returns the error of an operation without a response in time.
+func timedOut(mutation, sent bool, cause error) *Error {
+	e := &Error{Code: codes.DeadlineExceeded, Message: "timed out waiting for a response", kind: ErrDeadlineExceeded, cause: cause}
 	if errors.Is(cause, context.Canceled) {
 		e.Code, e.Message, e.kind = codes.Canceled, "canceled by the caller", nil
 	}

@@ -231,7 +231,7 @@ func ExampleClient_Lease() {
 	fmt.Println("others are refused:", errors.Is(err, client.ErrLeaseHeld))
 	// Output:
 	// leader: true
-	// others are refused: true
+	// others are rejected: true
 }
 
 // A program follows the changes of its configuration.
@@ -315,5 +315,6 @@ func ExampleError() {
 	default:
 		fmt.Println("perhaps stored:", err)
 	}
-	// Output: wrong: invalid request: value is 11534336 bytes, want at most 10485760 (INVALID_REQUEST), not_applied
+	// Output: wrong: invalid request: value is 11534336 bytes, want at most 10485760
+	// (INVALID_REQUEST), not_applied
 }

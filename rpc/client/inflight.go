@@ -12,13 +12,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// sweepInterval is how often calls without an answer in time are looked for. This is
+// sweepInterval is how often calls without a response in time are looked for. This is
 // cheaper than a timer for each call.
 const sweepInterval = 20 * time.Millisecond
 
-// inFlight contains the calls that one connection has to send or that wait for an
-// answer. A call occupies a slot from add until it is finished: by its answer, by the
-// sweep after its deadline, by its caller, or by the end of the stream.
+// inFlight contains the calls that one connection has to send or that wait for a response. A
+// call occupies a slot from add until it is finished: by its response, by the sweep after its
+// deadline, by its caller, or by the end of the stream.
 type inFlight struct {
 	down atomic.Pointer[Error] // why the last stream failed, until there is another one
 
@@ -38,7 +38,7 @@ type inFlight struct {
 }
 
 // ticket identifies a call in flight by its slot and by how many calls the slot has
-// held. A late answer therefore never reaches another call.
+// held. A late response therefore never reaches another call.
 type ticket struct{ at, generation uint32 }
 
 func (t ticket) id() uint64 { return uint64(t.generation)<<32 | uint64(t.at) }
@@ -195,8 +195,8 @@ func (f *inFlight) gather(m *outgoing) bool {
 	return m.len() > 0
 }
 
-// answered appends the call of each answer to calls, and nil if the call is finished already.
-func (f *inFlight) answered(response *coordinatorpb.PipelineResponse, calls []*call) []*call {
+// takeCalls appends the call of each response to calls, and nil if the call is finished already.
+func (f *inFlight) takeCalls(response *coordinatorpb.PipelineResponse, calls []*call) []*call {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, a := range response.Answers {
@@ -235,13 +235,13 @@ func (f *inFlight) sweep() {
 	}
 	f.mu.Unlock()
 	for _, call := range never {
-		call.finish(overdue(call.mutates(), false, context.DeadlineExceeded))
+		call.finish(timedOut(call.mutates(), false, context.DeadlineExceeded))
 	}
 	if len(late) > 0 {
 		f.awaitEncoding()
 	}
 	for _, call := range late {
-		call.finish(overdue(call.mutates(), true, context.DeadlineExceeded))
+		call.finish(timedOut(call.mutates(), true, context.DeadlineExceeded))
 	}
 }
 
@@ -257,7 +257,7 @@ func (f *inFlight) compact() {
 	f.queue = kept
 }
 
-// end finishes all calls in flight, and refuses further ones.
+// end finishes all calls in flight, and rejects further ones.
 func (f *inFlight) end() {
 	f.mu.Lock()
 	f.closed = true

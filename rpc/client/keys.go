@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// keysPerPage is the greatest number that a coordinator returns.
+// keysPerPage is the highest number that a coordinator returns.
 const keysPerPage = 1000
 
 // Keys returns the keys that begin with prefix, in no useful order. If there is an error,
@@ -20,7 +20,7 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 		page := keysPage{prefix: prefix}
 		for {
 			call := c.take(coordinatorpb.PipelineOperation_KIND_READ, c.opts.Tenant, "", "")
-			call.alone = &page
+			call.unary = &page
 			err := c.do(ctx, call)
 			c.release(call)
 			if err != nil {
@@ -39,7 +39,7 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 	}
 }
 
-// keysPage is a request for the next keys, and its answer.
+// keysPage is a request for the next keys, and its response.
 type keysPage struct {
 	prefix string
 	keys   []string

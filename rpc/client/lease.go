@@ -52,86 +52,86 @@ type Lease struct {
 // Lease acquires a lease. It fails with ErrLeaseHeld if another holder has it. Release
 // must be called when the lease is no longer needed.
 func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
-	l := &Lease{
+	cn := &Lease{
 		client: c, tenant: either(req.Tenant, c.opts.Tenant), name: req.Name, ended: make(chan struct{}), margin: req.Margin,
 		call: leaseCall{holder: either(req.Holder, newIdempotencyKey()), ttl: cmp.Or(req.TTL, 15*time.Second)},
 	}
-	if l.margin >= l.call.ttl {
-		return nil, invalid(true, fmt.Sprintf("Margin is %v, want less than TTL, %v", l.margin, l.call.ttl))
+	if cn.margin >= cn.call.ttl {
+		return nil, invalid(true, fmt.Sprintf("Margin is %v, want less than TTL, %v", cn.margin, cn.call.ttl))
 	}
 	for {
-		acquired, err := l.send(ctx, l.call)
+		acquired, err := cn.send(ctx, cn.call)
 		if err == nil {
-			l.token, l.held = acquired.token, acquired.token
-			l.ctx, l.cancel = context.WithCancelCause(ctx)
-			go l.keep(acquired.sent)
-			return l, nil
+			cn.token, cn.held = acquired.token, acquired.token
+			cn.ctx, cn.cancel = context.WithCancelCause(ctx)
+			go cn.keep(acquired.sent)
+			return cn, nil
 		}
 		if !req.Wait || !errors.Is(err, ErrLeaseHeld) {
 			return nil, err
 		}
 		// The holder may release the lease early.
-		pause := min(err.RetryDelay, maxPause)
+		pause := min(err.RetryDelay, maxBackoff)
 		if err := sleep(ctx, pause/2+rand.N(pause/2+1)); err != nil {
-			return nil, overdue(true, false, err)
+			return nil, timedOut(true, false, err)
 		}
 	}
 }
 
 // Token returns the fencing token. Send it along with everything that the lease protects,
-// and let the receiver refuse tokens that are lower than the greatest it has seen.
+// and let the receiver reject tokens that are lower than the highest it has seen.
 // Otherwise a holder that was paused can continue after it has lost the lease.
-func (l *Lease) Token() int64 { return l.token }
+func (cn *Lease) Token() int64 { return cn.token }
 
 // Context returns a context that ends when the lease does. If the lease was lost,
 // context.Cause returns ErrLeaseLost.
-func (l *Lease) Context() context.Context { return l.ctx }
+func (cn *Lease) Context() context.Context { return cn.ctx }
 
 // Release ends the lease, so that others need not wait for its end. It fails with
 // ErrLeaseHeld if the lease was lost and another holder has it.
-func (l *Lease) Release() error {
-	l.cancel(context.Canceled)
-	<-l.ended
-	ctx, cancel := context.WithTimeout(context.Background(), l.call.ttl)
+func (cn *Lease) Release() error {
+	cn.cancel(context.Canceled)
+	<-cn.ended
+	ctx, cancel := context.WithTimeout(context.Background(), cn.call.ttl)
 	defer cancel()
-	request := l.call
-	request.release, request.token = true, l.held
-	_, err := l.send(ctx, request)
+	request := cn.call
+	request.release, request.token = true, cn.held
+	_, err := cn.send(ctx, request)
 	return asError(err)
 }
 
-// keep renews the lease three times as often as necessary. Began is the time before
-// the lease was requested: the time of the holder ends before that of the coordinator.
-func (l *Lease) keep(began time.Time) {
-	defer close(l.ended)
-	usable := l.call.ttl - l.margin
-	end := time.AfterFunc(time.Until(began.Add(usable)), func() { l.cancel(ErrLeaseLost) })
+// keep renews the lease three times as often as necessary. Began is taken before the lease is
+// requested, so that the lease expires on the holder before it does on the coordinator.
+func (cn *Lease) keep(began time.Time) {
+	defer close(cn.ended)
+	usable := cn.call.ttl - cn.margin
+	end := time.AfterFunc(time.Until(began.Add(usable)), func() { cn.cancel(ErrLeaseLost) })
 	defer end.Stop()
 	next := time.NewTimer(time.Until(began.Add(usable / 3)))
 	defer next.Stop()
 	for {
 		select {
 		case <-next.C:
-		case <-l.ctx.Done():
+		case <-cn.ctx.Done():
 			return
-		case <-l.client.ctx.Done(): // the client was closed
-			l.cancel(ErrLeaseLost)
+		case <-cn.client.ctx.Done(): // the client was closed
+			cn.cancel(ErrLeaseLost)
 			return
 		}
 		// A renewal that was cancelled could still acquire the lease after its release.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), usable/3)
-		renewed, err := l.send(ctx, l.call)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(cn.ctx), usable/3)
+		renewed, err := cn.send(ctx, cn.call)
 		cancel()
 		switch {
-		case err == nil && renewed.token == l.token:
+		case err == nil && renewed.token == cn.token:
 			end.Reset(time.Until(renewed.sent.Add(usable)))
 			next.Reset(time.Until(renewed.sent.Add(usable / 3)))
 		case err == nil: // the lease had ended, and this is a new one
-			l.held = renewed.token
-			l.cancel(ErrLeaseLost)
+			cn.held = renewed.token
+			cn.cancel(ErrLeaseLost)
 			return
 		case errors.Is(err, ErrLeaseHeld):
-			l.cancel(ErrLeaseLost)
+			cn.cancel(ErrLeaseLost)
 			return
 		default:
 			next.Reset(usable / 20)
@@ -140,11 +140,11 @@ func (l *Lease) keep(began time.Time) {
 }
 
 // send sends a request for the lease, with retries.
-func (l *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error) {
-	call := l.client.take(coordinatorpb.PipelineOperation_KIND_UNSPECIFIED, l.tenant, l.name, "")
-	call.alone = &request
-	err := l.client.do(ctx, call)
-	l.client.release(call)
+func (cn *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error) {
+	call := cn.client.take(coordinatorpb.PipelineOperation_KIND_UNSPECIFIED, cn.tenant, cn.name, "")
+	call.unary = &request
+	err := cn.client.do(ctx, call)
+	cn.client.release(call)
 	return request, err
 }
 

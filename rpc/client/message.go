@@ -70,8 +70,8 @@ func clockOf(m *coordinatorpb.VectorClock, known *stream.Strings) []ClockEntry {
 	return clock
 }
 
-// answer copies from an answer what the caller wants.
-func (c *call) answer(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known *stream.Strings) *Error {
+// decode copies from a response what the caller wants.
+func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known *stream.Strings) *Error {
 	switch {
 	case a.Status != nil:
 		return operationError(a.Status)

@@ -14,8 +14,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// The pauses between DNS lookups grow from lookupMin to lookupMax while connections
-// fail. Operations that find no connection shorten them.
+// The backoff between DNS lookups grows from lookupMin to lookupMax while connections
+// fail. Operations that find no connection shorten it.
 const (
 	lookupMin = time.Second
 	lookupMax = 30 * time.Second
@@ -24,18 +24,18 @@ const (
 // lookupTimeout limits how long a lookup may take.
 const lookupTimeout = 5 * time.Second
 
-// name keeps lanes to each address of a DNS name.
+// name keeps conns to each address of a DNS name.
 type name struct {
 	client     *Client
 	host, port string
 	resolver   *net.Resolver
 	settings   []grpc.DialOption
-	lanes      map[netip.Addr][]*lane
+	conns      map[netip.Addr][]*conn
 
-	redial *stream.Redial
-	stale  chan struct{}         // holds a token when the addresses may have changed
-	looked chan struct{}         // closed after the first lookup
-	err    atomic.Pointer[error] // of the last lookup
+	redial   *stream.Redial
+	stale    chan struct{}         // holds a token when the addresses may have changed
+	resolved chan struct{}         // closed after the first lookup
+	err      atomic.Pointer[error] // of the last lookup
 }
 
 // follow uses the addresses of a name until the client is closed.
@@ -53,10 +53,10 @@ func (c *Client) follow(t target, settings []grpc.DialOption) error {
 	_ = trial.Close() // it has not connected
 	n := &name{
 		client: c, host: host, port: port, resolver: resolverAt(t.dns.Host), settings: settings,
-		lanes:  map[netip.Addr][]*lane{},
-		redial: stream.NewRedial(lookupMin, lookupMax),
-		stale:  make(chan struct{}, 1),
-		looked: make(chan struct{}),
+		conns:    map[netip.Addr][]*conn{},
+		redial:   stream.NewRedial(lookupMin, lookupMax),
+		stale:    make(chan struct{}, 1),
+		resolved: make(chan struct{}),
 	}
 	c.names = append(c.names, n)
 	c.background.Go(n.run)
@@ -83,7 +83,7 @@ func (n *name) run() {
 		err := n.lookup(ctx)
 		n.err.Store(&err)
 		if first {
-			close(n.looked)
+			close(n.resolved)
 		}
 		if err == nil {
 			select {
@@ -95,7 +95,7 @@ func (n *name) run() {
 	}
 }
 
-// lookup updates the lanes. If it fails, they stay as they are.
+// lookup updates the conns. If it fails, they stay as they are.
 func (n *name) lookup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -104,21 +104,21 @@ func (n *name) lookup(ctx context.Context) error {
 		return err
 	}
 	found := map[netip.Addr]bool{}
-	var added, gone []*lane
+	var added, gone []*conn
 	for _, a := range addresses {
 		a = a.Unmap()
 		found[a] = true
-		if n.lanes[a] != nil {
+		if n.conns[a] != nil {
 			continue
 		}
 		// It cannot fail, because follow has tried the settings.
-		n.lanes[a], _ = n.client.connect("passthrough:///"+net.JoinHostPort(a.String(), n.port), n.settings, n.changed)
-		added = append(added, n.lanes[a]...)
+		n.conns[a], _ = n.client.connect("passthrough:///"+net.JoinHostPort(a.String(), n.port), n.settings, n.changed)
+		added = append(added, n.conns[a]...)
 	}
-	for a, lanes := range n.lanes {
+	for a, conns := range n.conns {
 		if !found[a] {
-			delete(n.lanes, a)
-			gone = append(gone, lanes...)
+			delete(n.conns, a)
+			gone = append(gone, conns...)
 		}
 	}
 	n.client.replace(gone, added)
@@ -134,35 +134,35 @@ func (n *name) changed() {
 	}
 }
 
-// retire closes lanes that are not used for new operations, when those in flight have
+// retire closes conns that are not used for new operations, when those in flight have
 // ended.
-func (c *Client) retire(lanes []*lane) {
-	if len(lanes) == 0 {
+func (c *Client) retire(conns []*conn) {
+	if len(conns) == 0 {
 		return
 	}
 	c.background.Go(func() {
-		_ = sleep(c.ctx, c.opts.Timeout) // the time limit of all operations
-		for _, l := range lanes {
-			_ = l.close()
+		_ = sleep(c.ctx, c.opts.Timeout) // the timeout of all operations
+		for _, cn := range conns {
+			_ = cn.close()
 		}
 	})
 }
 
-// firstLanes waits for the first lookup of a name if there are no lanes yet.
-func (c *Client) firstLanes(ctx context.Context, call *call) ([]*lane, *Error) {
+// firstConns waits for the first lookup of a name if there are no conns yet.
+func (c *Client) firstConns(ctx context.Context, call *call) ([]*conn, *Error) {
 	ctx, cancel := context.WithDeadline(ctx, call.due)
 	defer cancel()
 	var reason string
 	for _, n := range c.names {
 		n.redial.Need()
 		select {
-		case <-n.looked:
+		case <-n.resolved:
 		case <-c.ctx.Done():
 		case <-ctx.Done():
-			return nil, overdue(call.mutates(), false, ctx.Err())
+			return nil, timedOut(call.mutates(), false, ctx.Err())
 		}
-		if lanes := *c.lanes.Load(); len(lanes) > 0 {
-			return lanes, nil
+		if conns := *c.conns.Load(); len(conns) > 0 {
+			return conns, nil
 		}
 		if err := n.err.Load(); err != nil && *err != nil {
 			reason = (*err).Error()

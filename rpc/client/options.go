@@ -16,10 +16,10 @@ type Options struct {
 	// coordinator's default].
 	Tenant string
 	Level  Level
-	// Timeout is the time limit of an operation, including retries, unless its
+	// Timeout is the timeout of an operation, including retries, unless its
 	// context ends earlier [15 s].
 	Timeout time.Duration
-	// MaxAttempts limits how often an operation is tried [until its time limit]. 1
+	// MaxAttempts limits how often an operation is tried [until its timeout]. 1
 	// disables retries.
 	MaxAttempts int
 	// IdempotentWrites creates an idempotency key for each write, delete and increment

@@ -9,15 +9,15 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// The pauses between attempts double from firstPause to maxPause, or to dialPause if
-// there is no connection. Each is random, between half of that time and all of it.
+// The backoff between attempts doubles from minBackoff to maxBackoff, or to maxDialBackoff if
+// there is no connection. Jitter shortens each delay by up to half.
 const (
-	firstPause = 20 * time.Millisecond
-	dialPause  = 40 * time.Millisecond
-	maxPause   = time.Second
+	minBackoff     = 20 * time.Millisecond
+	maxDialBackoff = 40 * time.Millisecond
+	maxBackoff     = time.Second
 )
 
-// budget limits the retries of operations that a coordinator refused because of load
+// budget limits the retries of operations that a coordinator rejected because of load
 // to a fraction of the successful ones. At the start it permits a number of retries
 // at once.
 type budget struct{ credit atomic.Int64 }
@@ -65,7 +65,7 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	return e.Code != codes.ResourceExhausted || c.budget.take()
 }
 
-// failure returns the error of an operation from that of its last attempt. Doubt is the
+// failure returns the error of an operation from the error of its last attempt. Doubt is the
 // error of an earlier attempt whose outcome is unknown, or nil.
 func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	e := *last
@@ -74,33 +74,33 @@ func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	case last.Current == nil: // the earlier attempt may still take effect
 		e.Outcome = InDoubt
 	case c.idempotencyKey == "":
-		// The value that has refused the last attempt may be the result of the earlier
-		// one. With an idempotency key, a refusal is the answer to all attempts.
+		// The value that has rejected the last attempt may be the result of the earlier
+		// one. With an idempotency key, a rejection is the response to all attempts.
 		e = *doubt
 	}
 	e.Attempts = attempts
 	return &e
 }
 
-// pauseAfter returns how long to wait before the next attempt.
-func pauseAfter(e *Error, attempt int, due time.Time) time.Duration {
-	longest := maxPause
+// retryDelay returns how long to wait before the next attempt.
+func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
+	longest := maxBackoff
 	if e.unsent {
-		longest = dialPause
+		longest = maxDialBackoff
 	}
-	longest = min(firstPause<<min(attempt-1, 10), longest)
+	longest = min(minBackoff<<min(attempt-1, 10), longest)
 	pause := longest/2 + rand.N(longest/2+1)
 	if attempt == 1 && e.unsent {
-		pause = rand.N(firstPause / 10) // another connection may work
+		pause = rand.N(minBackoff / 10) // another connection may work
 	}
-	if left := time.Until(due); pause > left/2 && left > firstPause {
+	if left := time.Until(due); pause > left/2 && left > minBackoff {
 		pause = left / 2 // there is time for a last attempt
 	}
 	return max(pause, e.RetryDelay)
 }
 
-// rest waits. It returns false if the pause does not end before due and before ctx.
-func rest(ctx context.Context, pause time.Duration, due time.Time) bool {
+// waitToRetry waits. It returns false if the pause does not end before due and before ctx.
+func waitToRetry(ctx context.Context, pause time.Duration, due time.Time) bool {
 	return time.Until(due) > pause && sleep(ctx, pause) == nil
 }
 

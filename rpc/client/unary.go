@@ -15,37 +15,37 @@ import (
 
 // invoke sends a call as a unary RPC. That is for large values, and for requests that the
 // stream does not carry.
-func (l *lane) invoke(ctx context.Context, c *call) *Error {
+func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
-	defer context.AfterFunc(l.ctx, cancel)()
+	defer context.AfterFunc(cn.ctx, cancel)()
 	var to peer.Peer
-	err := l.rpc(ctx, c, append(slices.Clone(callOptions), grpc.Peer(&to)))
+	err := cn.rpc(ctx, c, append(slices.Clone(callOptions), grpc.Peer(&to)))
 	if err == nil {
 		return nil
 	}
-	if l.ctx.Err() != nil {
+	if cn.ctx.Err() != nil {
 		return closed(c.mutates(), true)
 	}
 	failed := callError(err, c.mutates())
 	if to.Addr == nil { // there was no connection
-		stream.EndBackoff(l.conn)
+		stream.EndBackoff(cn.cc)
 		failed.unsent = true
 		return failed.unsentBy(c)
 	}
 	return failed
 }
 
-func (l *lane) rpc(ctx context.Context, c *call, options []grpc.CallOption) error {
+func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) error {
 	if c.traceparent != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "traceparent", c.traceparent)
 	}
-	if c.alone != nil {
-		return c.alone.send(ctx, l.stub, c, options)
+	if c.unary != nil {
+		return c.unary.send(ctx, cn.stub, c, options)
 	}
 	switch c.kind {
 	case coordinatorpb.PipelineOperation_KIND_READ:
-		r, err := l.stub.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{
+		r, err := cn.stub.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Consistency: string(c.level),
 		}, options...)
 		if err != nil {
@@ -59,7 +59,7 @@ func (l *lane) rpc(ctx context.Context, c *call, options []grpc.CallOption) erro
 			c.found.Clock = clockOf(r.VectorClock, new(stream.Strings))
 		}
 	default: // a write, because deletes and increments always fit into the stream
-		r, err := l.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
+		r, err := cn.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level), IdempotencyKey: c.idempotencyKey,
 			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL, ExpiresAtMs: c.expiresAt,
 		}, options...)

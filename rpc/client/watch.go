@@ -58,7 +58,7 @@ type Change struct {
 //
 // If the connection breaks, the watch continues at any coordinator without missing a change. It ends
 // with an error, which comes last, when ctx ends, if the first update does not arrive within
-// Options.Timeout, or if a coordinator refuses it, for example because the tenant was deleted.
+// Options.Timeout, or if a coordinator rejects it, for example because the tenant was deleted.
 func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpdate, error] {
 	return func(yield func(WatchUpdate, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -70,7 +70,7 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 		redial := stream.NewRedial(reopenMin, reopenMax)
 		for begun := false; ; {
 			call := c.take(coordinatorpb.PipelineOperation_KIND_READ, w.request.TenantId, "", "")
-			call.alone = &w
+			call.unary = &w
 			err := c.do(ctx, call)
 			c.release(call)
 			opened := time.Now()
@@ -86,7 +86,7 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 			case c.ctx.Err() != nil:
 				err = closed(false, true)
 			case ctx.Err() != nil:
-				err = overdue(false, true, ctx.Err())
+				err = timedOut(false, true, ctx.Err())
 			case begun && err.passing():
 				redial.Pause(ctx, time.Since(opened))
 				continue

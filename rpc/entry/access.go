@@ -56,7 +56,7 @@ func (g *Gate) Authenticate(token Token) (*Caller, error) {
 }
 
 // StillValid fails when the caller's token has expired or its key was revoked.
-// Long answers and streams check it from time to time.
+// Long responses and streams check it from time to time.
 func (c *Caller) StillValid() error {
 	if c == nil {
 		return nil

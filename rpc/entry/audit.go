@@ -4,7 +4,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Admin is an administrator's request that has ended or was refused.
+// Admin is an administrator's request that has ended or was rejected.
 type Admin struct {
 	*Call
 	Subject string // of the token; empty if requests need none

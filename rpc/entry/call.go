@@ -26,7 +26,7 @@ type Call struct {
 	Code   Code
 	Reason string        // of the error; empty if the request succeeded
 	Err    error         // in full, which is not for clients
-	Took   time.Duration // until the answer; if it has many parts, until the first
+	Took   time.Duration // until the response; if it has many parts, until the first
 
 	Caller *Caller // set before Serve if the connection was authenticated
 	Began  time.Time
@@ -35,7 +35,7 @@ type Call struct {
 }
 
 // Source is where a request came from. Its methods are called at most once for
-// a request, and only if a log needs the answer.
+// a request, and only if a log needs the response.
 type Source interface {
 	// ID returns the id of the request; see RequestID.
 	ID() string
@@ -43,7 +43,7 @@ type Source interface {
 	Peer() string
 }
 
-// RequestID returns the id of the request in logs and in the answer to the client.
+// RequestID returns the id of the request in logs and in the response to the client.
 func (c *Call) RequestID() string {
 	if c.id == "" {
 		c.id = c.Source.ID()
@@ -76,10 +76,9 @@ func RandomID() string {
 	return hex.EncodeToString(id[:])
 }
 
-// Serve serves one request: it authenticates the sender, calls handle within the time
-// limit of the method, and reports the result. It returns what to tell the client, and
-// nil if the request succeeded. Handle receives the request, and calls c.Allow before
-// it does anything else.
+// Serve serves one request: it authenticates the sender, calls handle within the timeout of the
+// method, and reports the result. It returns the Failure for the client, or nil if the request
+// succeeded. Handle receives the request, and calls c.Allow before it does anything else.
 func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(context.Context) error) *Failure {
 	c.Began = time.Now()
 	var failure *Failure
@@ -137,7 +136,7 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 	return handle(ctx)
 }
 
-// bound returns ctx with the time limit of a method.
+// bound returns ctx with the timeout of a method.
 func (g *Gate) bound(ctx context.Context, m *Method) (context.Context, context.CancelFunc) {
 	switch {
 	case m.long, m.deadlines:

@@ -27,7 +27,7 @@ const (
 	maxLimit      = 1 << 50                                 // of each of a tenant's limits
 )
 
-// DefaultReplicationFactor is that of a tenant that is created without one.
+// DefaultReplicationFactor applies to a tenant that is created without one.
 const DefaultReplicationFactor = 3
 
 // Each check returns an error that wraps coord.ErrInvalidRequest or

@@ -2,7 +2,7 @@ package entry
 
 import "strconv"
 
-// Code classifies the answer to a request. The numbers are those of
+// Code classifies the response to a request. The numbers are those of
 // google.rpc.Code, which gRPC and many HTTP APIs use.
 type Code uint32
 

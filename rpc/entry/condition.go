@@ -27,7 +27,7 @@ const (
 )
 
 // conditional reports whether a write or delete depends on the current value, or needs an
-// EditFunc because of its expiry.
+// UpdateFunc because of its expiry.
 func (r *KeyRequest) conditional() bool {
 	return r.Condition.Kind != ConditionNone || r.KeepTTL || r.ExpiresAt != 0
 }
@@ -42,7 +42,7 @@ func (g *Gate) checkConditional(r *KeyRequest, began time.Time) (coord.UpdateReq
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	return editRequest(r, &write, writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt)
+	return updateRequest(r, &write, writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt)
 }
 
 func checkCondition(r *KeyRequest) (c condition, err error) {
@@ -88,22 +88,22 @@ func (c condition) check(found *coord.State) error {
 	default:
 		return nil
 	}
-	return &refused{kind: errConditionNotMet, text: text, current: currentOf(found)}
+	return &rejectedError{kind: errConditionNotMet, text: text, current: currentOf(found)}
 }
 
 // writeIf writes or deletes a value if the current one meets a condition. With keepTTL,
-// the new value gets the expiry of the old one. ExpiresAt is that of KeyRequest. The
-// answer is nil or an error.
+// the new value gets the expiry of the old one. ExpiresAt is KeyRequest.ExpiresAt. The response
+// is nil or an error.
 func writeIf(c condition, write *coord.WriteRequest, keepTTL bool, expiresAt int64) coord.UpdateFunc {
-	value, ttl, update := write.Value, write.TTL, coord.MutationSet
+	value, ttl, kind := write.Value, write.TTL, coord.MutationSet
 	if write.Delete {
-		update = coord.MutationDelete
+		kind = coord.MutationDelete
 	}
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		if err := c.check(&found); err != nil {
 			return coord.Mutation{}, err
 		}
-		next := coord.Mutation{Kind: update, Value: value}
+		next := coord.Mutation{Kind: kind, Value: value}
 		switch {
 		case keepTTL && found.Exists:
 			next.Expires = found.Expires

@@ -1,6 +1,6 @@
 // Package entry is the way of every client request to the engine, whatever protocol the
 // request came by. A protocol only translates. Everything that must be the same for all
-// protocols happens here: authentication and access, validation, limits, time limits,
+// protocols happens here: authentication and access, validation, limits, timeouts,
 // metrics, logs, traces, the audit log, the text of errors, and a graceful stop.
 //
 // A protocol passes each request to Gate.Serve. Its handler calls the methods of Gate,

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// traffic counts what is in flight, so that a process can stop without cutting
+// traffic counts the requests and streams in flight, so that a process can stop without cutting
 // requests off.
 type traffic struct {
 	requests atomic.Int64
@@ -32,7 +32,7 @@ func (g *Gate) Enter(n int) error {
 	return g.closed()
 }
 
-// Leave counts n requests as answered.
+// Leave counts n requests as completed.
 func (g *Gate) Leave(n int) {
 	if g.traffic.requests.Add(-int64(n)) == 0 {
 		g.traffic.wake()
@@ -47,7 +47,7 @@ func (g *Gate) OpenStream() error {
 	return g.closed()
 }
 
-// CloseStream is called when a stream has answered what it took.
+// CloseStream is called when a stream has completed the operations that it accepted.
 func (g *Gate) CloseStream() {
 	if g.traffic.streams.Add(-1) == 0 {
 		g.traffic.wake()
@@ -73,8 +73,8 @@ func (g *Gate) Streams() int { return int(g.traffic.streams.Load()) }
 // Draining returns a channel that is closed when the gate begins to drain.
 func (g *Gate) Draining() <-chan struct{} { return g.traffic.serving.Done() }
 
-// closed returns why requests are refused, nil if they are accepted. Requests with
-// long answers call it from time to time, because Drain does not wait for them.
+// closed returns why requests are rejected, nil if they are accepted. Requests with
+// long responses call it from time to time, because Drain does not wait for them.
 func (g *Gate) closed() error {
 	switch {
 	case g.traffic.draining.Load():
@@ -85,8 +85,8 @@ func (g *Gate) closed() error {
 	return nil
 }
 
-// Drain refuses new requests with coord.ErrShuttingDown, and waits until those
-// in flight are answered and streams have ended. If ctx ends first, Drain returns
+// Drain rejects new requests with coord.ErrShuttingDown, and waits until those
+// in flight have completed and streams have ended. If ctx ends first, Drain returns
 // an error that says how many requests were still in flight.
 func (g *Gate) Drain(ctx context.Context) error {
 	t := &g.traffic

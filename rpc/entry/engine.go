@@ -6,23 +6,23 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Engine carries out requests that a Gate has checked and admitted. Its errors
+// Engine executes requests that a Gate has checked and admitted. Its errors
 // wrap the sentinel errors of package coord; Write fails with a *coord.WriteError.
 type Engine interface {
 	// Write writes a value. If Delete is set, it deletes the key.
 	Write(context.Context, coord.WriteRequest) (coord.WriteResult, error)
 	// Read fails with coord.ErrKeyNotFound if the key is absent.
 	Read(context.Context, coord.ReadRequest) (coord.ReadResult, error)
-	// StartWrite and StartRead return at once. They pass the answer to the
+	// StartWrite and StartRead return at once. They pass the response to the
 	// waiter exactly once, by the request's deadline at the latest.
 	StartWrite(coord.WriteRequest, coord.Waiter)
 	StartRead(coord.ReadRequest, coord.Waiter)
-	// Update carries out a conditional operation. It returns once the change, or the
+	// Update executes a conditional operation. It returns once the change, or the
 	// value that did not permit one, is committed. Every error is a *coord.WriteError.
 	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
-	// StartUpdate returns at once. It passes the answer to tell exactly once, by the
+	// StartUpdate returns at once. It passes the response to callback exactly once, by the
 	// request's deadline at the latest.
-	StartUpdate(req coord.UpdateRequest, tell func(coord.UpdateResult, error))
+	StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error))
 	// Keys returns a page of a tenant's keys.
 	Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Watch passes changed keys to send until ctx ends.
@@ -32,7 +32,7 @@ type Engine interface {
 
 	CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error)
 	// Tenant reads from the metadata store. It uses a cached copy only while the
-	// store does not answer.
+	// store does not respond.
 	Tenant(ctx context.Context, id string) (coord.Tenant, error)
 	// Tenants returns at most limit tenants with ids greater than after, ordered by id.
 	Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
@@ -66,8 +66,8 @@ type Engine interface {
 
 	// Repair compares replicas, repairs what differs, and reports its progress.
 	Repair(ctx context.Context, req coord.RepairRequest, progress func(coord.RepairProgress)) error
-	// BeginBackup takes the mark for the next backup, and checks that of the previous
-	// one, which may be nil.
+	// BeginBackup takes the mark for the next backup, and checks the mark of the previous one,
+	// which may be nil.
 	BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error)
 	// Export passes all versions of a tenant to send, page by page.
 	Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error

@@ -10,14 +10,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Failure is what a client is told about a failed request. Every protocol can
-// express it. Nobody may change a Failure.
+// Failure describes a failed request to the client. Every protocol can
+// express it. A Failure is immutable.
 type Failure struct {
 	Code    Code
 	Reason  string // as the API's documentation lists them
 	Message string
-	// Outcome is that of a failed write or delete, and of every request that was
-	// refused for load: not_applied or in_doubt. Otherwise it is empty.
+	// Outcome is set for a failed write or delete, and for every request that was
+	// rejected for load: not_applied or in_doubt. Otherwise it is empty.
 	Outcome string
 	// RetryAfter is how long the client should wait before it tries again. 0
 	// means that the failure suggests nothing.
@@ -31,7 +31,7 @@ type Failure struct {
 	Broken error
 }
 
-// Broken is the error of a request that the protocol could not receive or answer.
+// Broken is the error of a request that the protocol could not receive or respond to.
 type Broken struct {
 	Code Code
 	Err  error // of the protocol
@@ -40,14 +40,14 @@ type Broken struct {
 func (b *Broken) Error() string { return b.Err.Error() }
 func (b *Broken) Unwrap() error { return b.Err }
 
-// KeyNotFound is the answer to every read of an absent key. It is always the same
-// pointer, because it is a frequent answer that protocols may prepare once.
+// KeyNotFound is the response to every read of an absent key. It is always the same
+// pointer, because it is a frequent response that protocols may prepare once.
 var KeyNotFound = keyNotFound.failure(coord.ErrKeyNotFound, false, "")
 
 // ErrMalformed marks a request that the protocol cannot decode.
 var ErrMalformed = errors.New("malformed request")
 
-// errStarting refuses requests before there is an engine.
+// errStarting rejects requests before there is an engine.
 var errStarting = errors.New("the coordinator cannot serve requests yet")
 
 // overloadRetry is how long clients are asked to wait if the coordinator or a key is
@@ -64,8 +64,8 @@ type verdict struct {
 
 var keyNotFound = verdict{coord.ErrKeyNotFound, NotFound, "KEY_NOT_FOUND", ""}
 
-// verdicts is ordered: the first row that matches an error decides. What a
-// store's failure caused therefore comes before the deadline that ended it.
+// verdicts is ordered: the first row that matches an error decides. A store's failure therefore
+// takes precedence over the timeout that it caused.
 var verdicts = [...]verdict{
 	keyNotFound,
 	{errUnauthenticated, Unauthenticated, "UNAUTHENTICATED", ""},
@@ -115,14 +115,14 @@ func judge(err error) verdict {
 	return verdict{code: Internal, reason: "INTERNAL"}
 }
 
-// Explain returns what to tell a client about an error that belongs to no single
+// Explain returns the Failure for an error that belongs to no single
 // request, such as the end of a stream. A client that reports an internal error
 // quotes requestID.
 func Explain(err error, requestID string) *Failure {
 	return judge(err).failure(err, false, requestID)
 }
 
-// failure returns what to tell the client about err. It includes the outcome if
+// failure returns the Failure for err. It includes the outcome if
 // the request changes keys.
 func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure {
 	f := &Failure{Code: v.code, Reason: v.reason, Message: v.message(err, requestID)}
@@ -132,11 +132,11 @@ func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure
 	switch v.code {
 	case ResourceExhausted, Aborted:
 		f.RetryAfter = overloadRetry
-		if refusal := (*limit.Refusal)(nil); errors.As(err, &refusal) {
-			f.RetryAfter = refusal.After
+		if rejection := (*limit.Rejection)(nil); errors.As(err, &rejection) {
+			f.RetryAfter = rejection.After
 		}
 	case FailedPrecondition:
-		if r := (*refused)(nil); errors.As(err, &r) {
+		if r := (*rejectedError)(nil); errors.As(err, &r) {
 			f.Current, f.Holder, f.RetryAfter = r.current, r.holder, r.after
 		}
 	case Internal:

@@ -12,9 +12,9 @@ import (
 
 // Options configure a Gate. A zero field takes the default in brackets.
 type Options struct {
-	// Engine carries out the requests. If it is nil, all requests are refused until Open.
+	// Engine executes the requests. If it is nil, all requests are rejected until Open.
 	Engine Engine
-	// Starting returns why requests are refused before Open, in words for clients.
+	// Starting returns why requests are rejected before Open, in words for clients.
 	// It is required without Engine.
 	Starting func() string
 
@@ -34,7 +34,7 @@ type Options struct {
 	// MaxInFlight limits how many operations are in flight at once [10,000].
 	MaxInFlight int
 	// MaxHeldBytes limits the bytes of the values that are held for operations
-	// in flight and for answers that are not sent yet [512 MiB].
+	// in flight and for responses that are not sent yet [512 MiB].
 	MaxHeldBytes int64
 	// TenantLimits apply to each tenant that has no limits of its own. A field
 	// of 0 means no limit.
@@ -47,7 +47,7 @@ type Options struct {
 	Tracing Tracing
 	// Observe is called when a request has ended. An operation of a batch or of
 	// a stream counts as a request of its own. Observe is called from any
-	// goroutine, delays the answer, and must not keep the Call. May be nil.
+	// goroutine, delays the response, and must not keep the Call. May be nil.
 	Observe func(*Call)
 	// Audit is called when an administrator's request has changed something or
 	// failed to, and when one was forbidden. The conditions of Observe apply.

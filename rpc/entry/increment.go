@@ -20,11 +20,11 @@ type Increment struct {
 // Increment adds to a number, and returns the result. The TTL of the request counts
 // from the increment that creates the key.
 func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int64, coord.WriteResult, error) {
-	edit, err := g.checkIncrement(r, by, time.Now())
+	update, err := g.checkIncrement(r, by, time.Now())
 	if err != nil {
 		return 0, coord.WriteResult{}, err
 	}
-	result, err := g.edit(ctx, r, edit)
+	result, err := g.update(ctx, r, update)
 	number, _ := result.Response.(int64)
 	return number, written(&result), err
 }
@@ -32,8 +32,8 @@ func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int
 // StartIncrement starts an increment like StartWrite. The result is o.Number.
 func (g *Gate) StartIncrement(ctx context.Context, o *Operation, r *KeyRequest, by *Increment, parent string, w Waiter) {
 	o.Method = IncrementKey
-	edit, err := g.checkIncrement(r, by, o.Began)
-	g.startEdit(ctx, o, r, edit, parent, w, err)
+	update, err := g.checkIncrement(r, by, o.Began)
+	g.startUpdate(ctx, o, r, update, parent, w, err)
 }
 
 func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (coord.UpdateRequest, error) {
@@ -47,12 +47,12 @@ func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (co
 	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
 		return coord.UpdateRequest{}, fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
 	}
-	edit, err := editRequest(r, &write, increment(*by, write.TTL), by)
-	edit.NeedsValue = true
-	return edit, err
+	update, err := updateRequest(r, &write, increment(*by, write.TTL), by)
+	update.NeedsValue = true
+	return update, err
 }
 
-// increment adds to a number. The answer is the result or an error.
+// increment adds to a number. The response is the result or an error.
 func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 	least, most := int64(math.MinInt64), int64(math.MaxInt64)
 	if by.Min != nil {
@@ -67,7 +67,7 @@ func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 		case found.Exists:
 			var ok bool
 			if number, ok = ParseNumber(found.Value); !ok {
-				return coord.Mutation{}, &refused{kind: errNotANumber, text: "the value is not a decimal number of 64 bits", current: currentOf(&found)}
+				return coord.Mutation{}, &rejectedError{kind: errNotANumber, text: "the value is not a 64-bit decimal integer", current: currentOf(&found)}
 			}
 			next.Expires = found.Expires
 		case ttl > 0:
@@ -82,7 +82,7 @@ func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 			text = fmt.Sprintf("%d%+d is less than %d", number, by.Delta, least)
 		}
 		if text != "" {
-			return coord.Mutation{}, &refused{kind: errOutOfBounds, text: text, current: currentOf(&found)}
+			return coord.Mutation{}, &rejectedError{kind: errOutOfBounds, text: text, current: currentOf(&found)}
 		}
 		next.Value = strconv.AppendInt(nil, sum, 10)
 		return next, sum

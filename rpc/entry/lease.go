@@ -44,7 +44,7 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 	if holder == "" {
 		holder = RandomID()
 	}
-	result, err := g.editLease(ctx, r, coord.AcquireLease(holder, ttl))
+	result, err := g.updateLease(ctx, r, coord.AcquireLease(holder, ttl))
 	token, _ := result.Response.(int64)
 	if token == 0 {
 		token = result.Change.Timestamp
@@ -52,17 +52,17 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 	return Lease{token, ttl}, err
 }
 
-// ReleaseLease ends the lease with a token. It succeeds if that lease has ended and
-// nobody else has got one.
+// ReleaseLease ends the lease with a token. It succeeds if that lease has ended and no other
+// holder has acquired it.
 func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	if r.Token <= 0 {
 		return fmt.Errorf("%w: fencing_token is %d, want that of the lease", coord.ErrInvalidRequest, r.Token)
 	}
-	_, err := g.editLease(ctx, r, coord.ReleaseLease(r.Token))
+	_, err := g.updateLease(ctx, r, coord.ReleaseLease(r.Token))
 	return err
 }
 
-func (g *Gate) editLease(ctx context.Context, r *LeaseRequest, edit coord.UpdateFunc) (coord.UpdateResult, error) {
+func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc) (coord.UpdateResult, error) {
 	if err := checkTenant(r.Tenant); err != nil {
 		return coord.UpdateResult{}, err
 	}
@@ -72,27 +72,27 @@ func (g *Gate) editLease(ctx context.Context, r *LeaseRequest, edit coord.Update
 	if err := checkText("holder", r.Holder, 0, coord.MaxIDBytes); err != nil {
 		return coord.UpdateResult{}, err
 	}
-	return g.edit(ctx, &KeyRequest{Tenant: r.Tenant, Key: r.Name}, coord.UpdateRequest{
-		Tenant: r.Tenant, Key: r.Name, Lease: true, Update: leaseEdit(edit), NeedsValue: true,
+	return g.update(ctx, &KeyRequest{Tenant: r.Tenant, Key: r.Name}, coord.UpdateRequest{
+		Tenant: r.Tenant, Key: r.Name, Lease: true, Update: leaseUpdate(update), NeedsValue: true,
 		Level: coord.Quorum, Deadline: deadline(time.Now(), g.opts.WriteTimeout, 0),
 	})
 }
 
-// leaseEdit makes the answer of an EditFunc for leases a fencing token or an error.
-func leaseEdit(edit coord.UpdateFunc) coord.UpdateFunc {
+// leaseUpdate makes the response of an UpdateFunc for leases a fencing token or an error.
+func leaseUpdate(update coord.UpdateFunc) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
-		update, answer := edit(found, now)
-		switch a := answer.(coord.LeaseAnswer); {
+		mutation, response := update(found, now)
+		switch a := response.(coord.LeaseAnswer); {
 		case a.Err != nil:
-			return update, &coord.WriteError{Outcome: coord.NotApplied, Err: a.Err}
+			return mutation, &coord.WriteError{Outcome: coord.NotApplied, Err: a.Err}
 		case a.Left > 0:
 			after := max(a.Left, time.Millisecond)
-			return update, &refused{
+			return mutation, &rejectedError{
 				kind: errLeaseHeld, holder: a.Holder, after: after,
 				text: fmt.Sprintf("another holder has it for %v, unless it renews it", after.Round(time.Millisecond)),
 			}
 		default:
-			return update, a.Token
+			return mutation, a.Token
 		}
 	}
 }

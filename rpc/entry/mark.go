@@ -30,7 +30,7 @@ func decodeMark(text []byte) (*coord.BackupMark, error) {
 	}
 	var t markText
 	if err := json.Unmarshal(text, &t); err != nil || t.At <= 0 {
-		return nil, fmt.Errorf("%w: the mark is not one that BeginBackup returned", coord.ErrInvalidRequest)
+		return nil, fmt.Errorf("%w: invalid mark, want one from BeginBackup", coord.ErrInvalidRequest)
 	}
 	m := &coord.BackupMark{At: time.UnixMilli(t.At), Epoch: t.Epoch, Nodes: make(map[string]coord.Moment, len(t.Nodes))}
 	for id, at := range t.Nodes {

@@ -17,7 +17,7 @@ type Method struct {
 	access    access
 	readOnly  bool // ReadTimeout applies, and the audit log leaves it out
 	deadlines bool // its operations have deadlines, so its context needs none
-	long      bool // no time limit; it ends when the gate drains
+	long      bool // no timeout; it ends when the gate drains
 }
 
 // The methods of single keys.

@@ -73,7 +73,7 @@ func (n *NodeToAdd) check() (coord.StorageNode, error) {
 }
 
 // unfinished returns the id of a node's migration that is waiting or in progress.
-// It is empty if there is none, and if the metadata store does not answer.
+// It is empty if there is none, and if the metadata store does not respond.
 func (g *Gate) unfinished(ctx context.Context, node string) string {
 	all, err := g.engine.Migrations(ctx)
 	if err != nil {
@@ -114,7 +114,7 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 	return coord.Removal{Force: n.Force, AcceptLoss: n.AcceptDataLoss}, nil
 }
 
-// maxAccepted is the greatest number of nodes in one call of AcceptOlder.
+// maxAccepted is the highest number of nodes in one call of AcceptOlder.
 const maxAccepted = 1000
 
 // AcceptOlder gives storage nodes with an older copy of their disk their vote
@@ -177,8 +177,7 @@ func (g *Gate) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, error
 // Nodes returns the registered storage nodes, ordered by id.
 func (g *Gate) Nodes(ctx context.Context) ([]coord.NodeState, error) { return g.engine.Nodes(ctx) }
 
-// Status returns the state of this coordinator, and that of the storage nodes as
-// they report it themselves.
+// Status returns the state of this coordinator, and the state that each storage node reports.
 func (g *Gate) Status(ctx context.Context) (coord.Status, []coord.NodeState, error) {
 	nodes, err := g.engine.Nodes(ctx)
 	return g.engine.Status(ctx), nodes, err

@@ -12,23 +12,23 @@ import (
 // Operation is a request for one key that came with others, in a batch or on a
 // connection. It is checked, admitted, traced and reported like a request that
 // came alone. The zero value is ready for use, and can be used again after
-// Release. While the operation is in flight, nobody may touch it.
+// Release. While the operation is in flight, the caller must not access it.
 type Operation struct {
 	// Caller, Source and Began are set before the start. The rest of Call is
 	// set by the operation.
 	Call
 	// TooLarge is the error of a read whose value is larger than the client
-	// accepts. It is set before the start. If it is nil, the answer leaves out the value.
+	// accepts. It is set before the start. If it is nil, the response leaves out the value.
 	TooLarge error
 
-	// The answer. Failure is nil if the operation succeeded.
-	Failure *Failure
-	Write   coord.WriteResult
-	Read    coord.ReadResult
-	Number  int64        // after an increment
-	Answer  any          // of the EditFunc of StartEdit
-	Omitted bool         // the value is larger than the client accepts
-	Trace   *coord.Trace // nil if nothing was recorded
+	// The response. Failure is nil if the operation succeeded.
+	Failure  *Failure
+	Write    coord.WriteResult
+	Read     coord.ReadResult
+	Number   int64        // after an increment
+	Response any          // of the UpdateFunc of StartUpdate
+	Omitted  bool         // the value is larger than the client accepts
+	Trace    *coord.Trace // nil if nothing was recorded
 
 	gate     *Gate
 	pass     limit.Pass
@@ -43,7 +43,7 @@ type Operation struct {
 type Waiter interface{ Ended() }
 
 // StartWrite starts a write or delete, and returns at once. Only its deadline
-// ends it early: ctx is that of the stream or batch, and only names its span.
+// ends it early: ctx belongs to the stream or batch, and only names its span.
 // Parent is the W3C traceparent that came with the request, or empty.
 func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, parent string, w Waiter) {
 	o.Method = WriteKey
@@ -51,8 +51,8 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 		o.Method = DeleteKey
 	}
 	if r.conditional() {
-		edit, err := g.checkConditional(r, o.Began)
-		g.startEdit(ctx, o, r, edit, parent, w, err)
+		update, err := g.checkConditional(r, o.Began)
+		g.startUpdate(ctx, o, r, update, parent, w, err)
 		return
 	}
 	write, err := g.checkWrite(r, o.Began)
@@ -80,7 +80,7 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 		err = o.Caller.mayReach(r.Tenant)
 	}
 	if err != nil {
-		g.Refuse(o, r, err, w)
+		g.Reject(o, r, err, w)
 		return false
 	}
 	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
@@ -100,12 +100,11 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 	return true
 }
 
-// Refuse ends an operation that was not started. The protocol has set o.Method if
-// it calls Refuse itself.
-func (g *Gate) Refuse(o *Operation, r *KeyRequest, err error, w Waiter) {
+// Reject ends an operation that was not started. The protocol has set o.Method if
+// it calls Reject itself.
+func (g *Gate) Reject(o *Operation, r *KeyRequest, err error, w Waiter) {
 	o.gate, o.waiter = g, w
-	// The answer may wait for long. What is invalid may be large, and must not
-	// stay in memory for that.
+	// The response may be queued for a long time, so it must not retain large invalid fields.
 	o.Tenant, o.Key = clip(r.Tenant, coord.MaxTenantBytes), clip(r.Key, coord.MaxKeyBytes)
 	o.end(err)
 }
@@ -115,14 +114,14 @@ func clip(s string, most int) string { return strings.Clone(s[:min(len(s), most)
 
 var _ coord.Waiter = (*Operation)(nil)
 
-// Written takes the engine's answer to a write or delete.
+// Written takes the engine's response to a write or delete.
 func (o *Operation) Written(r coord.WriteResult, err error) {
 	o.gate.limiter.Leave(o.pass, 0, err)
 	o.Write = r
 	o.end(err)
 }
 
-// Found takes the engine's answer to a read.
+// Found takes the engine's response to a read.
 func (o *Operation) Found(r coord.ReadResult, err error) {
 	limiter := o.gate.limiter
 	limiter.Leave(o.pass, len(r.Value), err)
@@ -134,7 +133,7 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 		}
 	}
 	if !limiter.HasRoom(len(r.Value)) {
-		r, err = coord.ReadResult{}, errNoRoomForAnswer
+		r, err = coord.ReadResult{}, errNoRoomForResponse
 	}
 	o.held = len(r.Value)
 	limiter.Hold(o.held)
@@ -153,7 +152,7 @@ func (o *Operation) end(err error) {
 	o.waiter.Ended()
 }
 
-// Release drops the operation when its answer was sent, or never will be.
+// Release drops the operation when its response was sent, or never will be.
 func (o *Operation) Release() {
 	if o.held > 0 {
 		o.gate.limiter.Hold(-o.held)

@@ -17,7 +17,7 @@ import (
 // Replicas order keys by token, and the keys of different tenants are mixed. A page
 // of one tenant's keys may therefore end at another tenant's key. Its page token
 // contains only the side of the tenant's keys on which that key is, and not the
-// key: nobody can read the names of other tenants from a token.
+// key: a token must not reveal other tenants' names.
 const (
 	tokenTenants   = 'T' // the id of the last tenant
 	tokenKey       = 'K' // ring token and key: continue after this key
@@ -141,5 +141,5 @@ func decodePageToken(token string) ([]byte, error) {
 	return raw, nil
 }
 
-var errPageToken = fmt.Errorf("%w: page_token is not one that an answer held, want next_page_token of the page before",
+var errPageToken = fmt.Errorf("%w: invalid page_token, want next_page_token of the previous page",
 	coord.ErrInvalidRequest)

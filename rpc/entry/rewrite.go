@@ -87,8 +87,8 @@ func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, 
 		if err != nil && !absent {
 			return rewriteSkip, err
 		}
-		_, answer := decide(coord.State{Exists: !absent, Value: found.Value, Expires: found.Expires}, time.Now())
-		return answer.(rewriting), nil
+		_, response := decide(coord.State{Exists: !absent, Value: found.Value, Expires: found.Expires}, time.Now())
+		return response.(rewriting), nil
 	}
 	result, err := g.engine.Update(ctx, coord.UpdateRequest{Tenant: tenant, Key: v.Key, Update: decide, NeedsValue: true, Level: coord.Quorum})
 	if err != nil {

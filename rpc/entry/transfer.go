@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// A coordinator carries out this many imports and exports at once. Other imports
-// wait, and other exports are refused.
+// A coordinator executes this many imports and exports at once. Other imports
+// wait, and other exports are rejected.
 const (
 	maxImports = 4
 	maxExports = 4

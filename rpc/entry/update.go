@@ -18,9 +18,9 @@ var (
 	errLeaseHeld       = errors.New("lease held")
 )
 
-// refused is the error of a conditional operation that the value of the key did not
-// permit. The key stays as it is. An EditFunc returns it as its answer.
-type refused struct {
+// rejectedError is the error of a conditional operation that the value of the key did not
+// permit. The key stays as it is. An UpdateFunc returns it as its response.
+type rejectedError struct {
 	kind    error
 	text    string
 	current *Current      // nil for a lease
@@ -28,8 +28,8 @@ type refused struct {
 	after   time.Duration // when a lease ends if it is not renewed
 }
 
-func (r *refused) Error() string { return r.kind.Error() + ": " + r.text }
-func (r *refused) Unwrap() error { return r.kind }
+func (r *rejectedError) Error() string { return r.kind.Error() + ": " + r.text }
+func (r *rejectedError) Unwrap() error { return r.kind }
 
 // Current is the value that did not permit a conditional operation.
 type Current struct {
@@ -43,7 +43,7 @@ type Current struct {
 // KiB of metadata, which is where gRPC puts it.
 const maxCurrent = 4 << 10
 
-// currentOf describes what an EditFunc has found.
+// currentOf describes what an UpdateFunc has found.
 func currentOf(found *coord.State) *Current {
 	if !found.Exists {
 		return &Current{Absent: true}
@@ -56,40 +56,40 @@ func currentOf(found *coord.State) *Current {
 	return c
 }
 
-// editRequest returns write as a conditional operation. Arguments are those of edit that the
-// request does not contain as Value, Delete or TTLSeconds.
-func editRequest(r *KeyRequest, write *coord.WriteRequest, edit coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
+// updateRequest returns write as a conditional operation. Arguments are the parameters of
+// update other than Value, Delete and TTLSeconds.
+func updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
 	if r.Consistency == coord.One.String() {
 		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
 	}
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: edit, Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
+		Tenant: write.Tenant, Key: write.Key, Update: update, Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
-	return request, keyed(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds)...)
+	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds)...)
 }
 
-// edit carries out a conditional operation. An answer of the EditFunc that is an error
+// update executes a conditional operation. A response of the UpdateFunc that is an error
 // becomes the error of the operation.
-func (g *Gate) edit(ctx context.Context, r *KeyRequest, edit coord.UpdateRequest) (result coord.UpdateResult, err error) {
-	edit.Trace, edit.Deadline = g.trace(ctx, r, edit.Level), earlier(ctx, edit.Deadline)
+func (g *Gate) update(ctx context.Context, r *KeyRequest, update coord.UpdateRequest) (result coord.UpdateResult, err error) {
+	update.Trace, update.Deadline = g.trace(ctx, r, update.Level), earlier(ctx, update.Deadline)
 	stores := r.stores()
-	if edit.Lease { // leases do not count as stored
+	if update.Lease { // leases do not count as stored
 		stores = 0
 	}
-	pass, err := g.limiter.Enter(r.Tenant, len(r.Value), stores, edit.Deadline)
+	pass, err := g.limiter.Enter(r.Tenant, len(r.Value), stores, update.Deadline)
 	if err != nil {
 		return coord.UpdateResult{}, err
 	}
 	defer func() { g.limiter.Leave(pass, 0, err) }()
-	if result, err = g.engine.Update(ctx, edit); err == nil {
+	if result, err = g.engine.Update(ctx, update); err == nil {
 		err, _ = result.Response.(error)
 	}
 	return result, err
 }
 
-// StartUpdate starts a conditional operation like StartWrite. The answer of the EditFunc is
-// o.Answer. The function does not get the value if r.Delete is set.
-func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, edit coord.UpdateFunc, parent string, w Waiter) {
+// StartUpdate starts a conditional operation like StartWrite. The response of the UpdateFunc is
+// o.Response. The function does not get the value if r.Delete is set.
+func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter) {
 	o.Method = WriteKey
 	if r.Delete {
 		o.Method = DeleteKey
@@ -97,31 +97,31 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, edi
 	write, err := g.checkWrite(r, o.Began)
 	var request coord.UpdateRequest
 	if err == nil {
-		request, err = editRequest(r, &write, edit)
+		request, err = updateRequest(r, &write, update)
 		request.NeedsValue = !r.Delete
 	}
-	g.startEdit(ctx, o, r, request, parent, w, err)
+	g.startUpdate(ctx, o, r, request, parent, w, err)
 }
 
-// startEdit starts an operation whose check returned edit and err.
-func (g *Gate) startEdit(ctx context.Context, o *Operation, r *KeyRequest, edit coord.UpdateRequest, parent string, w Waiter, err error) {
-	if g.start(ctx, o, r, edit.Level, edit.Deadline, parent, w, err) {
-		edit.Trace = o.Trace
-		g.engine.StartUpdate(edit, o.edited)
+// startUpdate starts an operation whose check returned edit and err.
+func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
+	if g.start(ctx, o, r, update.Level, update.Deadline, parent, w, err) {
+		update.Trace = o.Trace
+		g.engine.StartUpdate(update, o.updated)
 	}
 }
 
-// edited takes the engine's answer to a conditional operation.
-func (o *Operation) edited(r coord.UpdateResult, err error) {
+// updated takes the engine's response to a conditional operation.
+func (o *Operation) updated(r coord.UpdateResult, err error) {
 	if err == nil {
 		err, _ = r.Response.(error)
 	}
-	o.Answer = r.Response
+	o.Response = r.Response
 	o.Number, _ = r.Response.(int64)
 	o.Written(written(&r), err)
 }
 
-// written returns the answer to a conditional operation as that to a write.
+// written returns the response to a conditional operation as that to a write.
 func written(r *coord.UpdateResult) coord.WriteResult {
 	return coord.WriteResult{Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate}
 }

@@ -10,10 +10,10 @@ import (
 )
 
 var (
-	editTime = time.Unix(1_800_000_000, 0)
-	inAnHour = editTime.Add(time.Hour).UnixNano()
-	someID   = coord.ChangeID{Timestamp: 5, Writer: 7}
-	otherID  = coord.ChangeID{Timestamp: 6, Writer: 7}
+	updateTime = time.Unix(1_800_000_000, 0)
+	inAnHour   = updateTime.Add(time.Hour).UnixNano()
+	someID     = coord.ChangeID{Timestamp: 5, Writer: 7}
+	otherID    = coord.ChangeID{Timestamp: 6, Writer: 7}
 )
 
 // value returns the state of a key with a value, which expires in an hour.
@@ -24,13 +24,13 @@ func value(text string) coord.State {
 // deleted is the state of a key that was deleted.
 var deleted = coord.State{Change: someID}
 
-// run runs an EditFunc. Kind is that of its error, if it refuses.
-func run(edit coord.UpdateFunc, found coord.State) (next coord.Mutation, answer any, kind error) {
-	next, answer = edit(found, editTime)
-	if err, ok := answer.(error); ok {
+// run runs an UpdateFunc. Kind is that of its error, if it rejects.
+func run(update coord.UpdateFunc, found coord.State) (next coord.Mutation, response any, kind error) {
+	next, response = update(found, updateTime)
+	if err, ok := response.(error); ok {
 		return next, nil, errors.Unwrap(err)
 	}
-	return next, answer, nil
+	return next, response, nil
 }
 
 func TestConditions(t *testing.T) {
@@ -67,7 +67,7 @@ func TestConditions(t *testing.T) {
 				if next.Kind != want || (kind == nil) != c.holds || !c.holds && kind != errConditionNotMet {
 					t.Errorf("delete %v: update %d, error %v, want update %d", write.Delete, next.Kind, kind, want)
 				}
-				if next.Kind == coord.MutationSet && (string(next.Value) != "new" || next.Expires != editTime.Add(time.Minute).UnixNano()) {
+				if next.Kind == coord.MutationSet && (string(next.Value) != "new" || next.Expires != updateTime.Add(time.Minute).UnixNano()) {
 					t.Errorf("stores %+v", next)
 				}
 			}
@@ -76,11 +76,11 @@ func TestConditions(t *testing.T) {
 }
 
 func TestKeepTTL(t *testing.T) {
-	edit := writeIf(condition{}, &coord.WriteRequest{Value: []byte("new")}, true, 0)
-	if next, _, _ := run(edit, value("old")); next.Expires != inAnHour {
+	update := writeIf(condition{}, &coord.WriteRequest{Value: []byte("new")}, true, 0)
+	if next, _, _ := run(update, value("old")); next.Expires != inAnHour {
 		t.Errorf("the new value expires at %d, want %d", next.Expires, inAnHour)
 	}
-	if next, _, _ := run(edit, coord.State{Expires: 1}); next.Expires != 0 {
+	if next, _, _ := run(update, coord.State{Expires: 1}); next.Expires != 0 {
 		t.Errorf("the first value expires at %d, want never", next.Expires)
 	}
 }
@@ -112,7 +112,7 @@ func TestIncrement(t *testing.T) {
 		{"too large", Increment{Delta: 1}, value("9223372036854775808"), 0, errNotANumber},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			next, answer, kind := run(increment(c.by, minute), c.found)
+			next, response, kind := run(increment(c.by, minute), c.found)
 			if kind != c.kind {
 				t.Fatalf("error %v, want %v", kind, c.kind)
 			}
@@ -122,12 +122,12 @@ func TestIncrement(t *testing.T) {
 				}
 				return
 			}
-			expires := editTime.Add(minute).UnixNano()
+			expires := updateTime.Add(minute).UnixNano()
 			if c.found.Exists {
 				expires = c.found.Expires
 			}
-			if n, ok := ParseNumber(next.Value); !ok || n != c.want || answer != c.want || next.Expires != expires {
-				t.Errorf("answers %v and stores %q until %d, want %d until %d", answer, next.Value, next.Expires, c.want, expires)
+			if n, ok := ParseNumber(next.Value); !ok || n != c.want || response != c.want || next.Expires != expires {
+				t.Errorf("answers %v and stores %q until %d, want %d until %d", response, next.Value, next.Expires, c.want, expires)
 			}
 		})
 	}
@@ -145,7 +145,7 @@ func TestRefusalsContainTheValue(t *testing.T) {
 		"too large":   {value(string(long)), Current{Omitted: true, Version: someID.String()}},
 		"not fetched": {coord.State{Exists: true, Change: someID}, Current{Omitted: true, Version: someID.String()}},
 	} {
-		f := Explain(&refused{kind: errConditionNotMet, current: currentOf(&c.found)}, "")
+		f := Explain(&rejectedError{kind: errConditionNotMet, current: currentOf(&c.found)}, "")
 		if got := f.Current; got == nil || got.Absent != c.want.Absent || string(got.Value) != string(c.want.Value) ||
 			got.Omitted != c.want.Omitted || got.Version != c.want.Version {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
@@ -162,9 +162,9 @@ func TestContentionHasNoEffect(t *testing.T) {
 }
 
 func TestHeldLeaseNamesItsHolder(t *testing.T) {
-	stored, _ := coord.AcquireLease("a", time.Minute)(coord.State{}, editTime)
-	_, answer := leaseEdit(coord.AcquireLease("b", time.Minute))(coord.State{Exists: true, Value: stored.Value, Age: time.Second}, editTime)
-	f := Explain(answer.(error), "")
+	stored, _ := coord.AcquireLease("a", time.Minute)(coord.State{}, updateTime)
+	_, response := leaseUpdate(coord.AcquireLease("b", time.Minute))(coord.State{Exists: true, Value: stored.Value, Age: time.Second}, updateTime)
+	f := Explain(response.(error), "")
 	if f.Reason != "LEASE_HELD" || f.Code != FailedPrecondition || f.Holder != "a" || f.RetryAfter != 59*time.Second {
 		t.Errorf("%+v", f)
 	}

@@ -14,9 +14,9 @@ const (
 	// maxWatchedValue is the size from which on an update leaves a value out. With the other
 	// values in the same update, it must fit into what clients accept by default.
 	maxWatchedValue = 2 << 20
-	// watchPatience is how long a client may take to receive an update.
-	watchPatience = time.Minute
-	maxWatchToken = 64 << 10
+	// watchSendTimeout is how long a client may take to receive an update.
+	watchSendTimeout = time.Minute
+	maxWatchToken    = 64 << 10
 )
 
 // WatchRequest asks for the changes of a tenant's keys.
@@ -56,14 +56,14 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	if req.Token != "" {
 		var err error
 		if r.Token, err = base64.RawURLEncoding.DecodeString(req.Token); err != nil || len(r.Token) > maxWatchToken {
-			return fmt.Errorf("%w: resume_token is not one that an update held", coord.ErrInvalidRequest)
+			return fmt.Errorf("%w: invalid resume_token, want one from an earlier update", coord.ErrInvalidRequest)
 		}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(g.traffic.serving, func() { cancel(coord.ErrShuttingDown) })()
 	err := g.engine.Watch(ctx, r, func(u coord.WatchUpdate) error {
-		return within(watchPatience, func() error { return send(watchUpdate(&u, req.IncludeValues)) })
+		return within(watchSendTimeout, func() error { return send(watchUpdate(&u, req.IncludeValues)) })
 	})
 	if cause := context.Cause(ctx); errors.Is(cause, coord.ErrShuttingDown) {
 		return cause
@@ -72,7 +72,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 }
 
 // within returns what send returns, or an error if the client does not receive the update in time.
-func within(patience time.Duration, send func() error) error {
+func within(timeout time.Duration, send func() error) error {
 	sent := make(chan error, 1)
 	go func() {
 		var err error
@@ -80,13 +80,13 @@ func within(patience time.Duration, send func() error) error {
 		defer catch(&err)
 		err = send()
 	}()
-	slow := time.NewTimer(patience)
+	slow := time.NewTimer(timeout)
 	defer slow.Stop()
 	select {
 	case err := <-sent:
 		return err
 	case <-slow.C:
-		return fmt.Errorf("%w: the client has not received an update within %v", coord.ErrOverloaded, patience)
+		return fmt.Errorf("%w: the client has not received an update within %v", coord.ErrOverloaded, timeout)
 	}
 }
 

@@ -16,43 +16,43 @@ type memory interface {
 	Hold(bytes int)
 }
 
-// frugal refuses large bodies while too many others are in memory. Requests that are being
-// received and answers that are being sent count.
-type frugal struct {
-	memory  memory
-	next    http.Handler
-	refused atomic.Uint64
+// bodyLimiter rejects large bodies while too many others are in memory. Requests that are being
+// received and responses that are being sent count.
+type bodyLimiter struct {
+	memory   memory
+	next     http.Handler
+	rejected atomic.Uint64
 }
 
-func (f *frugal) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (l *bodyLimiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	size := int(min(r.ContentLength, maxBody))
 	switch {
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
-		size = 0 // nobody reads their bodies
+		size = 0 // their bodies are not read
 	case size < 0: // the client does not say it
 		size = coord.MaxValueBytes
 	}
 	if size > limit.Large {
-		if !f.memory.HasRoom(size) {
-			f.refused.Add(1)
-			refuse(w, r)
+		if !l.memory.HasRoom(size) {
+			l.rejected.Add(1)
+			reject(w, r)
 			return
 		}
-		f.memory.Hold(size)
-		defer f.memory.Hold(-size)
+		l.memory.Hold(size)
+		defer l.memory.Hold(-size)
 	}
-	f.next.ServeHTTP(&sender{w, f.memory}, r)
+	l.next.ServeHTTP(&sender{w, l.memory}, r)
 }
 
-func refuse(w http.ResponseWriter, r *http.Request) {
+func reject(w http.ResponseWriter, r *http.Request) {
 	const wait = time.Second
-	refusal(&entry.Failure{
-		Code: entry.Unavailable, Message: coord.ErrOverloaded.Error() + ": too many bytes of requests and answers are in memory",
+	rejection(&entry.Failure{
+		Code: entry.Unavailable, Message: coord.ErrOverloaded.Error() + ": too many bytes of requests and responses are in memory",
 		Outcome: "not_applied", RetryAfter: wait,
 	}, entry.RequestID(r.Header.Get("X-Request-ID"))).write(w)
 }
 
-// sender counts an answer until the client has received it.
+// sender counts a response until the client has received it.
 type sender struct {
 	http.ResponseWriter
 	memory memory

@@ -12,12 +12,12 @@ import (
 )
 
 // TestMemoryIsBounded checks that large requests and answers are counted as long as they are
-// in memory, and that others are refused meanwhile.
+// in memory, and that others are rejected meanwhile.
 func TestMemoryIsBounded(t *testing.T) {
 	limiter := limit.New(limit.Options{MaxBytes: 4 << 20}) // a quarter of it is for large values
 	received, leave := make(chan struct{}), make(chan struct{})
 	large := make([]byte, 1<<20)
-	frugal := &frugal{memory: limiter, next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	bodyLimiter := &bodyLimiter{memory: limiter, next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if body, err := io.ReadAll(r.Body); err != nil || len(body) <= limit.Large {
 			return
 		}
@@ -25,20 +25,20 @@ func TestMemoryIsBounded(t *testing.T) {
 		<-leave
 		_, _ = w.Write(large)
 	})}
-	server := httptest.NewServer(frugal)
+	server := httptest.NewServer(bodyLimiter)
 	defer server.Close()
 	send := func(body io.Reader) (status int, text string) {
-		answer, err := http.Post(server.URL, "application/octet-stream", body)
+		respond, err := http.Post(server.URL, "application/octet-stream", body)
 		if err != nil {
 			t.Error(err)
 			return 0, ""
 		}
-		defer answer.Body.Close()
-		all, err := io.ReadAll(answer.Body)
+		defer respond.Body.Close()
+		all, err := io.ReadAll(respond.Body)
 		if err != nil {
 			t.Error(err)
 		}
-		return answer.StatusCode, string(all)
+		return respond.StatusCode, string(all)
 	}
 
 	first := make(chan int)
@@ -59,10 +59,10 @@ func TestMemoryIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if answer, err := http.DefaultClient.Do(get); err != nil || answer.StatusCode != http.StatusOK {
-		t.Errorf("a request that only reads: %v, %v", answer, err)
+	if respond, err := http.DefaultClient.Do(get); err != nil || respond.StatusCode != http.StatusOK {
+		t.Errorf("a request that only reads: %v, %v", respond, err)
 	} else {
-		answer.Body.Close()
+		respond.Body.Close()
 	}
 	close(leave)
 	if got := <-first; got != http.StatusOK+len(large) {
@@ -72,7 +72,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	if left := limiter.Bytes(); left != 0 {
 		t.Errorf("%d bytes still count", left)
 	}
-	if n := frugal.refused.Load(); n != 2 {
+	if n := bodyLimiter.rejected.Load(); n != 2 {
 		t.Errorf("%d requests count as refused, want 2", n)
 	}
 }

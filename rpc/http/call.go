@@ -41,7 +41,7 @@ func (r *Request) token() entry.Token {
 	return token
 }
 
-// about names what a request is about.
+// about sets the subject of a request.
 type about struct{ tenant, key, target string }
 
 // serve passes a request to the gate, as the RPC with the same effect.
@@ -62,7 +62,7 @@ func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about
 		return handle(ctx, &call)
 	})
 	if failed != nil {
-		return refusal(failed, call.RequestID())
+		return rejection(failed, call.RequestID())
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// failure is the answer to a request that failed.
+// failure is the response to a request that failed.
 type failure struct {
 	Status    string `json:"status" enum:"error"`
 	ErrorCode string `json:"error_code" example:"KEY_NOT_FOUND"`
@@ -34,7 +34,7 @@ func (f *failure) temporary() bool {
 	return f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable || f.status == http.StatusGatewayTimeout
 }
 
-// write sends the answer where the library does not.
+// write sends the response where the library does not.
 func (f *failure) write(w http.ResponseWriter) {
 	maps.Copy(w.Header(), f.headers)
 	w.Header().Set("Content-Type", "application/json")
@@ -42,9 +42,9 @@ func (f *failure) write(w http.ResponseWriter) {
 	_ = json.NewEncoder(w).Encode(f) // the client has gone
 }
 
-// refusal converts the failure of a request. Applications of the earlier gateway know
+// rejection converts the failure of a request. Applications of the earlier gateway know
 // its codes. Others have the names of the gRPC API.
-func refusal(f *entry.Failure, requestID string) *failure {
+func rejection(f *entry.Failure, requestID string) *failure {
 	status, code := http.StatusInternalServerError, "INTERNAL_ERROR"
 	switch f.Code {
 	case entry.InvalidArgument:
@@ -81,7 +81,7 @@ func refusal(f *entry.Failure, requestID string) *failure {
 	}
 }
 
-// malformed is the answer to a request that could not be read.
+// malformed is the response to a request that could not be read.
 func malformed(status int, message, requestID string, errs []error) *failure {
 	if status == http.StatusUnprocessableEntity {
 		status = http.StatusBadRequest

@@ -24,7 +24,7 @@ type Options struct {
 	Version string      // of the software
 	// Secure adds TLS to an accepted connection. If it is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
-	// Live and Ready answer health checks.
+	// Live and Ready serve health checks.
 	Live, Ready http.HandlerFunc
 	// MaxConnections is how many connections may be open at once [1000]. Others wait.
 	MaxConnections int
@@ -34,19 +34,19 @@ type Options struct {
 }
 
 const (
-	headerTimeout = 10 * time.Second
-	bodyTimeout   = 30 * time.Second
-	answerTimeout = 2 * time.Minute // from the header of a request to the end of its answer
-	idleTimeout   = 2 * time.Minute
-	maxHeader     = 64 << 10
-	maxBody       = 2*coord.MaxValueBytes + 64<<10 // JSON may need two bytes for one
+	headerTimeout   = 10 * time.Second
+	bodyTimeout     = 30 * time.Second
+	responseTimeout = 2 * time.Minute // from the header of a request to the end of its response
+	idleTimeout     = 2 * time.Minute
+	maxHeader       = 64 << 10
+	maxBody         = 2*coord.MaxValueBytes + 64<<10 // JSON may need two bytes for one
 )
 
 // Server serves the HTTP API. Its methods are safe for concurrent use.
 type Server struct {
-	opts   Options
-	frugal *frugal
-	http   http.Server
+	opts    Options
+	limiter *bodyLimiter
+	http    http.Server
 }
 
 // service has a handler for each route.
@@ -93,9 +93,9 @@ func New(opts Options) (*Server, error) {
 		mux.HandleFunc("GET /health", opts.Live)
 		mux.HandleFunc("GET /ready", opts.Ready)
 	}
-	frugal := &frugal{memory: opts.Gate.Limiter(), next: mux}
-	return &Server{opts: opts, frugal: frugal, http: http.Server{
-		Handler: frugal, ReadHeaderTimeout: headerTimeout, WriteTimeout: answerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
+	limiter := &bodyLimiter{memory: opts.Gate.Limiter(), next: mux}
+	return &Server{opts: opts, limiter: limiter, http: http.Server{
+		Handler: limiter, ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: log.New(io.Discard, "", 0), // faults of clients
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(ctx, peerKey{}, conn.RemoteAddr().String())
@@ -103,8 +103,8 @@ func New(opts Options) (*Server, error) {
 	}}, nil
 }
 
-// Refused returns how many requests were refused because too many bytes of others were in memory.
-func (s *Server) Refused() uint64 { return s.frugal.refused.Load() }
+// Refused returns how many requests were rejected because too many bytes of others were in memory.
+func (s *Server) Refused() uint64 { return s.limiter.rejected.Load() }
 
 // Serve accepts connections until Stop is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {

@@ -17,7 +17,7 @@ import (
 const valuePath = "/v1/tenants/{tenant}/keys/{key}"
 
 // noCache lets clients keep a value if they ask each time whether it is current. Some caches
-// hide that a value has not changed from the application, unless the answer is private.
+// hide that a value has not changed from the application, unless the response is private.
 const noCache = "private, no-cache"
 
 // Address names a key in the path of a request.

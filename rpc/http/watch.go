@@ -60,7 +60,7 @@ func (s *service) watches(api huma.API) {
 }
 
 func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) {
-	stream := &eventStream{w: w, control: http.NewResponseController(w), memory: s.gate.Limiter(), patience: s.eventTimeout, draining: s.gate.Draining()}
+	stream := &eventStream{w: w, control: http.NewResponseController(w), memory: s.gate.Limiter(), timeout: s.eventTimeout, draining: s.gate.Draining()}
 	defer stream.hurry()()
 	listing := in.LastEventID == "" // the existing keys are being sent
 	err := s.serveCall(r.Context(), &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant}, func(ctx context.Context, call *entry.Call) error {
@@ -103,7 +103,7 @@ type eventStream struct {
 	w        http.ResponseWriter
 	control  *http.ResponseController
 	memory   memory
-	patience time.Duration // for a client to receive an event
+	timeout  time.Duration // for a client to receive an event
 	draining <-chan struct{}
 
 	mu    sync.Mutex // held while an event is sent
@@ -132,8 +132,8 @@ func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 	if s.ended {
 		return context.Canceled
 	}
-	// The deadline of the server is for whole answers.
-	err = s.control.SetWriteDeadline(time.Now().Add(s.patience))
+	// The deadline of the server is for whole responses.
+	err = s.control.SetWriteDeadline(time.Now().Add(s.timeout))
 	select {
 	case <-s.draining: // after the deadline is set, because hurry may have set a shorter one
 		return coord.ErrShuttingDown
@@ -159,7 +159,7 @@ func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 // being sent.
 const lastEvent = time.Second
 
-// hurry gives up clients that do not receive an event soon after the server began to drain. The
+// hurry disconnects clients that do not receive an event soon after the server began to drain. The
 // returned function ends this.
 func (s *eventStream) hurry() (stop func()) {
 	ended := make(chan struct{})

@@ -38,19 +38,19 @@ type watched struct {
 	stop func()
 }
 
-// serveWatch starts a server. Patience is for events, and answers for all other answers; 0 stands
+// serveWatch starts a server. Patience is for events, and answers for all other responses; 0 stands
 // for the default.
-func serveWatch(t *testing.T, patience, answers time.Duration, watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error) *watched {
+func serveWatch(t *testing.T, timeout, responses time.Duration, watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error) *watched {
 	t.Helper()
 	gate, err := entry.New(entry.Options{Engine: &scripted{watch: watch}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := New(Options{Gate: gate, EventTimeout: patience})
+	server, err := New(Options{Gate: gate, EventTimeout: timeout})
 	if err != nil {
 		t.Fatal(err)
 	}
-	server.http.WriteTimeout = cmp.Or(answers, server.http.WriteTimeout)
+	server.http.WriteTimeout = cmp.Or(responses, server.http.WriteTimeout)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func serveWatch(t *testing.T, patience, answers time.Duration, watch func(contex
 	return w
 }
 
-// get returns an answer. The test ends its stream.
+// get returns a response. The test ends its stream.
 func (w *watched) get(query, lastID string) *http.Response {
 	w.t.Helper()
 	r, err := http.NewRequestWithContext(w.t.Context(), http.MethodGet, w.url+query, nil)
@@ -85,11 +85,11 @@ func (w *watched) get(query, lastID string) *http.Response {
 	if lastID != "" {
 		r.Header.Set("Last-Event-ID", lastID)
 	}
-	answer, err := http.DefaultClient.Do(r)
+	respond, err := http.DefaultClient.Do(r)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return answer
+	return respond
 }
 
 // event reads an event with its lines.
@@ -125,15 +125,15 @@ func TestWatch(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	answer := w.get("?prefix=a%2F&include_values=true&from_now=true", "b25l")
-	defer answer.Body.Close()
+	respond := w.get("?prefix=a%2F&include_values=true&from_now=true", "b25l")
+	defer respond.Body.Close()
 	if r := <-asked; r.Tenant != "shop" || r.Prefix != "a/" || string(r.Token) != "one" || !r.FromNow {
 		t.Errorf("the engine got %+v", r)
 	}
-	if answer.StatusCode != http.StatusOK || answer.Header.Get("Content-Type") != "text/event-stream" {
-		t.Errorf("%s %v", answer.Status, answer.Header)
+	if respond.StatusCode != http.StatusOK || respond.Header.Get("Content-Type") != "text/event-stream" {
+		t.Errorf("%s %v", respond.Status, respond.Header)
 	}
-	events := bufio.NewReader(answer.Body)
+	events := bufio.NewReader(respond.Body)
 	var got coordinatorpb.WatchKeysResponse
 	data, ok := strings.CutPrefix(event(t, events), "data: ") // and no id
 	if err := protojson.Unmarshal([]byte(data), &got); !ok || err != nil {
@@ -188,11 +188,11 @@ func TestWatchErrors(t *testing.T) {
 		if c.err != nil {
 			failure <- c.err
 		}
-		answer := w.get(c.query, c.lastID)
-		body, err := io.ReadAll(answer.Body)
-		answer.Body.Close()
-		if err != nil || answer.StatusCode != c.status || !strings.Contains(string(body), c.says) {
-			t.Errorf("%+v: %s %q, %v", c, answer.Status, body, err)
+		respond := w.get(c.query, c.lastID)
+		body, err := io.ReadAll(respond.Body)
+		respond.Body.Close()
+		if err != nil || respond.StatusCode != c.status || !strings.Contains(string(body), c.says) {
+			t.Errorf("%+v: %s %q, %v", c, respond.Status, body, err)
 		}
 	}
 }
@@ -209,10 +209,10 @@ func TestWatchOfSilentClient(t *testing.T) {
 		return err
 	})
 	defer w.stop()
-	answer := w.get("?include_values=true", "")
-	defer answer.Body.Close()
+	respond := w.get("?include_values=true", "")
+	defer respond.Body.Close()
 	<-ended
-	if _, err := io.Copy(io.Discard, answer.Body); err == nil {
+	if _, err := io.Copy(io.Discard, respond.Body); err == nil {
 		t.Error("the stream has a regular end")
 	}
 }
@@ -233,26 +233,26 @@ func TestSilentClientDelaysNoStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	head.Body.Close()
-	answer := w.get("", "")
-	defer answer.Body.Close()
+	respond := w.get("", "")
+	defer respond.Body.Close()
 	<-sent
 	w.stop()
 }
 
 // TestWatchEndsInOrder ends a watch long after its last event.
 func TestWatchEndsInOrder(t *testing.T) {
-	const patience = time.Second
-	w := serveWatch(t, patience, 0, func(_ context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+	const timeout = time.Second
+	w := serveWatch(t, timeout, 0, func(_ context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 		if err := send(coord.WatchUpdate{}); err != nil {
 			return err
 		}
-		time.Sleep(patience + time.Millisecond)
+		time.Sleep(timeout + time.Millisecond)
 		return coord.ErrTenantNotFound
 	})
 	defer w.stop()
-	answer := w.get("", "")
-	defer answer.Body.Close()
-	if _, err := io.ReadAll(answer.Body); err != nil {
+	respond := w.get("", "")
+	defer respond.Body.Close()
+	if _, err := io.ReadAll(respond.Body); err != nil {
 		t.Error(err)
 	}
 }
@@ -261,11 +261,11 @@ func TestWatchEndsInOrder(t *testing.T) {
 func TestWatchIsDescribed(t *testing.T) {
 	w := serveWatch(t, 0, 0, nil)
 	defer w.stop()
-	answer, err := http.Get(strings.TrimSuffix(w.url, "/v1/tenants/shop/watch") + "/openapi.json")
+	respond, err := http.Get(strings.TrimSuffix(w.url, "/v1/tenants/shop/watch") + "/openapi.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer respond.Body.Close()
 	var api struct {
 		Paths map[string]struct {
 			Get struct {
@@ -279,7 +279,7 @@ func TestWatchIsDescribed(t *testing.T) {
 			}
 		}
 	}
-	if err := json.NewDecoder(answer.Body).Decode(&api); err != nil {
+	if err := json.NewDecoder(respond.Body).Decode(&api); err != nil {
 		t.Fatal(err)
 	}
 	if got := api.Paths["/v1/tenants/{tenant}/watch"].Get.Responses["200"].Content["text/event-stream"].Schema.Ref; got != "#/components/schemas/WatchKeysResponse" {

@@ -18,7 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Kinds of refusals. An operation that is refused has had no effect.
+// Kinds of rejections. An operation that is rejected has had no effect.
 var (
 	// ErrRate means that the tenant is at one of its limits.
 	ErrRate = errors.New("rate limit exceeded")
@@ -28,24 +28,24 @@ var (
 	ErrOverloaded = coord.ErrOverloaded
 )
 
-// Refusal is the error of an operation that is not accepted.
-type Refusal struct {
+// Rejection is the error of an operation that is not accepted.
+type Rejection struct {
 	Kind  error // ErrRate, ErrQuota or ErrOverloaded
 	Text  string
 	After time.Duration // how long the client should wait before it tries again; 0: waiting does not help
 }
 
-func (r *Refusal) Error() string { return r.Text }
-func (r *Refusal) Unwrap() error { return r.Kind }
+func (r *Rejection) Error() string { return r.Text }
+func (r *Rejection) Unwrap() error { return r.Kind }
 
 // Options configure a Limiter. A zero field takes the default in brackets.
 type Options struct {
-	// MaxInFlight is how many operations may be in flight at once [10,000]. While
-	// operations use too much of the time that they have, the limiter accepts fewer.
+	// MaxInFlight is how many operations may be in flight at once [10,000]. While operations
+	// queue for too much of their timeout, the limiter accepts fewer.
 	MaxInFlight int
 	// MaxBytes limits the bytes of the values that are held for operations [512
 	// MiB]. Half of it is for values that clients write, and half for values that
-	// wait to be sent. Clients that do not read their answers therefore do not
+	// wait to be sent. Clients that do not read their responses therefore do not
 	// prevent others from writing.
 	MaxBytes int64
 	// Tenant are the limits of tenants that have no limits of their own. A field
@@ -55,7 +55,7 @@ type Options struct {
 	// is nil, no tenant has any.
 	Of func(tenant string) (coord.TenantLimits, bool)
 	// Stored measures how much tenants store. A size of -1 is unknown. If Stored is
-	// nil, nobody has a quota.
+	// nil, quotas are not enforced.
 	Stored func(ctx context.Context, tenants []string) (coord.StoredSizes, error)
 	// MaxTenants is how many tenants have separate limits at once [10,000]. Those
 	// beyond it share one set of limits.
@@ -88,7 +88,7 @@ type Limiter struct {
 	measuring atomic.Bool  // quotas
 	measured  atomic.Int64 // when the last measurement began
 
-	shed, limited atomic.Uint64 // refusals of each kind
+	shed, limited atomic.Uint64 // rejections of each kind
 }
 
 // New returns a limiter.
@@ -160,13 +160,13 @@ func (l *Limiter) Allowed() int64 { return l.window.allowed.Load() }
 // Tenants returns how many tenants have separate limits.
 func (l *Limiter) Tenants() int64 { return l.count.Load() }
 
-// Refused returns how many operations were refused because of a tenant's limits,
+// Refused returns how many operations were rejected because of a tenant's limits,
 // and how many because of the load.
 func (l *Limiter) Refused() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 
 // Enter accepts an operation of a tenant that writes a value of this size, makes the
-// tenant store more by at most stores, and must end before a deadline, or refuses it with a *Refusal. An operation that was accepted
-// must Leave.
+// tenant store more by at most stores, and must end before a deadline, or rejects it with a
+// *Rejection. An operation that was accepted must Leave.
 func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -228,7 +228,7 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 const tookAWhile = 50 * time.Millisecond
 
 // used returns how much of its time an operation has used, as a part of whole. It
-// returns -1 if that says nothing about the queue: the operation was refused, has
+// returns -1 if that says nothing about the queue: the operation was rejected, has
 // waited for a quorum that is unavailable, or its client soon went away.
 func (p *Pass) used(now int64, failure error) int64 {
 	took := now - p.began
@@ -283,7 +283,7 @@ func (l *Limiter) tenant(id string, now int64) *tenant {
 }
 
 // idle is how long a tenant may be inactive before its state is dropped. After it,
-// the tenant has its full rates again, except for what it owes.
+// the tenant has its full rates again, except for its deficit.
 const idle = 2 * time.Second
 
 // sweepInterval is the minimum time between two sweeps, in nanoseconds. Otherwise
@@ -305,7 +305,7 @@ func (l *Limiter) sweep(now int64) {
 }
 
 // checkLimits counts an operation as in flight and against the tenant's limits, or
-// refuses it.
+// rejects it.
 func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64) error {
 	at := l.origin.Add(time.Duration(now))
 	t.mu.Lock()
@@ -314,7 +314,7 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64
 		l.lookUp(t, id, now)
 	}
 	if most := t.limits.Concurrency; most != coord.NoLimit && t.inFlight.Load() >= most {
-		return &Refusal{ErrRate, fmt.Sprintf("%v: the tenant has %d operations in flight, its limit", ErrRate, most), defaultRetry}
+		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant has %d operations in flight, its limit", ErrRate, most), defaultRetry}
 	}
 	if stores > 0 && t.limits.StoredBytes != coord.NoLimit {
 		l.measureSoon(t, now)
@@ -322,15 +322,15 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64
 			return err
 		}
 	}
-	// A value may be larger than what a second permits. It is accepted while the
-	// tenant owes nothing, and the following operations wait.
+	// A value may exceed the rate of one second. It is accepted while the tenant has no
+	// deficit, and the following operations wait.
 	if t.bytes != nil {
 		if wait := untilOne(t.bytes, at); wait > 0 {
-			return &Refusal{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d bytes of values per second", ErrRate, t.limits.BytesPerSecond), wait}
+			return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d bytes of values per second", ErrRate, t.limits.BytesPerSecond), wait}
 		}
 	}
 	if t.operations != nil && !t.operations.AllowN(at, 1) {
-		return &Refusal{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d operations per second", ErrRate, t.limits.OperationsPerSecond), untilOne(t.operations, at)}
+		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d operations per second", ErrRate, t.limits.OperationsPerSecond), untilOne(t.operations, at)}
 	}
 	if t.bytes != nil && bytes > 0 {
 		spend(t.bytes, bytes, at)
@@ -353,7 +353,7 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	before := t.limits
 	t.limits, t.lookedUp = l.InForce(t.own), now-int64(refresh-wait)
 	if t == l.others || l.opts.Stored == nil {
-		t.limits.StoredBytes = coord.NoLimit // nobody can tell which of them stores how much
+		t.limits.StoredBytes = coord.NoLimit // their sizes cannot be told apart
 	}
 	if t.limits.OperationsPerSecond != before.OperationsPerSecond {
 		t.operations = newRate(t.limits.OperationsPerSecond)
@@ -367,7 +367,7 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	}
 }
 
-// newRate returns a limiter that permits what a second gives at once, and nil if
+// newRate returns a limiter that has a burst of one second, and nil if
 // there is no limit.
 func newRate(perSecond int64) *rate.Limiter {
 	if perSecond == coord.NoLimit {

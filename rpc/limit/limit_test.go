@@ -36,13 +36,13 @@ func TestRates(t *testing.T) {
 	}
 }
 
-func enter(t *testing.T, l *Limiter, tenant string, bytes int) (Pass, *Refusal) {
+func enter(t *testing.T, l *Limiter, tenant string, bytes int) (Pass, *Rejection) {
 	t.Helper()
 	p, err := l.Enter(tenant, bytes, 0, soon())
 	if err == nil {
 		return p, nil
 	}
-	var r *Refusal
+	var r *Rejection
 	if !errors.As(err, &r) || r.After <= 0 {
 		t.Fatalf("refused with %v, want a Refusal that says when to try again", err)
 	}
@@ -287,7 +287,7 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// Many clients that write as fast as they can are not refused, as long as nobody
+// Many clients that write as fast as they can are not rejected, as long as nobody
 // waits for too long.
 func TestQueuesAreAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// backend carries out 1000 operations per second, one after the other, however many are
+// backend executes 1000 operations per second, one after the other, however many are
 // waiting.
 type backend struct {
 	mu   sync.Mutex
@@ -35,13 +35,13 @@ func (b *backend) do() time.Duration {
 	return wait
 }
 
-// late is the time after which an answer is useless.
+// late is the time after which a response is useless.
 const late = time.Second
 
 func soon() time.Time { return time.Now().Add(late) }
 
 // outcome is the result of a load: answers in time per second, the latency of accepted
-// operations, and how many were refused.
+// operations, and how many were rejected.
 type outcome struct {
 	goodput float64
 	p99     time.Duration
@@ -127,7 +127,7 @@ func TestFairness(t *testing.T) {
 	})
 }
 
-// If tenants have no limits of their own, the busiest tenant is refused first.
+// If tenants have no limits of their own, the busiest tenant is rejected first.
 func TestNoisiestIsShedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, b := New(Options{}), new(backend)
@@ -155,14 +155,14 @@ func TestNoisiestIsShedFirst(t *testing.T) {
 }
 
 // Operations that wait in vain for an unavailable quorum do not count as a queue, so
-// none is refused for load. Operations that succeed too late, or reach their
+// none is rejected for load. Operations that succeed too late, or reach their
 // deadline, do.
 func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 	const concurrent, wait = 3000, 2 * time.Second
 	for _, c := range []struct {
-		name    string
-		failure error
-		refused bool
+		name     string
+		failure  error
+		rejected bool
 	}{
 		{"no quorum", &coord.WriteError{Err: &coord.QuorumError{}}, false},
 		{"no idempotency store", fmt.Errorf("reserve: %w", coord.ErrIdempotencyUnavailable), false},
@@ -174,7 +174,7 @@ func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 				l := New(Options{})
 				offer(l, new(backend), "t", 500, time.Second) // how long it takes without load
 				var mu sync.Mutex
-				refused := 0
+				rejected := 0
 				var all sync.WaitGroup
 				for range concurrent {
 					all.Go(func() {
@@ -182,7 +182,7 @@ func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 							pass, err := l.Enter("t", 0, 0, soon())
 							if err != nil {
 								mu.Lock()
-								refused++
+								rejected++
 								mu.Unlock()
 								time.Sleep(wait)
 								continue
@@ -194,8 +194,8 @@ func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 					time.Sleep(wait / concurrent)
 				}
 				all.Wait()
-				if refused > 0 != c.refused {
-					t.Errorf("%d are refused", refused)
+				if rejected > 0 != c.rejected {
+					t.Errorf("%d are refused", rejected)
 				}
 			})
 		})

@@ -32,12 +32,12 @@ type quota struct {
 	written int64 // since then, by this coordinator
 }
 
-// check refuses a write that does not fit.
+// check rejects a write that does not fit.
 func (q *quota) check(most, stores int64) error {
 	if q.stored+stores <= most && q.stored+q.written+stores <= most+most/quotaSlack {
 		return nil
 	}
-	return &Refusal{Kind: ErrQuota, Text: fmt.Sprintf("%v: the tenant may store %d bytes and stores about %d; delete keys or raise the limit", ErrQuota, most, q.stored+q.written)}
+	return &Rejection{Kind: ErrQuota, Text: fmt.Sprintf("%v: the tenant may store %d bytes and stores about %d; delete keys or raise the limit", ErrQuota, most, q.stored+q.written)}
 }
 
 // measured takes the result of a measurement. Before is what had been written when it began.

@@ -39,7 +39,7 @@ func writes(t *testing.T, l *Limiter, bytes int) bool {
 		l.Leave(p, 0, nil)
 		return true
 	}
-	if r := (*Refusal)(nil); !errors.Is(err, ErrQuota) || !errors.As(err, &r) || r.After != 0 {
+	if r := (*Rejection)(nil); !errors.Is(err, ErrQuota) || !errors.As(err, &r) || r.After != 0 {
 		t.Fatalf("refused with %v, want a quota that waiting does not change", err)
 	}
 	return false
@@ -49,7 +49,7 @@ func TestQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s stored
 		l := New(Options{Tenant: coord.TenantLimits{StoredBytes: 1000}, Stored: s.measure})
-		look := func() { // a write starts a measurement
+		lookup := func() { // a write starts a measurement
 			t.Helper()
 			time.Sleep(quotaInterval)
 			writes(t, l, 1)
@@ -66,7 +66,7 @@ func TestQuota(t *testing.T) {
 			t.Errorf("%d bytes were accepted before they were measured, want 1100", accepted)
 		}
 		s.bytes.Store(990)
-		look()
+		lookup()
 		if !writes(t, l, 10) || writes(t, l, 11) {
 			t.Error("of 1000 bytes 990 are stored: 10 more must fit, and 11 must not")
 		}
@@ -90,22 +90,22 @@ func TestQuota(t *testing.T) {
 
 		// While data moves, nodes hold it twice.
 		s.bytes.Store(600)
-		look()
+		lookup()
 		s.above.Store(true)
 		s.bytes.Store(1200)
-		look()
+		lookup()
 		if !writes(t, l, 300) {
 			t.Error("a write was refused because data moves")
 		}
 		s.above.Store(false)
-		look()
+		lookup()
 		if writes(t, l, 1) {
 			t.Error("a write was accepted beyond the quota")
 		}
 
-		// Without an answer, the last size and what was written since count.
+		// Without a response, the last size and what was written since count.
 		s.bytes.Store(0)
-		look()
+		lookup()
 		s.down.Store(true)
 		accepted = 0
 		for range 100 {

@@ -13,7 +13,7 @@ import (
 const (
 	// interval is the time between two adjustments.
 	interval = 100 * time.Millisecond
-	// whole stands for all of the time that an operation has, and most is how much of
+	// whole stands for the whole timeout of an operation, and most is how much of
 	// it the quickest operations may use.
 	whole = 1 << 10
 	most  = whole / 4
@@ -33,7 +33,7 @@ type window struct {
 	least atomic.Int64 // of its time that an operation has used
 	done  atomic.Int64 // operations that ended in time
 	late  atomic.Int64 // operations that reached their deadline
-	peak  atomic.Int64 // greatest number in flight
+	peak  atomic.Int64 // highest number in flight
 
 	mu sync.Mutex // held during an adjustment
 }
@@ -78,7 +78,7 @@ func (w *window) adjust() {
 	allowed := w.allowed.Load()
 	switch {
 	case least > most:
-		// Reduce what is really in flight in proportion to the delay, but by at
+		// Reduce the actual number in flight in proportion to the delay, but by at
 		// least an eighth.
 		now := min(allowed, peak)
 		allowed = max(min(now*most/least, now*7/8), minAllowed)
@@ -94,8 +94,8 @@ func (w *window) adjust() {
 // their equal share in flight: one eighth.
 const reserve = 8
 
-// checkLoad refuses an operation that would be too much. The busiest tenants are
-// refused first: near the limit, a tenant with more than an equal share in flight
+// checkLoad rejects an operation that would be too much. The busiest tenants are
+// rejected first: near the limit, a tenant with more than an equal share in flight
 // must wait.
 func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	allowed := l.window.allowed.Load()
@@ -115,9 +115,9 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	return nil
 }
 
-// These are used for every refused operation, because an overloaded coordinator has
-// no time to build errors. Nobody may change them.
+// These are used for every rejected operation, because an overloaded coordinator has
+// no time to build errors. They must not be modified.
 var (
-	errTooMuch  = &Refusal{ErrOverloaded, ErrOverloaded.Error() + ": too many operations are in flight", defaultRetry}
-	errTooLarge = &Refusal{ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of values are in flight", defaultRetry}
+	errTooMuch  = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many operations are in flight", defaultRetry}
+	errTooLarge = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of values are in flight", defaultRetry}
 )

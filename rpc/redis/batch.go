@@ -29,7 +29,7 @@ func (b *barrier) Ended() {
 	}
 }
 
-// execute runs tasks, and sets their answers.
+// execute runs tasks, and sets their replies.
 func (c *connection) execute(tasks []command.Task) {
 	for i := range tasks {
 		t := &tasks[i]
@@ -97,7 +97,7 @@ func (c *connection) start(s *command.Step) *entry.Operation {
 		if s.ReadOnly {
 			o.Method = entry.ReadKey
 		}
-		gate.Refuse(o, &r, err, &c.barrier)
+		gate.Reject(o, &r, err, &c.barrier)
 		return o
 	}
 	switch {
@@ -120,7 +120,7 @@ func apply(run command.Func, found *coord.State, now time.Time) (coord.Mutation,
 	return update, reply
 }
 
-// finish sets the answer of a step whose operation has ended.
+// finish sets the reply of a step whose operation has ended.
 func (s startedStep) finish() {
 	o := s.operation
 	switch {
@@ -135,11 +135,11 @@ func (s startedStep) finish() {
 	case s.Write != nil:
 		s.Reply = resp.OK()
 	default:
-		s.Reply = o.Answer.(resp.Reply)
+		s.Reply = o.Response.(resp.Reply)
 	}
 }
 
-// release gives up the memory of answers that were sent.
+// release frees the memory of replies that were sent.
 func (c *connection) release() {
 	for _, s := range c.held {
 		s.operation.Release()

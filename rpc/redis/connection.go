@@ -15,10 +15,10 @@ import (
 
 const (
 	// maxBatch and maxBatchBytes limit the commands that a client sends without waiting for
-	// answers. The others stay unread until these are answered.
+	// replies. The others stay unread until these have replies.
 	maxBatch      = 1024
 	maxBatchBytes = 8 << 20
-	// writeTimeout is how long a client may take to read an answer, or a part of it.
+	// writeTimeout is how long a client may take to read a reply, or a part of it.
 	writeTimeout = 30 * time.Second
 )
 
@@ -34,7 +34,7 @@ type connection struct {
 	resp3  bool
 	tenant string
 	caller *entry.Caller
-	// denied is why commands are refused until the client has sent AUTH; nil: they are not.
+	// denied is why commands are rejected until the client has sent AUTH; nil: they are not.
 	denied error
 
 	transaction transaction
@@ -43,11 +43,11 @@ type connection struct {
 	bytes   int // received for the batch
 	ending  bool
 	steps   []*command.Step // to run
-	held    []startedStep   // their answers are not sent yet
+	held    []startedStep   // their replies are not sent yet
 	barrier barrier
 }
 
-// serve answers commands until the connection ends.
+// serve executes commands until the connection ends.
 func (c *connection) serve() {
 	defer c.in.Close()
 	for !c.ending {
@@ -76,7 +76,7 @@ func (c *connection) serve() {
 	}
 }
 
-// flush runs the batch and sends the answers. It reports false if the client does not take
+// flush runs the batch and sends the replies. It reports false if the client does not take
 // them.
 func (c *connection) flush() bool {
 	if len(c.batch) == 0 {
@@ -137,7 +137,7 @@ func (c *connection) take(args [][]byte) command.Task {
 	return t
 }
 
-// settled keeps the answers of the batch, whose tasks have run.
+// settled keeps the replies of the batch, whose tasks have run.
 func (c *connection) settled() {
 	for i := range c.batch {
 		c.batch[i] = command.Task{Reply: c.batch[i].Reply}

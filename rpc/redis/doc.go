@@ -8,6 +8,6 @@
 // others are conditional operations, so nothing changes the key in between.
 //
 // The commands that a client has sent together form a batch. Those that name different keys
-// run concurrently, those with the same key one after another. The answers are written
+// run concurrently, those with the same key one after another. The replies are written
 // together, in order, before more commands are read. So a slow client delays only itself.
 package redis

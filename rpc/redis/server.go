@@ -31,12 +31,12 @@ type Server struct {
 	operations sync.Pool // of *entry.Operation
 	writers    sync.Pool // of *bufio.Writer
 
-	mu      sync.Mutex
-	open    map[*connection]struct{}
-	stopped bool
-	running sync.WaitGroup
-	refused atomic.Int64
-	lastID  atomic.Int64
+	mu       sync.Mutex
+	open     map[*connection]struct{}
+	stopped  bool
+	running  sync.WaitGroup
+	rejected atomic.Int64
+	lastID   atomic.Int64
 }
 
 // New returns a server. Serve starts it.
@@ -99,7 +99,7 @@ func (s *Server) accept(conn net.Conn) {
 	s.mu.Unlock()
 	if full || stopped {
 		if full {
-			s.refused.Add(1)
+			s.rejected.Add(1)
 			_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
 			_, _ = conn.Write([]byte("-ERR max number of clients reached\r\n"))
 		}
@@ -126,7 +126,7 @@ func (s *Server) run(c *connection) {
 	c.serve()
 }
 
-// interrupt makes connections end when they have answered what they have received.
+// interrupt makes connections end after replying to the commands that they have received.
 func (s *Server) interrupt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,4 +169,4 @@ func (s *Server) Connections() int {
 }
 
 // RefusedConnections returns how many connections were closed because of MaxConnections.
-func (s *Server) RefusedConnections() int64 { return s.refused.Load() }
+func (s *Server) RefusedConnections() int64 { return s.rejected.Load() }

@@ -154,7 +154,7 @@ func parseClient(c *connection, args [][]byte) command.Task {
 	return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP.")
 }
 
-// redisVersion is the release of Redis whose answers clients can expect. From 8 on, some
+// redisVersion is the release of Redis whose replies clients can expect. From 8 on, some
 // clients expect a cluster.
 const redisVersion = "7.2.0"
 

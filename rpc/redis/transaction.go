@@ -16,7 +16,7 @@ const maxTransactionBytes = 8 << 20
 // transaction holds the commands between MULTI and EXEC.
 type transaction struct {
 	open    bool
-	broken  bool // a command was refused
+	broken  bool // a command was rejected
 	bytes   int
 	tasks   []command.Task
 	watched map[string]watched // by key
@@ -105,7 +105,7 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 // exec runs a transaction. If it names one key, it is one atomic change of that key.
 func (c *connection) exec(x *transaction) resp.Reply {
 	key, single, changes := x.key()
-	if len(x.watched) == 1 && !x.keyed() {
+	if len(x.watched) == 1 && !x.usesKeys() {
 		key, single = slices.Collect(maps.Keys(x.watched))[0], true
 	}
 	if len(x.watched) > 0 && len(x.tasks) > 0 {
@@ -126,8 +126,8 @@ func (c *connection) exec(x *transaction) resp.Reply {
 	return resp.Array(replies...)
 }
 
-// keyed reports whether a command needs any key.
-func (x *transaction) keyed() bool {
+// usesKeys reports whether a command needs any key.
+func (x *transaction) usesKeys() bool {
 	return slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil || len(t.Steps) > 0 })
 }
 
@@ -149,7 +149,7 @@ func (x *transaction) key() (key string, single, changes bool) {
 	return key, single, changes
 }
 
-// run is the function of a transaction with one key: that of each command in turn.
+// run is the function of a transaction with one key. It applies each command in turn.
 func (x *transaction) run(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 	for _, seen := range x.watched {
 		if seen.exists != found.Exists || seen.exists && seen.change != found.Change {

@@ -17,7 +17,7 @@ type batch struct {
 
 func (b *batch) len() int { return len(b.message.Operations) }
 
-// add adds a call that must be answered within the time that is left.
+// add adds a call that must complete within the time that is left.
 func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge bool) {
 	n := b.len()
 	if n == len(b.operations) {

@@ -32,19 +32,19 @@ type Options struct {
 	// TLS secures the connections; nil means plaintext.
 	TLS credentials.TransportCredentials
 
-	// MaxCalls and MaxBytes bound the calls that wait for an answer, and the bytes
-	// of their keys and values [16,384, 64 MiB]. Further calls are refused at once.
+	// MaxCalls and MaxBytes bound the calls that wait for a response, and the bytes
+	// of their keys and values [16,384, 64 MiB]. Further calls are rejected at once.
 	MaxCalls int
 	MaxBytes int
 	// MaxLargeCalls and MaxLargeBytes are the same limits for calls with values
 	// above 256 KiB [64, 64 MiB]. At most MaxLargeInFlight of these are sent
-	// before the node has answered [4]; the others wait here.
+	// before the node has responded [4]; the others wait here.
 	MaxLargeCalls    int
 	MaxLargeBytes    int
 	MaxLargeInFlight int
 
-	// HungAfter is how long a node may leave calls unanswered without answering
-	// any. After that, calls are refused until it answers again [1 s].
+	// HungAfter is how long a node may leave calls unanswered without any response. After that,
+	// calls are rejected until it responds again [1 s].
 	HungAfter time.Duration
 
 	// Messages counts the batches that are sent [a counter of its own]. Clients
@@ -90,7 +90,7 @@ func (o *Options) name() string {
 const (
 	// connectTimeout bounds an attempt to connect, including the hello of the node.
 	connectTimeout = 2 * time.Second
-	// retryMin and retryMax bound the pause between two attempts, so that a node
+	// retryMin and retryMax bound the backoff between two attempts, so that a node
 	// is used within a second after it has returned.
 	retryMin = 50 * time.Millisecond
 	retryMax = 600 * time.Millisecond
@@ -175,11 +175,11 @@ func (c *Client) Do(call *coord.Call) {
 func (c *Client) Unavailable() error { return c.small.unavailable() }
 
 // Heartbeat returns the incarnation and the clocks that the node reported last. It
-// reports them with each answer, and at least every 5 s.
+// reports them with each response, and at least every 5 s.
 func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 
 // waits returns the option of unary calls. A call waits for its connection, which
-// may be in a pause between two attempts, only if the node answers operations.
+// may be in backoff, only if the node responds to operations.
 func (c *Client) waits() grpc.CallOption {
 	answers := c.small.unavailable() == nil
 	if answers {
@@ -228,7 +228,7 @@ func (c *Client) Adopt(ctx context.Context, epoch uint64, topology []byte) error
 	defer cancel()
 	resp, err := c.stub.Adopt(ctx, &storagepb.AdoptRequest{Epoch: epoch, Topology: topology}, c.waits())
 	if err != nil {
-		return unaryError(ctx, "give a topology to "+c.opts.name(), err)
+		return unaryError(ctx, "send topology to "+c.opts.name(), err)
 	}
 	return staleRing(c.opts.name(), resp.StaleEpoch)
 }
@@ -279,7 +279,7 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
 	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, notSent("sums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
+		return nil, notSent("checksums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
 	m := &storagepb.SumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: make([]*storagepb.Span, len(req.Spans))}
 	for i, span := range req.Spans {
@@ -287,34 +287,34 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	}
 	resp, err := c.stub.Sums(ctx, m, c.waits())
 	if err != nil {
-		return nil, unaryError(ctx, "sums of "+c.opts.name(), err)
+		return nil, unaryError(ctx, "checksums of "+c.opts.name(), err)
 	}
 	if err := staleRing(c.opts.name(), resp.StaleEpoch); err != nil {
 		return nil, err
 	}
-	sums, err := readSums(resp, len(req.Spans))
+	checksums, err := readChecksums(resp, len(req.Spans))
 	if err != nil {
-		return nil, malformed("sums of %s: %v", c.opts.name(), err)
+		return nil, malformed("checksums of %s: %v", c.opts.name(), err)
 	}
-	return sums, nil
+	return checksums, nil
 }
 
-// LowWaterMarks raises floors of the node and returns all of them.
+// LowWaterMarks raises low-water marks of the node and returns all of them.
 func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	resp, err := c.stub.Floors(ctx, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: floorMessages(raise)}, c.waits())
+	resp, err := c.stub.Floors(ctx, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise)}, c.waits())
 	if err != nil {
-		return nil, unaryError(ctx, "floors of "+c.opts.name(), err)
+		return nil, unaryError(ctx, "low-water marks of "+c.opts.name(), err)
 	}
 	if err := staleRing(c.opts.name(), resp.StaleEpoch); err != nil {
 		return nil, err
 	}
-	floors, err := readFloors(resp.Floors)
+	marks, err := readLowWaterMarks(resp.Floors)
 	if err != nil {
-		return nil, malformed("floors of %s: %v", c.opts.name(), err)
+		return nil, malformed("low-water marks of %s: %v", c.opts.name(), err)
 	}
-	return floors, nil
+	return marks, nil
 }
 
 // Changes returns which keys have changed, or waits for the next change.

@@ -39,10 +39,10 @@ func readCall(key string, in time.Duration, caller coord.Caller) *coord.Call {
 		Deadline: time.Now().Add(in), Caller: caller}
 }
 
-func wantKind(t *testing.T, err error, refused, unavailable bool) {
+func wantKind(t *testing.T, err error, rejected, unavailable bool) {
 	t.Helper()
-	if errors.Is(err, coord.ErrReplicaRejected) != refused || errors.Is(err, coord.ErrReplicaUnavailable) != unavailable {
-		t.Errorf("got error %v, want one that is refused: %t, unavailable: %t", err, refused, unavailable)
+	if errors.Is(err, coord.ErrReplicaRejected) != rejected || errors.Is(err, coord.ErrReplicaUnavailable) != unavailable {
+		t.Errorf("got error %v, want one that is refused: %t, unavailable: %t", err, rejected, unavailable)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestDeadlinesAreSwept(t *testing.T) {
 	if took := time.Since(began); took < 50*time.Millisecond {
 		t.Errorf("the call ended after %v, before its deadline", took)
 	}
-	// Its late answer must not meet the call that now has its place.
+	// Its late response must not meet the call that now has its place.
 	next := applyCall("other", version(7, []byte("v")), done)
 	client.Do(next)
 	eventually(t, "the next call waits too", func() bool { return replica.waits() == 2 })

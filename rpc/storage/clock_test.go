@@ -14,34 +14,34 @@ func (r *memoryReplica) at(incarnation uint64, clock time.Duration) {
 	r.incarnation, r.clock = incarnation, clock
 }
 
-func wantHeard(t *testing.T, client *Client, incarnation uint64, clock time.Duration) {
+func wantHeartbeat(t *testing.T, client *Client, incarnation uint64, clock time.Duration) {
 	t.Helper()
 	if got := client.Heartbeat(); got.Incarnation != incarnation || got.Clock != clock {
 		t.Errorf("got incarnation %d and clock %v, want %d and %v", got.Incarnation, got.Clock, incarnation, clock)
 	}
 }
 
-// The node reports them with its hello and with each answer. They are kept while
+// The node reports them with its hello and with each response. They are kept while
 // it is down.
 func TestIncarnationAndClockAreReported(t *testing.T) {
 	replica := newMemoryReplica()
 	replica.at(7, time.Hour)
 	node := startNode(t, replica)
 	client := node.connect(Options{})
-	wantHeard(t, client, 7, time.Hour)
+	wantHeartbeat(t, client, 7, time.Hour)
 	replica.at(7, 2*time.Hour)
 	done := make(ended, 1)
 	client.Do(readCall("k", time.Minute, done))
 	done.wait(t)
-	wantHeard(t, client, 7, 2*time.Hour)
+	wantHeartbeat(t, client, 7, 2*time.Hour)
 
 	node.kill()
 	eventually(t, "the node is down", func() bool { return client.Unavailable() != nil })
-	wantHeard(t, client, 7, 2*time.Hour)
+	wantHeartbeat(t, client, 7, 2*time.Hour)
 	replica.at(8, time.Minute)
 	node.start()
 	eventually(t, "the node is back", func() bool { return client.Unavailable() == nil })
-	wantHeard(t, client, 8, time.Minute)
+	wantHeartbeat(t, client, 8, time.Minute)
 }
 
 func TestIdleNodeReportsItsClock(t *testing.T) {
@@ -51,7 +51,7 @@ func TestIdleNodeReportsItsClock(t *testing.T) {
 	replica := newMemoryReplica()
 	replica.at(1, time.Second)
 	client := startNode(t, replica).connect(Options{})
-	wantHeard(t, client, 1, time.Second)
+	wantHeartbeat(t, client, 1, time.Second)
 	replica.at(1, time.Minute)
 	eventually(t, "the clock is reported", func() bool { return client.Heartbeat().Clock == time.Minute })
 }
@@ -69,8 +69,8 @@ func TestCallsCarryTheNodeClock(t *testing.T) {
 			t.Fatal(call.Err)
 		}
 		replica.mu.Lock()
-		if replica.callIncarnation != call.Incarnation || replica.callHeard != call.NodeClock {
-			t.Errorf("%s of incarnation %d and clock %v arrived with %d and %v", call.Kind, call.Incarnation, call.NodeClock, replica.callIncarnation, replica.callHeard)
+		if replica.callIncarnation != call.Incarnation || replica.callHeartbeat != call.NodeClock {
+			t.Errorf("%s of incarnation %d and clock %v arrived with %d and %v", call.Kind, call.Incarnation, call.NodeClock, replica.callIncarnation, replica.callHeartbeat)
 		}
 		replica.mu.Unlock()
 	}

@@ -38,7 +38,7 @@ func unanswered(format string, args ...any) error {
 	return &callError{text: fmt.Sprintf(format, args...), kinds: []error{coord.ErrReplicaUnavailable}}
 }
 
-// malformed returns the error of a call whose answer cannot be decoded.
+// malformed returns the error of a call whose response cannot be decoded.
 func malformed(format string, args ...any) error {
 	return &callError{text: fmt.Sprintf(format, args...), kinds: []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt}}
 }
@@ -65,7 +65,7 @@ func unaryStatus(err error) error {
 	return status.Error(code, text)
 }
 
-// staleRing returns the error of a call that a node refused for its epoch, and
+// staleRing returns the error of a call that a node rejected for its epoch, and
 // nil for epoch 0.
 func staleRing(node string, epoch uint64) error {
 	if epoch == 0 {
@@ -83,11 +83,11 @@ func epochOf(err error) uint64 {
 	return 0
 }
 
-// outbidOf returns the *coord.OutbidError in an error, or nil.
-func outbidOf(err error) *coord.PreemptedError {
-	var outbid *coord.PreemptedError
-	if errors.As(err, &outbid) {
-		return outbid
+// preemptionOf returns the *coord.OutbidError in an error, or nil.
+func preemptionOf(err error) *coord.PreemptedError {
+	var preempted *coord.PreemptedError
+	if errors.As(err, &preempted) {
+		return preempted
 	}
 	return nil
 }
@@ -101,7 +101,7 @@ func codeOf(err error) (storagepb.Code, string) {
 	switch {
 	case errors.Is(err, coord.ErrDiskFull):
 		code = storagepb.Code_CODE_DISK_FULL
-	case outbidOf(err) != nil:
+	case preemptionOf(err) != nil:
 		code = storagepb.Code_CODE_OUTBID
 	case epochOf(err) != 0:
 		code = storagepb.Code_CODE_STALE_RING

@@ -19,12 +19,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// errNoRoom refuses a read whose value would exceed the limit of bytes in flight.
+// errNoRoom rejects a read whose value would exceed the limit of bytes in flight.
 var errNoRoom = fmt.Errorf("%w: too many bytes wait to be sent to this coordinator", coord.ErrReplicaRejected)
 
-// errRefusedStopping refuses operations that arrive during shutdown. They can be
+// errRejectedStopping rejects operations that arrive during shutdown. They can be
 // sent again.
-var errRefusedStopping = notSent("the storage node is shutting down")
+var errRejectedStopping = notSent("the storage node is shutting down")
 
 // exchange is the serving side of one stream of operations. One goroutine
 // receives operations, starts them on the replica, and sends the replies that
@@ -45,7 +45,7 @@ func (s *service) Exchange(coordinator grpc.BidiStreamingServer[storagepb.Exchan
 	if err != nil {
 		return err
 	}
-	hello, err := s.server.answerHello(coordinator.Context(), first.Hello)
+	hello, err := s.server.respondToHello(coordinator.Context(), first.Hello)
 	if err != nil {
 		return err
 	}
@@ -55,8 +55,8 @@ func (s *service) Exchange(coordinator grpc.BidiStreamingServer[storagepb.Exchan
 	return newExchange(s.server, coordinator).run()
 }
 
-// answerHello chooses the version of the protocol and identifies the node.
-func (s *Server) answerHello(ctx context.Context, hello *storagepb.CoordinatorHello) (*storagepb.ExchangeResponse, error) {
+// respondToHello chooses the version of the protocol and identifies the node.
+func (s *Server) respondToHello(ctx context.Context, hello *storagepb.CoordinatorHello) (*storagepb.ExchangeResponse, error) {
 	if hello == nil {
 		return nil, status.Error(codes.InvalidArgument, "the first message contains no hello")
 	}
@@ -98,7 +98,7 @@ func (x *exchange) run() error {
 		}
 		received <- err
 	}()
-	// A stream that ends without an error has answered all operations that were started.
+	// A stream that ends without an error has responded to all operations that were started.
 	err := x.Serve(ctx, stream.Endings{Received: received, Stopping: x.server.life.Done()}, x.send)
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
@@ -169,7 +169,7 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 		case err != nil:
 			t.call.Finish(err)
 		case stopping:
-			t.call.Finish(errRefusedStopping)
+			t.call.Finish(errRejectedStopping)
 		default:
 			x.server.opts.Replica.Do(&t.call)
 		}
@@ -188,7 +188,7 @@ func (x *exchange) finished(t *task) {
 		bytes += len(t.call.Held.Value)
 	}
 	t.call.Version = coord.Version{} // the value of the request is not needed any more
-	if !x.Finish(t, t.bytes, bytes, (*task).refuse) {
+	if !x.Finish(t, t.bytes, bytes, (*task).reject) {
 		x.server.release(t)
 	}
 }
@@ -236,11 +236,11 @@ type task struct {
 	err         error
 }
 
-// Done takes the answer of the replica.
+// Done takes the response of the replica.
 func (t *task) Done(*coord.Call) { t.exchange.finished(t) }
 
-// refuse replaces the answer by an error.
-func (t *task) refuse() {
+// reject replaces the response by an error.
+func (t *task) reject() {
 	t.err = errNoRoom
 	t.call.Held = coord.Version{}
 }
@@ -304,7 +304,7 @@ func (t *task) sendsValue() bool {
 	return t.err == nil && t.call.Kind == coord.CallRead && (t.acceptLarge || len(t.call.Held.Value) <= largeValue)
 }
 
-// reply fills a message with the answer.
+// reply fills a message with the response.
 func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	m.Id = t.id
 	m.Held = nil
@@ -312,8 +312,8 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	m.Epoch, m.Floor, m.Valued, m.Age, m.Above, m.Busy = 0, 0, false, 0, 0, false
 	if t.err != nil {
 		m.Epoch = epochOf(t.err)
-		if outbid := outbidOf(t.err); outbid != nil {
-			m.Above, m.Busy = outbid.Above, outbid.Busy
+		if preempted := preemptionOf(t.err); preempted != nil {
+			m.Above, m.Busy = preempted.Above, preempted.Busy
 		}
 		return
 	}

@@ -30,7 +30,7 @@ func (r *steady) Do(c *coord.Call) {
 	c.Finish(nil)
 }
 
-// forgetful is a caller that does nothing with an answer.
+// forgetful is a caller that does nothing with a response.
 type forgetful struct{}
 
 func (forgetful) Done(*coord.Call) {}

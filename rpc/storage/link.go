@@ -18,9 +18,9 @@ const sweepInterval = 10 * time.Millisecond
 
 // linkLimits are the limits of one link.
 type linkLimits struct {
-	calls     int // that wait for an answer
+	calls     int // that wait for a response
 	bytes     int // of their keys and values
-	inFlight  int // calls that are sent before the node has answered
+	inFlight  int // calls that are sent before the node has responded
 	hungAfter time.Duration
 	large     bool // the link carries large values
 }
@@ -43,7 +43,7 @@ type link struct {
 	redial *stream.Redial
 
 	full error                  // of calls beyond the limits
-	down atomic.Pointer[reason] // why calls are refused; nil while they are accepted
+	down atomic.Pointer[reason] // why calls are rejected; nil while they are accepted
 
 	mu         sync.Mutex
 	slots      []slot
@@ -55,7 +55,7 @@ type link struct {
 	closed     bool
 	timer      *time.Timer
 	unanswered int       // operations that were sent on this stream and not answered, including those past their deadline
-	waiting    time.Time // since when the node has left operations unanswered without answering any
+	waiting    time.Time // since when the node has left operations unanswered without any response
 	hung       bool
 	probing    bool // a probe is in flight
 }
@@ -95,7 +95,7 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 		done:         make(chan struct{}),
 		wake:         make(chan struct{}, 1),
 		redial:       stream.NewRedial(retryMin, retryMax),
-		full: notSent("%s: the queue is full: at most %d calls or %d bytes may wait for an answer",
+		full: notSent("%s: the queue is full: at most %d calls or %d bytes may wait for a response",
 			opts.name(), limits.calls, limits.bytes),
 	}
 	l.down.Store(&reason{notSent("%s: not connected yet", opts.name())})
@@ -105,8 +105,8 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 	return l
 }
 
-// unavailable returns why calls are refused, or nil. If there is no connection,
-// the link connects without a further pause.
+// unavailable returns why calls are rejected, or nil. If there is no connection,
+// the link connects without further backoff.
 func (l *link) unavailable() error {
 	down := l.down.Load()
 	if down == nil {
@@ -116,7 +116,7 @@ func (l *link) unavailable() error {
 	return down.err
 }
 
-// do queues a call, or finishes it at once if it is refused.
+// do queues a call, or finishes it at once if it is rejected.
 func (l *link) do(call *coord.Call) {
 	if err := l.unavailable(); err != nil {
 		call.Finish(err)
@@ -203,8 +203,7 @@ func (l *link) find(t ticket) *slot {
 	return nil
 }
 
-// sweep finishes calls whose deadline has passed, and detects a node that does
-// not answer any more.
+// sweep finishes calls whose deadline has passed, and detects a node that no longer responds.
 func (l *link) sweep() {
 	now := time.Now()
 	var late, unsent []*coord.Call
@@ -246,7 +245,7 @@ func (l *link) sweep() {
 }
 
 var (
-	errLate    = unanswered("no answer before the deadline")
+	errLate    = unanswered("no response before the deadline")
 	errTooLate = notSent("the deadline passed before the call was sent")
 )
 
@@ -272,7 +271,7 @@ func (p *prober) Done(*coord.Call) {
 	p.mu.Unlock()
 }
 
-// ping probes the node if it has nothing to answer.
+// ping probes the node if no call is in flight.
 func (l *link) ping() {
 	l.mu.Lock()
 	idle := l.unanswered == 0 && !l.probing
@@ -283,7 +282,7 @@ func (l *link) ping() {
 	}
 }
 
-// probe reads a key that does not exist. Any answer shows that the node works,
+// probe reads a key that does not exist. Any response shows that the node works,
 // and contains its clock. The caller has set probing.
 func (l *link) probe() {
 	call := &coord.Call{Kind: coord.CallHead, Deadline: time.Now().Add(time.Second), Caller: (*prober)(l)}

@@ -39,7 +39,7 @@ func (l *link) session(ctx context.Context) (lasted time.Duration, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := time.AfterFunc(connectTimeout, func() {
-		cancel(fmt.Errorf("the node did not answer within %v", connectTimeout))
+		cancel(fmt.Errorf("the node did not respond within %v", connectTimeout))
 	})
 	defer timeout.Stop()
 	tcp, err := l.opts.Dial(ctx, l.opts.Address)
@@ -87,7 +87,7 @@ func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 	}
 }
 
-// greet exchanges the hellos and checks that the expected node answers.
+// greet exchanges the hellos and checks that the expected node responds.
 func (l *link) greet(s operations) error {
 	speaks := spoken()
 	// If Send fails, Recv returns the reason.
@@ -105,7 +105,7 @@ func (l *link) greet(s operations) error {
 	case hello.Version < speaks.lowest || hello.Version > speaks.highest:
 		return fmt.Errorf("the node chose version %d of the storage protocol, the coordinator speaks %v", hello.Version, speaks)
 	case l.opts.NodeID != "" && hello.Id != l.opts.NodeID:
-		return fmt.Errorf("node %q answers there, want %q", hello.Id, l.opts.NodeID)
+		return fmt.Errorf("the address belongs to node %q, want %q", hello.Id, l.opts.NodeID)
 	case l.opts.UUID != "" && hello.Uuid != l.opts.UUID:
 		return fmt.Errorf("the data directory there is %s, want %s", hello.Uuid, l.opts.UUID)
 	}
@@ -121,11 +121,11 @@ func (l *link) connected() {
 	}
 }
 
-// errEnded means that the node has ended the stream. Before that, it has answered
-// all operations that it had started.
+// errEnded means that the node has ended the stream. Before that, it has responded to all
+// operations that it had started.
 var errEnded = errors.New("the node ended the stream")
 
-// disconnected refuses new calls and finishes all others.
+// disconnected rejects new calls and finishes all others.
 func (l *link) disconnected(cause error) {
 	l.mu.Lock()
 	var without, lost []*coord.Call // without any effect
@@ -155,7 +155,7 @@ func (l *link) disconnected(cause error) {
 		call.Finish(down)
 	}
 	if len(lost) > 0 {
-		err := unanswered("%s: the connection ended before the answer: %v", l.opts.name(), cause)
+		err := unanswered("%s: the connection ended before the response: %v", l.opts.name(), cause)
 		for _, call := range lost {
 			call.Finish(err)
 		}
@@ -195,7 +195,7 @@ func (l *link) send(s operations) error {
 
 // gather fills b with the oldest queued calls and reports whether there are any.
 // It reads calls only under the lock, because a finished call belongs to its
-// owner again. Nobody changes the values that b refers to.
+// owner again. The values that b refers to are immutable.
 func (l *link) gather(b *batch) bool {
 	now := time.Now()
 	l.mu.Lock()
@@ -273,7 +273,7 @@ func (l *link) answered(replies []*storagepb.Reply, calls []*coord.Call) []*coor
 		l.hung = false
 		l.down.Store(nil)
 	}
-	if len(l.queue) > 0 && !l.sending { // send waits for answers
+	if len(l.queue) > 0 && !l.sending { // send waits for responses
 		l.sending = true
 		l.signal()
 	}
@@ -296,7 +296,7 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 	if err == nil && r.Held != nil {
 		var fault error
 		if aliased, fault = readVersion(&call.Held, r.Held, shared); fault != nil {
-			err = malformed("%s: answer: %v", l.opts.name(), fault)
+			err = malformed("%s: response: %v", l.opts.name(), fault)
 		}
 		r.Held.Value = nil
 	}

@@ -131,34 +131,34 @@ func readSpan(m *storagepb.Span) ring.Span {
 	return ring.Span{First: ring.Token(m.First), Last: ring.Token(m.Last)}
 }
 
-func floorMessages(floors []coord.LowWaterMark) []*storagepb.RangeFloor {
-	messages := make([]*storagepb.RangeFloor, len(floors))
-	for i, f := range floors {
+func lowWaterMarkMessages(marks []coord.LowWaterMark) []*storagepb.RangeFloor {
+	messages := make([]*storagepb.RangeFloor, len(marks))
+	for i, f := range marks {
 		messages[i] = &storagepb.RangeFloor{Range: uint32(f.Range), Timestamp: f.Timestamp}
 	}
 	return messages
 }
 
-func readFloors(messages []*storagepb.RangeFloor) ([]coord.LowWaterMark, error) {
+func readLowWaterMarks(messages []*storagepb.RangeFloor) ([]coord.LowWaterMark, error) {
 	const ranges = 1 << coord.RangeBits
 	if len(messages) > ranges {
-		return nil, fmt.Errorf("%w: floors of %d ranges, there are %d", coord.ErrCorrupt, len(messages), ranges)
+		return nil, fmt.Errorf("%w: low-water marks of %d ranges, there are %d", coord.ErrCorrupt, len(messages), ranges)
 	}
-	floors := make([]coord.LowWaterMark, len(messages))
+	marks := make([]coord.LowWaterMark, len(messages))
 	for i, m := range messages {
 		if m.Range >= ranges || m.Timestamp <= 0 {
-			return nil, fmt.Errorf("%w: floor %d of range %d, want one above 0 of a range below %d", coord.ErrCorrupt, m.Timestamp, m.Range, ranges)
+			return nil, fmt.Errorf("%w: low-water mark %d of range %d, want one above 0 of a range below %d", coord.ErrCorrupt, m.Timestamp, m.Range, ranges)
 		}
-		floors[i] = coord.LowWaterMark{Range: uint16(m.Range), Timestamp: m.Timestamp}
+		marks[i] = coord.LowWaterMark{Range: uint16(m.Range), Timestamp: m.Timestamp}
 	}
-	return floors, nil
+	return marks, nil
 }
 
-// sumsMessage names each keyspace once.
-func sumsMessage(sums []coord.SpanChecksums) *storagepb.SumsResponse {
-	resp := &storagepb.SumsResponse{Sums: make([]*storagepb.SpanSums, len(sums))}
+// checksumsMessage names each keyspace once.
+func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.SumsResponse {
+	resp := &storagepb.SumsResponse{Sums: make([]*storagepb.SpanSums, len(checksums))}
 	index := make(map[string]uint32)
-	for i, span := range sums {
+	for i, span := range checksums {
 		m := &storagepb.SpanSums{
 			Keyspace: make([]uint32, len(span)), Keys: make([]int64, len(span)), Sum: make([]uint64, len(span)),
 		}
@@ -176,27 +176,27 @@ func sumsMessage(sums []coord.SpanChecksums) *storagepb.SumsResponse {
 	return resp
 }
 
-// readSums decodes the answer to a request for the given number of spans.
-func readSums(resp *storagepb.SumsResponse, spans int) ([]coord.SpanChecksums, error) {
+// readChecksums decodes the response to a request for the given number of spans.
+func readChecksums(resp *storagepb.SumsResponse, spans int) ([]coord.SpanChecksums, error) {
 	if n := len(resp.Sums); n > spans || n < min(spans, 1) {
-		return nil, fmt.Errorf("%w: sums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)
+		return nil, fmt.Errorf("%w: checksums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)
 	}
 	names := make([]string, len(resp.Keyspaces))
 	for i, name := range resp.Keyspaces {
 		names[i] = strings.Clone(name) // must not keep the message in memory
 	}
-	sums := make([]coord.SpanChecksums, len(resp.Sums))
+	checksums := make([]coord.SpanChecksums, len(resp.Sums))
 	for i, m := range resp.Sums {
 		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Sum) {
-			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d sums", coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Sum))
+			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d checksums", coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Sum))
 		}
-		sums[i] = make(coord.SpanChecksums, len(m.Keyspace))
+		checksums[i] = make(coord.SpanChecksums, len(m.Keyspace))
 		for j, at := range m.Keyspace {
 			if uint64(at) >= uint64(len(names)) {
 				return nil, fmt.Errorf("%w: span %d has keyspace %d of %d", coord.ErrCorrupt, i, at, len(names))
 			}
-			sums[i][j] = coord.KeyspaceChecksum{Keyspace: names[at], Keys: m.Keys[j], Checksum: m.Sum[j]}
+			checksums[i][j] = coord.KeyspaceChecksum{Keyspace: names[at], Keys: m.Keys[j], Checksum: m.Sum[j]}
 		}
 	}
-	return sums, nil
+	return checksums, nil
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// FuzzReadSums reads whatever a node may answer.
-func FuzzReadSums(f *testing.F) {
-	sums := []coord.SpanChecksums{
+// FuzzReadChecksums reads whatever a node may answer.
+func FuzzReadChecksums(f *testing.F) {
+	checksums := []coord.SpanChecksums{
 		{{Keyspace: "a", Keys: 1, Checksum: 2}, {Keyspace: "b\x011", Keys: 3, Checksum: 4}}, {}, {{Keyspace: "a", Keys: 5, Checksum: 6}},
 	}
-	raw, err := sumsMessage(sums).MarshalVT()
+	raw, err := checksumsMessage(checksums).MarshalVT()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -27,14 +27,14 @@ func FuzzReadSums(f *testing.F) {
 		if spans < 0 || spans > coord.MaxChecksumSpans || resp.UnmarshalVTUnsafe(raw) != nil {
 			return
 		}
-		got, err := readSums(resp, spans)
+		got, err := readChecksums(resp, spans)
 		if err != nil {
 			return
 		}
 		if len(got) > spans || len(got) < min(spans, 1) {
 			t.Fatalf("read %d spans, want 1 to %d", len(got), spans)
 		}
-		again, err := readSums(sumsMessage(got), spans)
+		again, err := readChecksums(checksumsMessage(got), spans)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,10 +46,10 @@ func FuzzReadSums(f *testing.F) {
 	})
 }
 
-// FuzzReadFloors reads whatever a node, or a coordinator, may say of floors.
-func FuzzReadFloors(f *testing.F) {
+// FuzzReadLowWaterMarks reads whatever a node, or a coordinator, may say of low-water marks.
+func FuzzReadLowWaterMarks(f *testing.F) {
 	for _, m := range []*storagepb.FloorsResponse{
-		{}, {Floors: floorMessages([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}})},
+		{}, {Floors: lowWaterMarkMessages([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}})},
 		{Floors: []*storagepb.RangeFloor{{Range: 4096, Timestamp: 1}}}, {Floors: []*storagepb.RangeFloor{{Range: 1, Timestamp: -1}}},
 	} {
 		raw, err := m.MarshalVT()
@@ -63,17 +63,17 @@ func FuzzReadFloors(f *testing.F) {
 		if resp.UnmarshalVTUnsafe(raw) != nil {
 			return
 		}
-		floors, err := readFloors(resp.Floors)
+		marks, err := readLowWaterMarks(resp.Floors)
 		if err != nil {
 			return
 		}
-		for _, floor := range floors {
-			if floor.Range >= 1<<coord.RangeBits || floor.Timestamp <= 0 {
-				t.Fatalf("read floor %d of range %d", floor.Timestamp, floor.Range)
+		for _, mark := range marks {
+			if mark.Range >= 1<<coord.RangeBits || mark.Timestamp <= 0 {
+				t.Fatalf("read floor %d of range %d", mark.Timestamp, mark.Range)
 			}
 		}
-		if again, err := readFloors(floorMessages(floors)); err != nil || !slices.Equal(again, floors) {
-			t.Fatalf("read %v, written and read again %v, %v", floors, again, err)
+		if again, err := readLowWaterMarks(lowWaterMarkMessages(marks)); err != nil || !slices.Equal(again, marks) {
+			t.Fatalf("read %v, written and read again %v, %v", marks, again, err)
 		}
 	})
 }

@@ -50,7 +50,7 @@ const (
 const maxBatchOperations = 4096
 
 const (
-	// maxHold limits how long a node refuses ballots as busy.
+	// maxHold limits how long a node rejects ballots as busy.
 	maxHold = 10 * time.Second
 	// maxCallTime is the deadline of an operation that has none.
 	maxCallTime = 30 * time.Second
@@ -59,7 +59,7 @@ const (
 	// pingInterval is how often an idle node is asked for its clock.
 	pingInterval = 5 * time.Second
 	// keepaliveTime after the last sign of life, gRPC pings the other side. It
-	// closes the connection if there is no answer within keepaliveTimeout.
+	// closes the connection if there is no response within keepaliveTimeout.
 	keepaliveTime    = 10 * time.Second
 	keepaliveTimeout = 5 * time.Second
 )

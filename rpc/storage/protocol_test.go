@@ -81,7 +81,7 @@ func TestAClientReportsWhyItDoesNotUseANode(t *testing.T) {
 		"the node speaks versions 3 to 4":                  {err: status.Error(codes.FailedPrecondition, "the node speaks versions 3 to 4")},
 		"did not say hello":                                {},
 		"chose version 7 of the storage protocol":          {hello: &storagepb.NodeHello{Version: 7, Id: "storage-1"}},
-		`node "storage-2" answers there, want "storage-1"`: {hello: &storagepb.NodeHello{Version: 1, Id: "storage-2", Uuid: "uuid-1"}},
+		`the address belongs to node "storage-2", want "storage-1"`: {hello: &storagepb.NodeHello{Version: 1, Id: "storage-2", Uuid: "uuid-1"}},
 		"the data directory there is uuid-2, want uuid-1":  {hello: &storagepb.NodeHello{Version: 1, Id: "storage-1", Uuid: "uuid-2"}},
 	} {
 		server := grpc.NewServer()
@@ -113,6 +113,6 @@ func TestANodeThatNeverSaysHelloIsNotUsed(t *testing.T) {
 	defer client.Close()
 	eventually(t, "the client reports why", func() bool {
 		err := client.Unavailable()
-		return err != nil && strings.Contains(err.Error(), "did not answer within")
+		return err != nil && strings.Contains(err.Error(), "did not respond within")
 	})
 }

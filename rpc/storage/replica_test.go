@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// memoryReplica is a replica in memory whose answers a test can hold back.
+// memoryReplica is a replica in memory whose responses a test can hold back.
 type memoryReplica struct {
 	id, uuid string
 
@@ -26,14 +26,14 @@ type memoryReplica struct {
 	epoch       uint64
 	topology    []byte
 	generation  uint64
-	floor       int64 // of every head and read
-	floors      []coord.LowWaterMark
+	mark        int64 // of every head and read
+	marks       []coord.LowWaterMark
 	incarnation uint64
 	clock       time.Duration
 	wall        time.Time
-	// callIncarnation and callHeard are the node clock of the last apply or drop.
+	// callIncarnation and callHeartbeat are the node clock of the last apply or drop.
 	callIncarnation uint64
-	callHeard       time.Duration
+	callHeartbeat   time.Duration
 	// waiting are the calls that came while the replica was held.
 	waiting []*coord.Call
 	holding bool
@@ -122,14 +122,14 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 	}
 	switch c.Kind {
 	case coord.CallDrop:
-		r.callIncarnation, r.callHeard = c.Incarnation, c.NodeClock
+		r.callIncarnation, r.callHeartbeat = c.Incarnation, c.NodeClock
 		if held.Head.Compare(&c.Version.Head) == 0 {
 			held = coord.Version{}
 			delete(r.held, at)
 		}
 	case coord.CallApply:
-		r.callIncarnation, r.callHeard = c.Incarnation, c.NodeClock
-		store, err := coord.Admit(&held.Head, r.floor, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), coord.DefaultMaxClockOffset)
+		r.callIncarnation, r.callHeartbeat = c.Incarnation, c.NodeClock
+		store, err := coord.Admit(&held.Head, r.mark, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), coord.DefaultMaxClockOffset)
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 			r.held[at] = held
 		}
 	}
-	c.Held, c.LowWaterMark = held, r.floor
+	c.Held, c.LowWaterMark = held, r.mark
 	if c.Kind != coord.CallRead {
 		c.Held.Value = nil
 	}
@@ -213,8 +213,8 @@ func (r *memoryReplica) LowWaterMarks(_ context.Context, epoch, _ uint64, raise 
 	if epoch < r.epoch {
 		return nil, &coord.StaleRingError{Epoch: r.epoch}
 	}
-	r.epoch, r.floors = epoch, append(r.floors, raise...)
-	return slices.Clone(r.floors), nil
+	r.epoch, r.marks = epoch, append(r.marks, raise...)
+	return slices.Clone(r.marks), nil
 }
 
 func (r *memoryReplica) Advance(_ context.Context, known, least uint64) (uint64, error) {
@@ -240,15 +240,15 @@ func (r *memoryReplica) Clear(_ context.Context, below uint64, uuid string) (boo
 func (r *memoryReplica) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	sums := make([]coord.SpanChecksums, len(req.Spans))
+	checksums := make([]coord.SpanChecksums, len(req.Spans))
 	for i, span := range req.Spans {
 		for at, v := range r.held {
 			if span.Contains(at.Token) {
-				sums[i] = append(sums[i], coord.KeyspaceChecksum{Keyspace: at.Keyspace, Keys: 1, Checksum: coord.VersionChecksum(at.Key, &v.Head)})
+				checksums[i] = append(checksums[i], coord.KeyspaceChecksum{Keyspace: at.Keyspace, Keys: 1, Checksum: coord.VersionChecksum(at.Key, &v.Head)})
 			}
 		}
 	}
-	return sums, nil
+	return checksums, nil
 }
 
 func (r *memoryReplica) Close() error { return nil }

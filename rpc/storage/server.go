@@ -90,7 +90,7 @@ type Server struct {
 	tasks       sync.Pool
 	scans       chan struct{} // holds a token for each scan that runs
 
-	life context.Context // ends when operations are refused
+	life context.Context // ends when operations are rejected
 	end  context.CancelFunc
 }
 
@@ -145,7 +145,7 @@ func (s *Server) Messages() *Messages { return &s.messages }
 // other nodes.
 func (s *Server) ComparedBytes() int64 { return s.compared.Load() }
 
-// Stop refuses new operations, answers those in flight, and closes all
+// Stop rejects new operations, completes those in flight, and closes all
 // connections, at the latest when ctx ends. No call of the replica starts after it.
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
@@ -210,25 +210,25 @@ func (s *service) Adopt(ctx context.Context, req *storagepb.AdoptRequest) (*stor
 	return new(storagepb.AdoptResponse), nil
 }
 
-// LowWaterMarks raises floors and returns all of them.
+// LowWaterMarks raises low-water marks and returns all of them.
 func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*storagepb.FloorsResponse, error) {
 	if s.server.isStopping() {
 		return nil, errStopping
 	}
-	raise, err := readFloors(req.Raise)
+	raise, err := readLowWaterMarks(req.Raise)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	floors, err := s.server.opts.Replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
+	marks, err := s.server.opts.Replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.FloorsResponse{StaleEpoch: epoch}, nil
 		}
 		return nil, unaryStatus(err)
 	}
-	return &storagepb.FloorsResponse{Floors: floorMessages(floors)}, nil
+	return &storagepb.FloorsResponse{Floors: lowWaterMarkMessages(marks)}, nil
 }
 
 // Advance raises the generation of the disk.
@@ -344,14 +344,14 @@ func (s *service) Sums(ctx context.Context, req *storagepb.SumsRequest) (*storag
 	for i, m := range req.Spans {
 		spans[i] = readSpan(m)
 	}
-	sums, err := s.server.opts.Replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: spans, Keyspace: req.Keyspace})
+	checksums, err := s.server.opts.Replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: spans, Keyspace: req.Keyspace})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.SumsResponse{StaleEpoch: epoch}, nil
 		}
 		return nil, unaryStatus(err)
 	}
-	resp := sumsMessage(sums)
+	resp := checksumsMessage(checksums)
 	s.server.compared.Add(int64(req.SizeVT() + resp.SizeVT()))
 	return resp, nil
 }

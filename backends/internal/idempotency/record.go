@@ -26,33 +26,33 @@ func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 	return [HashBytes]byte(sum[:])
 }
 
-// EncodeMinted returns the binary form of a version that is to be minted, followed by its
-// answer. It fails with coord.ErrInvalidRequest if DecodeMinted would not accept that.
-func EncodeMinted(version *coord.Head, answer []byte) ([]byte, error) {
-	if len(answer) > coord.MaxResponseBytes {
-		return nil, fmt.Errorf("mint idempotency record: %w: answer has %d bytes, want at most %d", coord.ErrInvalidRequest, len(answer), coord.MaxResponseBytes)
+// EncodeAssigned returns the binary form of a version that is to be assigned, followed by its
+// response. It fails with coord.ErrInvalidRequest if DecodeAssigned would not accept that.
+func EncodeAssigned(version *coord.Head, response []byte) ([]byte, error) {
+	if len(response) > coord.MaxResponseBytes {
+		return nil, fmt.Errorf("assign version in idempotency record: %w: response has %d bytes, want at most %d", coord.ErrInvalidRequest, len(response), coord.MaxResponseBytes)
 	}
 	if !version.Exists() || version.Timestamp < 0 || version.Writer.ID == "" {
-		return nil, fmt.Errorf("mint idempotency record: %w: version %s", coord.ErrInvalidRequest, version)
+		return nil, fmt.Errorf("assign version in idempotency record: %w: version %s", coord.ErrInvalidRequest, version)
 	}
 	b := coord.AppendHead(make([]byte, 0, 96), version)
 	if _, _, err := coord.DecodeHead(b, nil); err != nil {
-		return nil, fmt.Errorf("mint idempotency record: %w: %w", coord.ErrInvalidRequest, err)
+		return nil, fmt.Errorf("assign version in idempotency record: %w: %w", coord.ErrInvalidRequest, err)
 	}
-	return append(b, answer...), nil
+	return append(b, response...), nil
 }
 
-// DecodeMinted decodes what EncodeMinted returns into a record.
-func DecodeMinted(c *coord.IdempotencyRecord, b []byte) error {
-	head, answer, err := coord.DecodeHead(b, nil)
+// DecodeAssigned decodes what EncodeAssigned returns into a record.
+func DecodeAssigned(c *coord.IdempotencyRecord, b []byte) error {
+	head, response, err := coord.DecodeHead(b, nil)
 	if err != nil {
 		return fmt.Errorf("decode idempotency record: %w", err)
 	}
-	if len(answer) > coord.MaxResponseBytes {
-		return fmt.Errorf("decode idempotency record: %w: its answer has %d bytes, want at most %d", coord.ErrCorrupt, len(answer), coord.MaxResponseBytes)
+	if len(response) > coord.MaxResponseBytes {
+		return fmt.Errorf("decode idempotency record: %w: its response has %d bytes, want at most %d", coord.ErrCorrupt, len(response), coord.MaxResponseBytes)
 	}
-	if c.Version = head; len(answer) > 0 {
-		c.Response = bytes.Clone(answer)
+	if c.Version = head; len(response) > 0 {
+		c.Response = bytes.Clone(response)
 	}
 	return nil
 }
@@ -69,25 +69,25 @@ func CheckLevel(level coord.Level) error {
 // The binary form of a record:
 //
 //	format (1 byte, 1) | stage | fingerprint (16) | attempt (16) |
-//	from StageMinted on: head | answer
+//	from StageAssigned on: head | response
 const (
 	format = 1
 	fixed  = 2 + 16 + 16
 )
 
-// The stage of a record only increases: reserved, minted, then StageMinted + level
+// The stage of a record only increases: reserved, assigned, then StageAssigned + level
 // for the highest level at which it was completed.
 const (
 	StageReserved = 1
-	StageMinted   = 2
-	stageLast     = StageMinted + byte(coord.All)
+	StageAssigned = 2
+	stageLast     = StageAssigned + byte(coord.All)
 )
 
 // Append appends the binary form of a record.
 func Append(dst []byte, c *coord.IdempotencyRecord) []byte {
 	stage := byte(StageReserved)
 	if c.State != coord.RecordReserved {
-		stage = StageMinted + byte(c.Level)
+		stage = StageAssigned + byte(c.Level)
 	}
 	dst = append(dst, format, stage)
 	dst = append(dst, c.Fingerprint[:]...)
@@ -115,18 +115,18 @@ func Decode(b []byte) (coord.IdempotencyRecord, error) {
 	copy(c.Fingerprint[:], b[2:])
 	copy(c.Attempt[:], b[18:])
 	rest := b[fixed:]
-	if stage := b[1]; stage >= StageMinted {
-		c.State, c.Level = coord.RecordAssigned, coord.Level(stage-StageMinted)
+	if stage := b[1]; stage >= StageAssigned {
+		c.State, c.Level = coord.RecordAssigned, coord.Level(stage-StageAssigned)
 		if c.Level != coord.LevelDefault {
 			c.State = coord.RecordDone
 		}
-		if err := DecodeMinted(&c, rest); err != nil {
+		if err := DecodeAssigned(&c, rest); err != nil {
 			return coord.IdempotencyRecord{}, err
 		}
 		return c, nil
 	}
 	if len(rest) > 0 {
-		return corrupt("bytes after its end:", len(rest))
+		return corrupt("trailing bytes:", len(rest))
 	}
 	return c, nil
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-func minted() []byte {
+func assigned() []byte {
 	return Append(nil, &coord.IdempotencyRecord{
 		State: coord.RecordAssigned, Fingerprint: coord.Fingerprint{1}, Attempt: coord.AttemptID{2},
 		Version: coord.Head{Timestamp: 3, Writer: coord.Writer{ID: "c1", Incarnation: 1}, Clock: coord.Clock{{ID: "c1", Counter: 1, Updated: 3}}},
@@ -17,9 +17,9 @@ func minted() []byte {
 
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte{})
-	f.Add(minted()[:fixed])
+	f.Add(assigned()[:fixed])
 	for stage := range byte(7) {
-		b := minted()
+		b := assigned()
 		b[1] = stage
 		f.Add(b)
 		f.Add(append(b, 0))
@@ -54,13 +54,13 @@ func TestDecodeRefusesOtherFormats(t *testing.T) {
 		"reserved":    func(b []byte) []byte { b[1] = StageReserved; return b },
 		"longer":      func(b []byte) []byte { return append(b, make([]byte, coord.MaxResponseBytes+1)...) },
 	} {
-		if _, err := Decode(change(minted())); !errors.Is(err, coord.ErrCorrupt) {
+		if _, err := Decode(change(assigned())); !errors.Is(err, coord.ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
 		}
 	}
 }
 
-func TestEncodeMintedRefusesWhatCannotBeDecoded(t *testing.T) {
+func TestEncodeAssignedRejectsWhatCannotBeDecoded(t *testing.T) {
 	writer := coord.Writer{ID: "c1", Incarnation: 1}
 	for name, version := range map[string]coord.Head{
 		"no version":   {},
@@ -71,7 +71,7 @@ func TestEncodeMintedRefusesWhatCannotBeDecoded(t *testing.T) {
 		"clock order":  {Timestamp: 1, Writer: writer, Clock: coord.Clock{{ID: "b", Counter: 1}, {ID: "a", Counter: 1}}},
 		"clock length": {Timestamp: 1, Writer: writer, Clock: make(coord.Clock, coord.MaxClockEntries+1)},
 	} {
-		if _, err := EncodeMinted(&version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+		if _, err := EncodeAssigned(&version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 			t.Errorf("%s: got %v, want ErrInvalidRequest", name, err)
 		}
 	}

@@ -8,15 +8,14 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Failed returns the error of an attempt to do something; nil if err is nil. An
-// answer such as coord.ErrTenantNotFound stays as it is. A statement that the
-// database rejected and a record that cannot be read are plain errors. Any other
-// error wraps coord.ErrMetadataUnavailable.
+// Failed returns the error of an attempt to do something; nil if err is nil. A response such as
+// coord.ErrTenantNotFound stays as it is. A statement that the database rejected and a record
+// that cannot be read are plain errors. Any other error wraps coord.ErrMetadataUnavailable.
 func Failed(ctx context.Context, doing string, err error, rejected func(error) bool) error {
 	switch {
 	case err == nil:
 		return nil
-	case IsAnswer(err):
+	case IsResponse(err):
 		return err
 	case rejected(err) || errors.Is(err, coord.ErrCorrupt):
 		return fmt.Errorf("%s: %w", doing, err)
@@ -24,21 +23,21 @@ func Failed(ctx context.Context, doing string, err error, rejected func(error) b
 	return Unavailable(ctx, coord.ErrMetadataUnavailable, doing, err)
 }
 
-// Unavailable returns an error of a kind that says that a store did not answer.
+// Unavailable returns an error of a kind that says that a store did not respond.
 // It wraps the error of ctx exactly if ctx has ended.
 func Unavailable(ctx context.Context, kind error, doing string, err error) error {
 	switch cause := ctx.Err(); {
 	case cause != nil && !errors.Is(err, cause):
 		err = fmt.Errorf("%w: %w", cause, err)
 	case cause == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)):
-		err = fmt.Errorf("no answer in time: %v", err) // the deadline was the store's own
+		err = fmt.Errorf("timed out waiting for a response: %v", err) // the deadline was the store's own
 	}
 	return fmt.Errorf("%w: %s: %w", kind, doing, err)
 }
 
-// IsAnswer reports whether an error is an answer to the caller, and no failure
+// IsResponse reports whether an error is a response to the caller, and no failure
 // of the database.
-func IsAnswer(err error) bool {
+func IsResponse(err error) bool {
 	for _, answer := range []error{
 		coord.ErrTenantNotFound, coord.ErrTenantExists, coord.ErrMigrationConflict, coord.ErrNodeIDTaken, coord.ErrMetadataUnavailable,
 	} {

@@ -70,7 +70,7 @@ func findHints(tx Tx, hints []coord.Hint) (map[hintKey]storedHint, error) {
 func decodeHead(b []byte, node, key string) (coord.Head, error) {
 	head, rest, err := coord.DecodeHead(b, nil)
 	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("%w: %d bytes after the version", coord.ErrCorrupt, len(rest))
+		err = fmt.Errorf("%w: %d trailing bytes after the version", coord.ErrCorrupt, len(rest))
 	}
 	if err != nil {
 		return coord.Head{}, fmt.Errorf("stored hint for node %q and key %q: %w", node, key, err)
@@ -87,13 +87,13 @@ func (s *Store) PutHints(ctx context.Context, coordinator string, hints []coord.
 			return fmt.Errorf("%s: the hint for node %q and key %q has no version", doing, h.Node, h.Key)
 		}
 	}
-	return s.updateDebts(ctx, doing, func(tx Tx, debts ledger) error {
+	return s.updateBacklogs(ctx, doing, func(tx Tx, backlogs backlogTable) error {
 		stored, err := findHints(tx, hints)
 		if err != nil {
 			return err
 		}
 		changed := map[hintKey]*coord.Hint{}
-		count, size := debts.total()
+		count, size := backlogs.total()
 		for i := range hints {
 			h := &hints[i]
 			old := stored[keyOf(h)]
@@ -104,9 +104,9 @@ func (s *Store) PutHints(ctx context.Context, coordinator string, hints []coord.
 			if old.head.Exists() {
 				more = 0
 			}
-			d := debts.of(h.Node)
+			d := backlogs.of(h.Node)
 			if more > 0 && count >= s.maxHints || grown > 0 && size+grown > s.maxHintBytes {
-				d.owe(coord.RangeOf(h.Token))
+				d.markDirty(coord.RangeOf(h.Token))
 				continue
 			}
 			stored[keyOf(h)] = storedHint{h.Version.Head, h.Size()}
@@ -142,7 +142,7 @@ func (s *Store) writeHints(tx Tx, coordinator string, hints map[hintKey]*coord.H
 // Hints implements coord.Hints.
 func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBefore time.Time, after *coord.Position, limit int, maxBytes int64) (hints []coord.Hint, err error) {
 	if after == nil {
-		after = &coord.Position{} // before that of any hint
+		after = &coord.Position{} // before every hint
 	}
 	const page = ` FROM hints WHERE node = $1 AND (coordinator = $2 OR stored < $3) AND (token, tenant, key) > ($4, $5, $6)
 		ORDER BY token, tenant, key LIMIT $7`
@@ -178,7 +178,7 @@ func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBef
 
 // DropHints implements coord.Hints.
 func (s *Store) DropHints(ctx context.Context, hints []coord.Hint) error {
-	return s.updateDebts(ctx, fmt.Sprintf("drop %d hints", len(hints)), func(tx Tx, debts ledger) error {
+	return s.updateBacklogs(ctx, fmt.Sprintf("drop %d hints", len(hints)), func(tx Tx, backlogs backlogTable) error {
 		stored, err := findHints(tx, hints)
 		if err != nil {
 			return err
@@ -191,7 +191,7 @@ func (s *Store) DropHints(ctx context.Context, hints []coord.Hint) error {
 				continue
 			}
 			gone = append(gone, keyOf(h).args())
-			debts.of(h.Node).add(-1, -found.size)
+			backlogs.of(h.Node).add(-1, -found.size)
 			delete(stored, keyOf(h))
 		}
 		return removeHints(tx, gone)
@@ -205,8 +205,8 @@ func removeHints(tx Tx, keys [][]any) error {
 // ExpireHints implements coord.Hints.
 func (s *Store) ExpireHints(ctx context.Context, before time.Time, limit int) (int, error) {
 	var gone [][]any
-	err := s.updateDebts(ctx, "expire hints from before "+before.UTC().Format(time.RFC3339), func(tx Tx, debts ledger) error {
-		for node, d := range debts {
+	err := s.updateBacklogs(ctx, "expire hints from before "+before.UTC().Format(time.RFC3339), func(tx Tx, backlogs backlogTable) error {
+		for node, d := range backlogs {
 			err := tx("SELECT token, tenant, key, size FROM hints WHERE node = $1 AND since < $2 ORDER BY since LIMIT $3",
 				[][]any{{node, nanos(before), max(limit-len(gone), 0)}}, func(_ int, r Row) error {
 					var token, size int64
@@ -214,7 +214,7 @@ func (s *Store) ExpireHints(ctx context.Context, before time.Time, limit int) (i
 					err := r.Scan(&token, &tenant, &key, &size)
 					gone = append(gone, []any{node, token, tenant, key})
 					d.add(-1, -size)
-					d.owe(coord.RangeOf(toToken(token)))
+					d.markDirty(coord.RangeOf(toToken(token)))
 					return err
 				})
 			if err != nil {

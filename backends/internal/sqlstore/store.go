@@ -67,8 +67,8 @@ type Dialect struct {
 	// LockHints is a statement that waits for other transactions which change
 	// hints. It is empty if transactions never overlap.
 	LockHints string
-	// Rejected reports whether the database will answer the same statement with
-	// the same error however often it is repeated.
+	// Rejected reports whether the database would reject every retry of the statement with the
+	// same error.
 	Rejected func(error) bool
 }
 

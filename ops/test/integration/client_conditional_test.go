@@ -85,7 +85,7 @@ func TestExpiresAt(t *testing.T) {
 	address, _ := serve(t, newEngine(), "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	want := time.UnixMilli(4102444800123)
-	for _, size := range []int{1, 300 << 10} { // in the stream, and in an RPC of its own
+	for _, size := range []int{1, 300 << 10} { // in the stream, and as a unary RPC
 		if _, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: make([]byte, size), ExpiresAt: want}); err != nil {
 			t.Fatal(err)
 		}

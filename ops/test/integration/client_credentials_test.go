@@ -61,7 +61,7 @@ func write(t *testing.T, path string, content []byte) {
 func TestToken(t *testing.T) {
 	sent := &headers{name: "authorization"}
 	address, _ := serve(t, newEngine(), "", func(o *api.Options) { o.Spans = sent })
-	large := make([]byte, 1<<20) // is sent in an RPC of its own
+	large := make([]byte, 1<<20) // is sent as a unary RPC
 	put := func(c *client.Client, want string) {
 		t.Helper()
 		if err := c.Put(testContext(t), "k", large); err != nil {
@@ -172,7 +172,7 @@ func TestFaultyCredentials(t *testing.T) {
 		{remote, client.Options{Token: "t", TokenFile: text}, "both"},
 		{remote, client.Options{CA: text}, "no PEM certificate"},
 		{remote, client.Options{CA: filepath.Join(dir, "absent")}, "absent"},
-		{remote, client.Options{Cert: text}, "need each other"},
+		{remote, client.Options{Cert: text}, "must be set together"},
 		{remote, client.Options{Cert: text, Key: text}, "Cert and Key"},
 		{remote, client.Options{CA: text, TLS: new(tls.Config)}, "both"},
 	} {

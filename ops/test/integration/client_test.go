@@ -404,7 +404,7 @@ func TestCoordinatorOutOfReach(t *testing.T) {
 	// When the coordinator has started, the client finds it.
 	patient := dial(t, address, client.Options{})
 	put := make(chan error, 2)
-	for _, size := range []int{1, 1 << 20} { // on the stream, and in an RPC of its own
+	for _, size := range []int{1, 1 << 20} { // on the stream, and as a unary RPC
 		go func() { put <- patient.Put(ctx, "k", make([]byte, size)) }()
 	}
 	time.Sleep(500 * time.Millisecond)

@@ -35,8 +35,8 @@ type engine struct {
 	changed      []string
 	wake         chan struct{} // closed when a key changes
 
-	// An error of before is the answer to an operation without effect. An error
-	// of after is the answer to an operation that has taken effect.
+	// An error of before is the response to an operation without effect. An error
+	// of after is the response to an operation that has taken effect.
 	before func(delete, read bool, key string) error
 	after  func(key string) error
 	hold   chan struct{} // operations wait until it is closed

@@ -36,7 +36,7 @@ func (in *Inbound) Free() {
 func (in *Inbound) Detach() { in.buffer = nil }
 
 // Tolerant receives a Message, which may be an *Inbound. If the message cannot be
-// decoded, receiving succeeds and Fault is set. Otherwise gRPC would answer INTERNAL,
+// decoded, receiving succeeds and Fault is set. Otherwise gRPC would respond with INTERNAL,
 // although the sender has made the mistake.
 type Tolerant struct {
 	Message any
@@ -68,7 +68,7 @@ type Codec struct {
 // New returns a codec.
 func New() Codec { return Codec{standard: encoding.GetCodecV2(proto.Name)} }
 
-// Name returns the content subtype, which is that of gRPC's own codec.
+// Name returns the content subtype, which is the same as for gRPC's own codec.
 func (Codec) Name() string { return proto.Name }
 
 // Marshal encodes v into one buffer. Large buffers are from gRPC's pool.

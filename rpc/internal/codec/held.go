@@ -50,7 +50,7 @@ func (h *heldBuffer) release() {
 	}
 }
 
-// Get completes mem.BufferPool. Nobody calls it.
+// Get completes mem.BufferPool. It is never called.
 func (h *heldBuffer) Get(length int) *[]byte { return mem.DefaultBufferPool().Get(length) }
 
 // Put is called when the message was sent.

@@ -12,9 +12,9 @@ import (
 // Connections counts the open connections of a server and closes those beyond
 // a limit as they arrive. All methods are safe for concurrent use.
 type Connections struct {
-	max     int64
-	open    atomic.Int64
-	refused atomic.Int64
+	max      int64
+	open     atomic.Int64
+	rejected atomic.Int64
 }
 
 // NewConnections allows max connections at a time.
@@ -24,7 +24,7 @@ func NewConnections(max int) *Connections { return &Connections{max: int64(max)}
 func (c *Connections) Open() int { return int(c.open.Load()) }
 
 // Refused returns the number of connections that were closed because of the limit.
-func (c *Connections) Refused() int64 { return c.refused.Load() }
+func (c *Connections) Refused() int64 { return c.rejected.Load() }
 
 // Limit returns a listener that closes a connection beyond the limit before it accepts
 // the next one, so that a burst cannot take all file descriptors. Its server must use
@@ -43,7 +43,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			return conn, err
 		}
 		c.open.Add(-1)
-		c.refused.Add(1)
+		c.rejected.Add(1)
 		_ = conn.Close() // nothing was written
 	}
 }

@@ -84,9 +84,9 @@ func (f *Flow[T]) Admit(n, bytes int) bool {
 
 // Finish queues the reply to an operation. The operation was admitted with
 // requestBytes; its reply holds replyBytes. If too many bytes are waiting
-// already, refuse replaces the reply by one of at most OperationBytes. Finish
+// already, reject replaces the reply by one of at most OperationBytes. Finish
 // returns false if the stream has ended; the item then stays with the caller.
-func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, refuse func(T)) bool {
+func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, reject func(T)) bool {
 	f.mu.Lock()
 	f.bytes -= requestBytes
 	if f.ended {
@@ -97,7 +97,7 @@ func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, refuse func(T)) b
 	// Reads that started while there was room may together find more than the
 	// limit. Twice the limit is never exceeded.
 	if replyBytes > OperationBytes && f.inFlight > 1 && f.bytes+replyBytes > 2*f.maxBytes {
-		refuse(item)
+		reject(item)
 		replyBytes = OperationBytes
 	}
 	f.bytes += replyBytes
@@ -157,12 +157,12 @@ func (f *Flow[T]) Release(send func([]T) error) error {
 }
 
 // Endings are the events that make Serve return after all operations in flight
-// have been answered.
+// have completed.
 type Endings struct {
 	// Received receives the receiver's result, which Serve returns.
 	Received <-chan error
-	// Stopping is closed when the server shuts down. Operations that still arrive
-	// are answered, and Serve returns Stopped.
+	// Stopping is closed when the server shuts down. Operations that still arrive get a
+	// response, and Serve returns Stopped.
 	Stopping <-chan struct{}
 	Stopped  error
 	// Expired ends the stream: nothing more is admitted, and Serve returns nil. It may be nil.

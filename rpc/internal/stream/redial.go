@@ -6,15 +6,14 @@ import (
 	"time"
 )
 
-// Redial paces the attempts to connect to a process that cannot be reached. The
-// pauses double from a shortest to a longest one. When something needs the
-// connection, the shortest one is enough.
+// Redial paces the attempts to connect to a process that cannot be reached. It is an
+// exponential backoff with jitter. Need reduces the current delay to the minimum.
 type Redial struct {
 	shortest, longest, next time.Duration
 	needed                  chan struct{} // holds a token when something needs the connection
 }
 
-// NewRedial returns a Redial with the given limits of pauses.
+// NewRedial returns a Redial with the given minimum and maximum delay.
 func NewRedial(shortest, longest time.Duration) *Redial {
 	return &Redial{shortest: shortest, longest: longest, next: shortest, needed: make(chan struct{}, 1)}
 }
@@ -29,7 +28,7 @@ func (r *Redial) Need() {
 }
 
 // Pause waits before the next attempt, unless the last connection was used for
-// longer than the longest pause: then the next attempt is made at once.
+// longer than the maximum delay: then the next attempt is made at once.
 func (r *Redial) Pause(ctx context.Context, lasted time.Duration) {
 	if lasted > r.longest {
 		r.next = r.shortest

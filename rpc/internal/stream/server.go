@@ -13,7 +13,7 @@ import (
 )
 
 // MaxMessageBytes bounds a gRPC message: the largest value, the other fields,
-// and room for values that are slightly too large, which handlers refuse with a
+// and room for values that are slightly too large, which handlers reject with a
 // better error than gRPC's.
 const MaxMessageBytes = coord.MaxValueBytes + 1<<20
 

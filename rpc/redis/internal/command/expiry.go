@@ -24,7 +24,7 @@ func (e expiry) from(now time.Time) int64 {
 	return e.at
 }
 
-// maxMilliseconds is the greatest time that fits into 64 bits in nanoseconds, in the year 2262.
+// maxMilliseconds is the highest time that fits into 64 bits in nanoseconds, in the year 2262.
 const maxMilliseconds = math.MaxInt64 / int64(time.Millisecond)
 
 // Error replies that many commands share.

@@ -20,7 +20,7 @@ func each(keys [][]byte, run Func, readOnly bool) []Step {
 	return steps
 }
 
-// sum adds up the answers of the steps.
+// sum adds up the replies of the steps.
 func sum(replies []resp.Reply) resp.Reply {
 	total := int64(0)
 	for i := range replies {
@@ -49,7 +49,7 @@ func parseDeleteIfEqual(env Env, args [][]byte) Task {
 	return OnKey(Step{Key: string(args[1]), Frees: true, Run: deleteIfEqual(env.Own(args[2]), 0)})
 }
 
-// deleteIfEqual deletes the key if it has a value. Absent is the answer if there is none.
+// deleteIfEqual deletes the key if it has a value. Absent is the reply if there is none.
 func deleteIfEqual(value []byte, absent int64) Func {
 	return func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		switch {

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// window counts within a time that begins with the first count. The answer is the sum, and
+// window counts within a time that begins with the first count. The reply is the sum, and
 // how many milliseconds are left.
 func window(points []byte, unit string, length []byte) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
@@ -52,7 +52,7 @@ func counted(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 	return Keep(resp.Array(value(found), resp.Integer(left(found, now))))
 }
 
-// addIfPresent adds to a number. The answer is null if there is none.
+// addIfPresent adds to a number. The reply is null if there is none.
 func addIfPresent(delta []byte) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		by, valid := entry.ParseNumber(delta)
@@ -72,7 +72,7 @@ const bucketEpoch = 1483228800
 
 // bucket is a leaky bucket. The arguments are its size, a rate, the seconds of the rate, and
 // how much to add. The key holds the time at which the bucket is empty. With most, as much is
-// added as fits. The answer is how much was added, how much more fits, and the seconds until
+// added as fits. The reply is how much was added, how much more fits, and the seconds until
 // the next attempt and until the bucket is empty. The steps of the calculation are those of
 // the script, so that the same requests are allowed.
 func bucket(args [][]byte, most bool) Func {

@@ -19,7 +19,7 @@ func ending(unit string, text []byte) (expiry, *resp.Reply) {
 	return end, nil
 }
 
-// extendIfEqual sets the expiry if the key holds a value. The answer is 1 or 0.
+// extendIfEqual sets the expiry if the key holds a value. The reply is 1 or 0.
 func extendIfEqual(value []byte, unit string, end []byte) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		if !found.Exists || !bytes.Equal(found.Value, value) {
@@ -73,7 +73,7 @@ func leftIfEqual(value []byte) Func {
 }
 
 // extendOrSet sets the expiry if the key holds a value, and sets both if there is none. The
-// answer is 1 or 0.
+// reply is 1 or 0.
 func extendOrSet(value, milliseconds []byte) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		if found.Exists && !bytes.Equal(found.Value, value) {
@@ -84,7 +84,7 @@ func extendOrSet(value, milliseconds []byte) Func {
 }
 
 // take sets a value with an expiry if there is none, or if its first bytes are the same: as
-// many as length says. The answer is null if another one holds the key.
+// many as length says. The reply is null if another one holds the key.
 func take(value, length, milliseconds []byte) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		n, valid := entry.ParseNumber(length)
@@ -99,7 +99,7 @@ func take(value, length, milliseconds []byte) Func {
 	}
 }
 
-// setIfAbsent sets a value with an expiry if there is none. The answer is one of two.
+// setIfAbsent sets a value with an expiry if there is none. The reply is one of two.
 func setIfAbsent(value []byte, unit string, end []byte, taken, held resp.Reply) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		if found.Exists {

@@ -12,7 +12,7 @@ import (
 )
 
 // script is a Lua script of a library, as a function of the one key that it is called with.
-// Its answer is that of the script.
+// It returns the script's reply.
 type script struct {
 	arguments int // behind the key, at least
 	build     func(args [][]byte) Func

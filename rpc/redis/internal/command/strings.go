@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// value returns the answer with the value that was found.
+// value returns the reply with the value that was found.
 func value(found *coord.State) resp.Reply {
 	if !found.Exists {
 		return resp.Null()
@@ -236,7 +236,7 @@ func parseIncrement(_ Env, args [][]byte) Task {
 	return OnKey(Step{Key: string(args[1]), Run: add(by, resp.Integer)})
 }
 
-// add returns the function that adds to a number, whose answer contains the sum.
+// add returns the function that adds to a number, whose reply contains the sum.
 func add(by int64, reply func(sum int64) resp.Reply) Func {
 	return func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		number := int64(0)

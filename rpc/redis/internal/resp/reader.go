@@ -40,7 +40,7 @@ type Reader struct {
 	missing  int    // arguments of the command that are not complete; 0 between commands
 	spans    []span // of the complete ones
 	args     [][]byte
-	detached bool // somebody uses the content of buf
+	detached bool // an argument from Own refers to buf
 }
 
 // span is where an argument is, counted from the start of the command.

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Reply is the response to a command. The zero Reply is Null.
+// Reply is the reply to a command. The zero Reply is Null.
 type Reply struct {
 	kind  replyKind
 	text  string // of a status or an error
