@@ -94,7 +94,7 @@ func TestIdempotencyDiskFull(t *testing.T) {
 	awaitPing(t, c, false)
 	version := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}}
 	if _, err := c.AssignVersion(t.Context(), testKey, coord.AttemptID{1}, version, nil); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
-		t.Errorf("mint on a full disk: got error %v", err)
+		t.Errorf("assignment on a full disk: got error %v", err)
 	}
 	if record, err := reserve(t, c, coord.AttemptID{2}); err != nil || record.Attempt != (coord.AttemptID{1}) {
 		t.Errorf("reserve of an existing record on a full disk: got %+v, error %v", record, err)

@@ -18,7 +18,7 @@ import (
 )
 
 // formatMajorVersion is the format of Pebble's files. A directory with an older format is
-// upgraded when it is opened; earlier releases then reject to open it.
+// upgraded when it is opened; earlier releases then cannot open it.
 const formatMajorVersion = pebble.FormatTableFormatV6
 
 // options are Pebble's, for the database of a node.

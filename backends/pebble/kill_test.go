@@ -137,7 +137,7 @@ func TestKillKeepsEpochsAndLowWaterMarks(t *testing.T) {
 	for i := int64(1); i <= acknowledged; i++ {
 		got := do(n, &coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: fmt.Sprint("k", i)})
 		if got.Err != nil || got.Held.Exists() || got.LowWaterMark < i {
-			t.Fatalf("key %d of %d: got %s and floor %d, error %v", i, acknowledged, &got.Held.Head, got.LowWaterMark, got.Err)
+			t.Fatalf("key %d of %d: got %s and low-water mark %d, error %v", i, acknowledged, &got.Held.Head, got.LowWaterMark, got.Err)
 		}
 	}
 	if keys := n.keys.Load(); keys > 1 {

@@ -53,7 +53,7 @@ func (d *diskSpace) write(bytes int64) {
 // measured each time, so that writes are accepted as soon as there is room again.
 func (d *diskSpace) rejection() error { return d.shortage(d.minFree) }
 
-// shortage is rejection for something that is possible with less free space.
+// shortage is like rejection, for an operation that needs less free space.
 func (d *diskSpace) shortage(minFree uint64) error {
 	if d.free.Load() < minFree {
 		_ = d.measure() // the periodic measurement reports errors

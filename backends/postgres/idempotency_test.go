@@ -86,9 +86,9 @@ func TestRecordsExpireByTheServersClock(t *testing.T) {
 	}
 	began = time.Now()
 	if record := must(c.AssignVersion(t.Context(), someKey, other, head(7), nil))(t); record.State != coord.RecordAssigned {
-		t.Fatalf("minted, got %+v", record)
+		t.Fatalf("assigned, got %+v", record)
 	}
-	eventually(t, "the minted record's end", func() bool {
+	eventually(t, "the assigned record's end", func() bool {
 		return must(c.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour))(t).State == coord.RecordReserved
 	})
 	if took := time.Since(began); took < c.ttl {
@@ -122,7 +122,7 @@ func TestRecordsThatAreRefused(t *testing.T) {
 		"none": {}, "before 1970": head(-1), "no writer": {Timestamp: 1}, "long writer": {Timestamp: 1, Writer: coord.Writer{ID: strings.Repeat("c", 257)}},
 	} {
 		if _, err := c.AssignVersion(t.Context(), someKey, someTry, version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
-			t.Errorf("mint of version %s: got %v, want ErrInvalidRequest", what, err)
+			t.Errorf("assignment of version %s: got %v, want ErrInvalidRequest", what, err)
 		}
 	}
 	for _, level := range []coord.Level{coord.LevelDefault, coord.All + 1} {
@@ -164,7 +164,7 @@ func TestIdempotencyAfterClose(t *testing.T) {
 	_, reserve := c.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Minute)
 	_, assign := c.AssignVersion(ctx, someKey, someTry, head(1), nil)
 	for what, err := range map[string]error{
-		"reserve": reserve, "mint": assign, "complete": c.Complete(ctx, someKey, head(1), coord.One),
+		"reserve": reserve, "assign": assign, "complete": c.Complete(ctx, someKey, head(1), coord.One),
 		"release": c.Release(ctx, someKey, someTry), "ping": c.Ping(ctx),
 	} {
 		if !errors.Is(err, coord.ErrIdempotencyUnavailable) {

@@ -173,7 +173,7 @@ kill -INT "$0"
 for again in 1 2 3 4 5 6 7 8 9 10; do kill -0 "$0" && sleep 0.2; done 2>/dev/null
 rm -rf "$1"`
 
-// start starts the server and waits until it answers. It may need several attempts after
+// start starts the server and waits until it responds. It may need several attempts after
 // a kill, until the last processes of the former server have ended.
 func (s *Server) start() error {
 	deadline := time.Now().Add(timeout)
@@ -332,7 +332,7 @@ func (s *Server) Kill(tb testing.TB) {
 	if err := s.endBy(syscall.SIGKILL); err != nil {
 		tb.Fatalf("kill postgres: %v", err)
 	}
-	// They end by themselves, but may still answer until they notice.
+	// They end by themselves, but may still respond until they notice.
 	for _, pid := range others {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 			tb.Fatalf("kill a process of postgres: %v", err)
@@ -357,7 +357,7 @@ func (s *Server) processes() ([]int, error) {
 }
 
 // Start starts the server again after Stop or Kill, with the same address and data, and
-// waits until it answers.
+// waits until it responds.
 func (s *Server) Start(tb testing.TB) {
 	tb.Helper()
 	s.mu.Lock()

@@ -62,7 +62,7 @@ func TestLoneStepIsOneRoundTrip(t *testing.T) {
 		must(t, s.assign(t.Context(), 1+n))
 	}
 	if trips := s.Stats().RoundTrips - before; trips != 20 {
-		t.Errorf("10 reserves and mints took %d round trips, want 20", trips)
+		t.Errorf("10 reserves and assignments took %d round trips, want 20", trips)
 	}
 }
 

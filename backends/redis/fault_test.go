@@ -74,7 +74,7 @@ func TestServerRestarts(t *testing.T) {
 	must(t, s.Ping(t.Context()))
 	record, err := s.reserve(t.Context(), 1)
 	if must(t, err); record.State != coord.RecordAssigned {
-		t.Errorf("the record of before the crash is in state %d, want minted", record.State)
+		t.Errorf("the record of before the crash is in state %d, want assigned", record.State)
 	}
 }
 
@@ -227,7 +227,7 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 	refused(t, func() error {
 		_, err := s.AssignVersion(t.Context(), idempotentRequest(2), attempt(2), head(2), nil)
 		if !errors.Is(err, errReplicas) {
-			t.Errorf("mint: %v, want too few replicas", err)
+			t.Errorf("assign: %v, want too few replicas", err)
 		}
 		return err
 	})
@@ -238,7 +238,7 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 	must(t, replica.Resume())
 	record, err := s.AssignVersion(t.Context(), idempotentRequest(2), attempt(2), head(2), nil)
 	if must(t, err); record.State != coord.RecordAssigned {
-		t.Errorf("the record is in state %d, want minted", record.State)
+		t.Errorf("the record is in state %d, want assigned", record.State)
 	}
 	must(t, primary.Kill())
 	_, err = replica.Do(t.Context(), "REPLICAOF", "NO", "ONE")
@@ -362,7 +362,7 @@ func TestClusterSlotsMove(t *testing.T) {
 		t.Helper()
 		record, err := s.Reserve(t.Context(), idempotentRequest(1), fingerprint(9), attempt(9), time.Minute)
 		if must(t, err); record.State != coord.RecordAssigned {
-			t.Errorf("%s the record is in state %d, want minted", when, record.State)
+			t.Errorf("%s the record is in state %d, want assigned", when, record.State)
 		}
 	}
 	do(to, "CLUSTER", "SETSLOT", slot(name), "IMPORTING", fromID)

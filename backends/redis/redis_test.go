@@ -170,7 +170,7 @@ func TestOpenReportsEveryFault(t *testing.T) {
 func TestInvalidArgumentsAreRefused(t *testing.T) {
 	s := open(t, Options{Addresses: []string{"127.0.0.1:1"}})
 	if _, err := s.AssignVersion(t.Context(), idempotentRequest(1), attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
-		t.Errorf("mint of no version: %v", err)
+		t.Errorf("assignment of no version: %v", err)
 	}
 	if err := s.Complete(t.Context(), idempotentRequest(1), head(1), coord.LevelDefault); !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("complete without a level: %v", err)

@@ -146,7 +146,7 @@ func (s *Server) ClientTLS() *tls.Config {
 }
 
 // Restart starts a server that is down. It returns when the server has loaded its data
-// and answers.
+// and responds.
 func (s *Server) Restart() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

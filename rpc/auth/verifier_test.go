@@ -309,12 +309,12 @@ func TestBadKeys(t *testing.T) {
 		"weak RSA":          {"RS256", weak, "1024 bits"},
 		"short secret":      {"HS256", []byte("hunter2"), "7 bytes"},
 		"PEM as a secret":   {"HS256", pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: []byte("x")}), "it is PEM"},
-		"curve":             {"ES384", signers["ES256"], "none for ES384"},
-		"kind":              {"EdDSA", signers["ES256"], "none for EdDSA"},
+		"curve":             {"ES384", signers["ES256"], "does not match ES384"},
+		"kind":              {"EdDSA", signers["ES256"], "does not match EdDSA"},
 		"no PEM":            {"ES256", []byte("swordfish"), "not PEM"},
 		"private key":       {"ES256", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), "another kind"},
 		"PEM of no key":     {"ES256", pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: []byte("x")}), ""},
-		"unknown algorithm": {"none", signers["ES256"], "none for none"},
+		"unknown algorithm": {"none", signers["ES256"], "does not match none"},
 	} {
 		file := filepath.Join(t.TempDir(), "key")
 		writeKey(t, file, c.key)

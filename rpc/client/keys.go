@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// keysPerPage is the highest number that a coordinator returns.
+// keysPerPage is the maximum number that a coordinator returns.
 const keysPerPage = 1000
 
 // Keys returns the keys that begin with prefix, in no useful order. If there is an error,

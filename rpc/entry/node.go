@@ -114,7 +114,7 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 	return coord.Removal{Force: n.Force, AcceptLoss: n.AcceptDataLoss}, nil
 }
 
-// maxAccepted is the highest number of nodes in one call of AcceptOlder.
+// maxAccepted is the maximum number of nodes in one call of AcceptOlder.
 const maxAccepted = 1000
 
 // AcceptOlder gives storage nodes with an older copy of their disk their vote

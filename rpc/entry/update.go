@@ -103,7 +103,7 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 	g.startUpdate(ctx, o, r, request, parent, w, err)
 }
 
-// startUpdate starts an operation whose check returned edit and err.
+// startUpdate starts an operation whose check returned update and err.
 func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
 	if g.start(ctx, o, r, update.Level, update.Deadline, parent, w, err) {
 		update.Trace = o.Trace
@@ -121,7 +121,7 @@ func (o *Operation) updated(r coord.UpdateResult, err error) {
 	o.Written(written(&r), err)
 }
 
-// written returns the response to a conditional operation as that to a write.
+// written returns the response to a conditional operation as the response to a write.
 func written(r *coord.UpdateResult) coord.WriteResult {
 	return coord.WriteResult{Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate}
 }

@@ -33,7 +33,7 @@ type window struct {
 	least atomic.Int64 // of its time that an operation has used
 	done  atomic.Int64 // operations that ended in time
 	late  atomic.Int64 // operations that reached their deadline
-	peak  atomic.Int64 // highest number in flight
+	peak  atomic.Int64 // maximum number in flight
 
 	mu sync.Mutex // held during an adjustment
 }

@@ -69,7 +69,7 @@ func FuzzReadLowWaterMarks(f *testing.F) {
 		}
 		for _, mark := range marks {
 			if mark.Range >= 1<<coord.RangeBits || mark.Timestamp <= 0 {
-				t.Fatalf("read floor %d of range %d", mark.Timestamp, mark.Range)
+				t.Fatalf("read low-water mark %d of range %d", mark.Timestamp, mark.Range)
 			}
 		}
 		if again, err := readLowWaterMarks(lowWaterMarkMessages(marks)); err != nil || !slices.Equal(again, marks) {

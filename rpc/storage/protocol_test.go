@@ -78,11 +78,11 @@ func (n *otherNode) Exchange(s grpc.BidiStreamingServer[storagepb.ExchangeReques
 
 func TestAClientReportsWhyItDoesNotUseANode(t *testing.T) {
 	for want, node := range map[string]*otherNode{
-		"the node speaks versions 3 to 4":                  {err: status.Error(codes.FailedPrecondition, "the node speaks versions 3 to 4")},
-		"did not say hello":                                {},
-		"chose version 7 of the storage protocol":          {hello: &storagepb.NodeHello{Version: 7, Id: "storage-1"}},
+		"the node speaks versions 3 to 4":                           {err: status.Error(codes.FailedPrecondition, "the node speaks versions 3 to 4")},
+		"did not say hello":                                         {},
+		"chose version 7 of the storage protocol":                   {hello: &storagepb.NodeHello{Version: 7, Id: "storage-1"}},
 		`the address belongs to node "storage-2", want "storage-1"`: {hello: &storagepb.NodeHello{Version: 1, Id: "storage-2", Uuid: "uuid-1"}},
-		"the data directory there is uuid-2, want uuid-1":  {hello: &storagepb.NodeHello{Version: 1, Id: "storage-1", Uuid: "uuid-2"}},
+		"the data directory there is uuid-2, want uuid-1":           {hello: &storagepb.NodeHello{Version: 1, Id: "storage-1", Uuid: "uuid-2"}},
 	} {
 		server := grpc.NewServer()
 		storagepb.RegisterStorageServiceServer(server, node)

@@ -26,7 +26,7 @@ func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 	return [HashBytes]byte(sum[:])
 }
 
-// EncodeAssigned returns the binary form of a version that is to be assigned, followed by its
+// EncodeAssigned returns the binary form of a version to assign to a record, followed by its
 // response. It fails with coord.ErrInvalidRequest if DecodeAssigned would not accept that.
 func EncodeAssigned(version *coord.Head, response []byte) ([]byte, error) {
 	if len(response) > coord.MaxResponseBytes {

@@ -52,7 +52,7 @@ func (l backlogTable) total() (hints, size int64) {
 	return hints, size
 }
 
-// updateBacklogs calls f in a transaction and stores what f changes in the backlogTable.
+// updateBacklogs calls f in a transaction and stores what f changes in the backlogs.
 // Such transactions run one after the other, those of all coordinators included.
 func (s *Store) updateBacklogs(ctx context.Context, doing string, f func(Tx, backlogTable) error) error {
 	return s.update(ctx, doing, func(tx Tx) error {

@@ -21,7 +21,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/client"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 func TestPutGetDelete(t *testing.T) {
