@@ -228,7 +228,7 @@ func ExampleClient_Lease() {
 	fmt.Println("leader:", lease.Context().Err() == nil && lease.Token() > 0)
 
 	_, err = c.Lease(ctx, client.LeaseRequest{Name: "leader"})
-	fmt.Println("others are refused:", errors.Is(err, client.ErrLeaseHeld))
+	fmt.Println("others are rejected:", errors.Is(err, client.ErrLeaseHeld))
 	// Output:
 	// leader: true
 	// others are rejected: true
@@ -315,6 +315,5 @@ func ExampleError() {
 	default:
 		fmt.Println("perhaps stored:", err)
 	}
-	// Output: wrong: invalid request: value is 11534336 bytes, want at most 10485760
-	// (INVALID_REQUEST), not_applied
+	// Output: wrong: invalid request: value is 11534336 bytes, want at most 10485760 (INVALID_REQUEST), not_applied
 }
