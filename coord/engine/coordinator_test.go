@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/internal/race"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -875,7 +876,7 @@ const (
 )
 
 func TestAllocationBudget(t *testing.T) {
-	if engine.RaceEnabled {
+	if race.Enabled {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 )
 
-// race is a key on storage-1, -2 and -3 for which two writes are unfinished. The first two
+// contest is a key on storage-1, -2 and -3 for which two writes are unfinished. The first two
 // nodes have promised the ballot of a conditional write, and storage-2 has accepted it and is
 // down. A plain write with a lower ballot is on its way.
-type race struct {
+type contest struct {
 	*cluster
 	coordinator *engine.Coordinator
 	key         string
@@ -33,9 +33,9 @@ func mustAsk(t *testing.T, g *gate, call coord.Call) {
 }
 
 // startRace begins a race. The clocks of the two nodes are ahead until they have answered.
-func startRace(t *testing.T, ahead time.Duration) *race {
+func startRace(t *testing.T, ahead time.Duration) *contest {
 	t.Helper()
-	r := &race{cluster: newCluster(t, 4)}
+	r := &contest{cluster: newCluster(t, 4)}
 	r.coordinator = r.start(t, "c1", nil)
 	for i := 0; ; i++ {
 		r.key = fmt.Sprint("k", i)
@@ -60,14 +60,14 @@ func startRace(t *testing.T, ahead time.Duration) *race {
 }
 
 // deliver sends the plain write to the nodes that have promised nothing. They may refuse it.
-func (r *race) deliver(t *testing.T) {
+func (r *contest) deliver(t *testing.T) {
 	for _, id := range []string{"storage-3", "storage-4"} {
 		ask(t, r.nodes[id], coord.Call{Kind: coord.CallApply, Intent: coord.IntentPropose, Key: r.key, Version: r.plain})
 	}
 }
 
 // move makes these nodes a quorum of the key.
-func (r *race) move(t *testing.T) {
+func (r *contest) move(t *testing.T) {
 	begun, err := r.coordinator.RemoveNode(t.Context(), "storage-1", coord.Removal{})
 	if err != nil {
 		t.Fatal(err)
@@ -77,9 +77,9 @@ func (r *race) move(t *testing.T) {
 
 // Once the plain write was read, the condition of the other write no longer holds.
 func TestPromisesHoldAcrossRingChanges(t *testing.T) {
-	for name, steps := range map[string][]func(*race, *testing.T){
-		"the write arrives before the copy": {(*race).deliver, (*race).move},
-		"the write arrives after the copy":  {(*race).move, (*race).deliver},
+	for name, steps := range map[string][]func(*contest, *testing.T){
+		"the write arrives before the copy": {(*contest).deliver, (*contest).move},
+		"the write arrives after the copy":  {(*contest).move, (*contest).deliver},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := startRace(t, 0)

@@ -73,7 +73,7 @@ type Options struct {
 	TopologyInterval time.Duration // between checks of the registered nodes; default 30 s
 
 	Wall   func() time.Time // default time.Now
-	Events Events
+	Events coord.Events
 }
 
 func (o *Options) complete() error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/internal/race"
 )
 
 // waiter receives one answer and counts how often it was called.
@@ -217,7 +218,7 @@ func TestEachWaiterIsToldOnce(t *testing.T) {
 }
 
 func TestAllocationBudgetOfStartedOperations(t *testing.T) {
-	if engine.RaceEnabled {
+	if race.Enabled {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
 	}

@@ -9,65 +9,46 @@ import (
 
 // Counters returns the engine's totals. It does no I/O.
 func (c *Coordinator) Counters() coord.Counters {
-	n := coord.Counters{CachedTenants: c.tenants.cache.EstimatedSize(), EvictedTenants: c.tenants.evicted.Load(), Watches: c.feeds.open.Load(), WatchResyncs: c.feeds.resyncs.Load()}
-	if h := c.handoff; h != nil {
-		n.HintsReplayed, n.HintsGivenUp = h.replayed.Load(), h.lost.Load()
-		h.mu.Lock()
-		n.HintsInMemory = h.bytes
-		h.mu.Unlock()
-	}
-	return n
-}
-
-func (c *Coordinator) chored() coord.MaintenanceStats {
-	r := &c.repairs
-	return coord.MaintenanceStats{
-		LeaseHolder: c.leads.Load(),
-		KeysCopied:  c.migrations.keys.Load(),
-		BytesCopied: c.migrations.bytes.Load(),
-		Repairs: coord.RepairStats{
-			Compared: r.compared.Load(), Differed: r.differed.Load(), Skipped: r.skipped.Load(),
-			Repaired: r.repaired.Load(), Bytes: r.bytes.Load(), Rounds: r.rounds.Load(),
-		},
-		Collected: c.collector.collected.Load(),
+	state, hints, watches := c.cluster.Stats(), c.handoff.Stats(), c.watches.Stats()
+	return coord.Counters{
+		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
+		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
+		Watches: watches.Open, WatchResyncs: watches.Resyncs,
 	}
 }
 
 // Status returns the state of this coordinator without asking other processes.
 func (c *Coordinator) Status(context.Context) coord.Status {
-	v := c.view.Load()
-	writer := c.identity.writer()
+	v, writer, state, copied := c.cluster.View(), c.cluster.Writer(), c.cluster.Stats(), c.rebalancer.Stats()
 	return coord.Status{
 		NodeID:      writer.ID,
 		Incarnation: writer.Incarnation,
-		Epoch:       v.topology.Epoch,
-		StartedAt:   c.startedAt,
-		InFlight:    int(c.active.Load()),
-		Nodes:       c.states(v),
-		Maintenance: c.chored(),
-
-		ClockCorrection: c.clockCorrection(),
+		Epoch:       v.Topology.Epoch,
+		StartedAt:   state.StartedAt,
+		InFlight:    state.InFlight,
+		Nodes:       c.cluster.NodeStates(v, c.handoff.Backlogs()),
+		Maintenance: coord.MaintenanceStats{
+			LeaseHolder: c.lease.held.Load(),
+			KeysCopied:  copied.Keys,
+			BytesCopied: copied.Bytes,
+			Repairs:     c.repairer.Stats(),
+			Collected:   c.collector.Stats().Collected,
+		},
+		ClockCorrection: state.ClockCorrection,
 	}
 }
 
-func (c *Coordinator) states(v *view) []coord.NodeState {
-	now := c.now()
-	var ledger map[string]coord.HintBacklog
-	if c.handoff != nil {
-		ledger = c.handoff.ledger()
+// Nodes lists the registered nodes by id, and asks each for its current state.
+func (c *Coordinator) Nodes(ctx context.Context) ([]coord.NodeState, error) {
+	return c.cluster.Nodes(ctx, c.handoff.Backlogs()), nil
+}
+
+// pollNodes refreshes how full each node is, for metrics, until ctx ends.
+func (c *Coordinator) pollNodes(ctx context.Context, interval time.Duration) {
+	poll := func(ctx context.Context) error {
+		_, err := c.Nodes(ctx)
+		return err
 	}
-	states := make([]coord.NodeState, 0, len(v.topology.Nodes))
-	for _, n := range v.topology.Nodes {
-		p := v.peers[n.ID]
-		s := coord.NodeState{StorageNode: n, Unavailable: p.unavailable(), Latency: time.Duration(p.mean.Load()), Backlog: ledger[n.ID]}
-		s.ClockOffset, s.ClockKnown = c.clockOffset(p)
-		if who := p.described.Load(); who != nil {
-			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction
-		}
-		if s.Unavailable == nil {
-			s.Unavailable = p.frozen(now)
-		}
-		states = append(states, s)
-	}
-	return states
+	c.cluster.Report(ctx, "describe storage nodes", poll(ctx))
+	c.cluster.Repeat(ctx, interval, "describe storage nodes", poll)
 }

@@ -91,7 +91,7 @@ func (c *coordinator) startEngine(ctx context.Context) error {
 }
 
 // engineEvents counts the engine's events, and logs those that an operator needs.
-func (c *coordinator) engineEvents() engine.Events {
+func (c *coordinator) engineEvents() coord.Events {
 	e := c.metrics.Events()
 	count := e.Conflict
 	e.Conflict = func(tenant, key string, winner, loser coord.Head) {

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -242,9 +241,9 @@ func (s *Set) Request(method string, c codes.Code, took time.Duration) {
 }
 
 // Events returns callbacks that count the engine's events.
-func (s *Set) Events() engine.Events {
+func (s *Set) Events() coord.Events {
 	hit, miss := s.cacheHits.get("tenant"), s.cacheMisses.get("tenant")
-	return engine.Events{
+	return coord.Events{
 		Conflict:      func(_, _ string, _, _ coord.Head) { s.conflicts.Inc() },
 		Repair:        func(_, _, _ string) { s.repairs.Inc() },
 		QuorumFailure: func(operation string, _ *coord.QuorumError) { s.quorumFailures.get(operation).Inc() },

@@ -1,0 +1,82 @@
+package engine
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	leaseName    = "housekeeping" // as stored in the metadata store
+	leaseTTL     = 5 * time.Second
+	leaseRenewal = 1500 * time.Millisecond
+	leaseTimeout = time.Second
+)
+
+// maintenanceLease elects the coordinator that does the maintenance for all: topology
+// changes, anti-entropy and garbage collection. The lease only avoids duplicate work.
+// Every step of a task is safe even if several coordinators take it.
+type maintenanceLease struct {
+	metadata coord.Metadata
+	report   func(ctx context.Context, what string, err error)
+	holder   string // unique even among processes with the same node id
+	tasks    []task
+
+	held    atomic.Bool
+	stop    context.CancelFunc // of the tasks; nil while they do not run
+	running sync.WaitGroup
+}
+
+// run runs the tasks while this coordinator holds the lease, until ctx ends.
+func (l *maintenanceLease) run(ctx context.Context) {
+	tick := time.NewTicker(leaseRenewal)
+	defer tick.Stop()
+	defer l.release(context.WithoutCancel(ctx))
+	for renewed := time.Now(); ; {
+		bounded, cancel := context.WithTimeout(ctx, leaseTimeout)
+		owned, err := l.metadata.AcquireLease(bounded, leaseName, l.holder, leaseTTL)
+		cancel()
+		switch {
+		case err == nil && owned:
+			renewed = time.Now()
+			l.startTasks(ctx)
+		case err == nil || time.Since(renewed) > leaseTTL-leaseRenewal:
+			l.stopTasks()
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+func (l *maintenanceLease) release(ctx context.Context) {
+	l.stopTasks()
+	bounded, cancel := context.WithTimeout(ctx, leaseTimeout)
+	defer cancel()
+	l.report(ctx, "release the maintenance lease", l.metadata.ReleaseLease(bounded, leaseName, l.holder))
+}
+
+func (l *maintenanceLease) startTasks(ctx context.Context) {
+	if l.stop != nil {
+		return
+	}
+	ctx, l.stop = context.WithCancel(ctx)
+	l.held.Store(true)
+	for _, run := range l.tasks {
+		l.running.Go(func() { run(ctx) })
+	}
+}
+
+func (l *maintenanceLease) stopTasks() {
+	if l.stop != nil {
+		l.stop()
+		l.running.Wait()
+		l.stop = nil
+		l.held.Store(false)
+	}
+}

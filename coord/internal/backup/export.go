@@ -1,0 +1,179 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+const (
+	// exportBytes is the size of values at which a page of an export ends.
+	exportBytes = 1 << 20
+	// exportPage is the greatest number of keys in a page.
+	exportPage = 1000
+	// A window is the number of keys that are read or written at the same
+	// time. The window of an export grows while values are small and shrinks
+	// while they are large, because all values of a window are in memory.
+	firstExportWindow = 4
+	exportWindow      = 32
+	importWindow      = 64
+)
+
+// Export passes everything that is held for a tenant to send, page by page.
+// Each version is the one that a quorum read found at some time during the
+// export. Export ends with send's error if send fails. The receiver owns the
+// pages. It reads at most one page ahead, and at most Options.CopyRate bytes
+// per second. It works as long as Keys does when nodes fail.
+func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error {
+	x := &export{service: s, ExportRequest: req, throttle: cluster.NewThrottle(s.options.CopyRate), limit: exportPage, window: firstExportWindow}
+	for {
+		page, err := x.page(ctx)
+		if err == nil && page.After == nil {
+			err = x.stillThere(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		if len(page.Versions) > 0 || page.After == nil {
+			if err := send(page); err != nil {
+				return err
+			}
+		}
+		if x.After = page.After; x.After == nil {
+			return nil
+		}
+	}
+}
+
+type export struct {
+	service *Service
+	coord.ExportRequest
+	throttle *rate.Limiter
+	limit    int  // keys to list at a time
+	window   int  // keys to read at a time
+	partial  bool // a storage node did not answer (see list)
+}
+
+// page reads the next page with the current ring.
+func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
+	if err := x.service.cluster.Begin(); err != nil {
+		return coord.ExportPage{}, err
+	}
+	defer x.service.cluster.End()
+	for {
+		v, tenant, err := x.service.cluster.AwaitTenant(ctx, x.Tenant, time.Time{})
+		if err != nil {
+			return coord.ExportPage{}, err
+		}
+		if err := x.sameKeyspace(tenant); err != nil {
+			return coord.ExportPage{}, err
+		}
+		found, next, err := x.list(ctx, v, tenant)
+		stale := (*coord.StaleRingError)(nil)
+		if errors.As(err, &stale) {
+			if err := x.service.cluster.LearnRing(ctx, stale.Epoch); err != nil {
+				return coord.ExportPage{}, err
+			}
+			continue
+		}
+		if err != nil {
+			return coord.ExportPage{}, err
+		}
+		found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsLeaseKey(k.Key) })
+		return x.read(ctx, v, tenant, found, next)
+	}
+}
+
+func (x *export) sameKeyspace(tenant *coord.Tenant) error {
+	if x.Keyspace == "" {
+		x.Keyspace = tenant.Keyspace
+	}
+	if x.Keyspace != tenant.Keyspace {
+		return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, x.Tenant)
+	}
+	return nil
+}
+
+// stillThere returns ErrTenantNotFound if the tenant was deleted during the
+// export, before this coordinator knew about it.
+func (x *export) stillThere(ctx context.Context) error {
+	tenant, err := x.service.cluster.Tenant(ctx, x.Tenant)
+	if err != nil {
+		return err
+	}
+	return x.sameKeyspace(&tenant)
+}
+
+// read reads the values of found keys, up to the size of a page.
+func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant, found []cluster.FoundKey, next *coord.Position) (coord.ExportPage, error) {
+	page := coord.ExportPage{Keyspace: x.Keyspace, After: next}
+	size := 0
+	for at := 0; at < len(found); {
+		window := found[at:min(at+x.window, len(found))]
+		versions, err := x.versions(v, tenant, window)
+		if err != nil {
+			return coord.ExportPage{}, err
+		}
+		bytes := 0
+		for i := range versions {
+			bytes += len(versions[i].Key) + len(versions[i].Version.Value)
+		}
+		page.Versions = append(page.Versions, versions...)
+		size += bytes
+		at += len(window)
+		switch {
+		case bytes > exportBytes:
+			x.window = max(x.window/2, 1)
+		case bytes < exportBytes/4:
+			x.window = min(2*x.window, exportWindow)
+		}
+		if err := cluster.Spend(ctx, x.throttle, int64(bytes)); err != nil {
+			return coord.ExportPage{}, cluster.AbandonError(ctx)
+		}
+		if size >= exportBytes && at < len(found) {
+			// The remaining keys are listed again, next time no more than
+			// needed.
+			last := window[len(window)-1].Position
+			page.After = &last
+			x.limit = min(max(2*at, exportWindow), exportPage)
+			return page, nil
+		}
+	}
+	x.limit = min(2*x.limit, exportPage)
+	return page, nil
+}
+
+// versions reads keys at quorum. A tombstone is not read, because its head is
+// complete. Keys that no longer exist are omitted.
+func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
+	all := make([]coord.KeyVersion, len(window))
+	var keys []kv.Key
+	var transfers []*protocol.Transfer
+	var at []int
+	for i := range window {
+		all[i].Key = window[i].Key
+		if window[i].Newest.Tombstone {
+			all[i].Version.Head = window[i].Newest
+			continue
+		}
+		keys = append(keys, kv.Key{Tenant: tenant, Name: window[i].Key})
+		transfers = append(transfers, new(protocol.Transfer))
+		at = append(at, i)
+	}
+	if _, err := x.service.kv.TransferKeys(protocol.ModeRead, v, keys, transfers); err != nil {
+		return nil, err
+	}
+	for n, i := range at {
+		all[i].Version = transfers[n].Version
+	}
+	return slices.DeleteFunc(all, func(k coord.KeyVersion) bool { return !k.Version.Exists() }), nil
+}

@@ -1,0 +1,147 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// An incremental export must find every version that became the newest one after the
+// previous backup had read its key. Timestamps do not tell: a hint, a repair or a failed
+// write can bring an old version much later. So the criterion is when the storage nodes
+// stored a version, each by its own clock.
+//
+// It misses nothing, because the previous backup saw a majority of the key's replicas
+// without the version, after it had taken its mark. For the version to be held by a
+// majority now, one of those replicas must have stored it since. If that replica does not
+// answer now, another one of them does, and differs from those that hold the version. So
+// while nodes are missing, keys whose replicas differ are exported too.
+//
+// This needs the same replicas at both times, and the tombstones of all keys that were
+// deleted in between. Otherwise the backup must be full.
+
+// graceMargin is how long before the end of the grace period tombstones are no longer
+// relied on. It covers the differences between the clocks of the cluster.
+const graceMargin = time.Minute
+
+// BeginBackup takes the mark for the next backup. It must be called before the
+// first Export. If previous is the mark of an earlier backup, the result says whether an
+// export since then contains everything that has changed. To be sure of that for an
+// export that has ended, call BeginBackup again.
+func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error) {
+	if err := s.cluster.Begin(); err != nil {
+		return coord.BackupStart{}, err
+	}
+	defer s.cluster.End()
+	for ends := time.Now().Add(protocol.RetryLimit); ; {
+		v := s.cluster.View()
+		start := coord.BackupStart{
+			Mark: coord.BackupMark{At: s.cluster.Wall(), Epoch: v.Topology.Epoch, Nodes: make(map[string]coord.Moment, len(v.Members))},
+			Full: s.fullReason(v, previous),
+		}
+		pages, errs := cluster.AskEach(v.Members, func(p *cluster.Peer) (coord.ScanPage, error) {
+			return p.Scan(ctx, coord.ScanRequest{Epoch: v.Topology.Epoch, Span: ring.Span{}, Limit: 1})
+		})
+		stale := (*coord.StaleRingError)(nil)
+		for i, err := range errs {
+			if uuid := v.Members[i].Node.UUID; err == nil && uuid != "" {
+				start.Mark.Nodes[uuid] = pages[i].At
+			} else if errors.As(err, &stale) {
+				if err := s.cluster.LearnRing(ctx, stale.Epoch); err != nil {
+					return coord.BackupStart{}, err
+				}
+				break
+			}
+		}
+		if stale != nil {
+			continue
+		}
+		// The next backup can do without the marks of a few nodes, but is slower then.
+		if len(start.Mark.Nodes) == len(v.Members) || time.Now().After(ends) {
+			return start, nil
+		}
+		select {
+		case <-time.After(protocol.PollMax):
+		case <-ctx.Done():
+			return coord.BackupStart{}, cluster.AbandonError(ctx)
+		}
+	}
+}
+
+// fullReason returns why a backup cannot be based on the one with the given mark.
+func (s *Service) fullReason(v *cluster.View, previous *coord.BackupMark) string {
+	if previous == nil {
+		return ""
+	}
+	age, most := s.cluster.Wall().Sub(previous.At), s.options.TombstoneGrace-graceMargin
+	switch {
+	case age > most:
+		return fmt.Sprintf("the previous backup began %v ago, and deleted keys are remembered for %v (tombstone_grace)",
+			age.Round(time.Second), s.options.TombstoneGrace)
+	case age < -graceMargin:
+		return fmt.Sprintf("the previous backup began %v ahead of the cluster's clock", -age.Round(time.Second))
+	case !sameDisks(v, previous):
+		return "the previous backup is of other storage nodes"
+	case !unmoved(v, previous):
+		return "storage nodes or replication factors have changed since the previous backup, or are changing"
+	}
+	return ""
+}
+
+// unmoved reports whether all keys have the same replicas as at a mark, and none has
+// continued with an older disk.
+func unmoved(v *cluster.View, mark *coord.BackupMark) bool {
+	return mark.Epoch == v.Topology.Epoch && v.Migration == nil
+}
+
+// sameDisks reports whether all disks of a mark are members. Otherwise it may even be that of
+// another cluster.
+func sameDisks(v *cluster.View, mark *coord.BackupMark) bool {
+	for uuid := range mark.Nodes {
+		if !slices.ContainsFunc(v.Members, func(p *cluster.Peer) bool { return p.Node.UUID == uuid }) {
+			return false
+		}
+	}
+	return true
+}
+
+// list returns the next keys to export.
+func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant) (found []cluster.FoundKey, next *coord.Position, err error) {
+	var since map[string]coord.Moment // nil: list everything
+	if x.Since != nil && sameDisks(v, x.Since) && unmoved(v, x.Since) {
+		since = x.Since.Nodes
+	}
+	for {
+		answers, err := cluster.ScanMembers(ctx, v, tenant, coord.ScanRequest{
+			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit, Unchanged: x.partial,
+		}, since)
+		if err != nil {
+			return nil, nil, err
+		}
+		marked := slices.DeleteFunc(slices.Clone(answers), func(a cluster.ScanResponse) bool { return since[a.Peer.Node.UUID] == (coord.Moment{}) })
+		if since != nil && !x.partial && len(marked) < len(v.Members) {
+			x.partial = true // list unchanged keys too, for the rest of the export
+			continue
+		}
+		if since == nil || !x.partial || v.Gap(tenant.ReplicationFactor, marked) != nil {
+			found, next = cluster.MergeScans(answers)
+			return found, next, nil
+		}
+		found, next = cluster.MergeScans(marked)
+		return slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return !k.Changed && !differs(&k, v, tenant, marked) }), next, nil
+	}
+}
+
+// differs reports whether replicas of the key that answered hold different versions.
+func differs(k *cluster.FoundKey, v *cluster.View, tenant *coord.Tenant, answers []cluster.ScanResponse) bool {
+	var p cluster.Placement
+	v.Place(&p, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
+	return slices.ContainsFunc(answers, func(a cluster.ScanResponse) bool { return p.IsCurrent(a.Peer) && !cluster.Contains(k.Holders, a.Peer) })
+}

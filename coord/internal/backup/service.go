@@ -1,0 +1,27 @@
+package backup
+
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/kv"
+)
+
+// Options configures a Service.
+type Options struct {
+	CopyRate       int64         // bytes per second that one export reads
+	TombstoneGrace time.Duration // limits the age of the base of an incremental backup
+}
+
+// Service exports and imports the versions of tenants. It has no state and no
+// background work, and is safe for concurrent use.
+type Service struct {
+	options Options
+	cluster *cluster.Cluster
+	kv      *kv.Executor
+}
+
+// New returns a Service that reads and writes keys through x.
+func New(c *cluster.Cluster, x *kv.Executor, options Options) *Service {
+	return &Service{options: options, cluster: c, kv: x}
+}

@@ -1,0 +1,28 @@
+package cluster
+
+import (
+	"context"
+	"time"
+)
+
+// Repeat runs a chore at an interval until ctx ends, and reports its errors.
+func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, chore func(context.Context) error) {
+	tick := time.NewTicker(every)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		c.Report(ctx, what, chore(ctx))
+	}
+}
+
+// Report passes an error of background work to Events.Background, unless the
+// work was stopped by the end of ctx.
+func (c *Cluster) Report(ctx context.Context, what string, err error) {
+	if f := c.events.Background; f != nil && err != nil && ctx.Err() == nil {
+		f(what, err)
+	}
+}

@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Checksums yields the index of each stretch, and its checksums from every replica that answers.
+// With many tenants they do not fit into one answer, so they are fetched in parts.
+// Replicas that fail are added to silent, unless it is nil.
+func (v *View) Checksums(ctx context.Context, stretches []ReplicaRange, keyspace string, silent map[*Peer]bool) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
+	return func(yield func(int, map[*Peer]coord.SpanChecksums) bool) {
+		failed := map[*Peer]bool{}
+		for done, window := 0, ChecksumBatch; done < len(stretches); {
+			part := v.firstChecksums(ctx, stretches[done:min(done+window, len(stretches))], keyspace, failed)
+			if silent != nil {
+				maps.Copy(silent, failed)
+			}
+			for _, answered := range part {
+				if !yield(done, answered) {
+					return
+				}
+				done++
+			}
+			window = min(2*len(part), ChecksumBatch)
+		}
+	}
+}
+
+// firstChecksums fetches checksums with one request to each replica. It returns those of the first
+// stretches, at least one, up to where the shortest answer ends: checksums from different
+// times would differ. It leaves out failed replicas, and adds those that fail.
+func (v *View) firstChecksums(ctx context.Context, stretches []ReplicaRange, keyspace string, failed map[*Peer]bool) []map[*Peer]coord.SpanChecksums {
+	sums, held := make([]map[*Peer]coord.SpanChecksums, len(stretches)), map[*Peer][]int{}
+	for i := range stretches {
+		sums[i] = map[*Peer]coord.SpanChecksums{}
+		for _, replica := range stretches[i].Replicas {
+			if !failed[replica] {
+				held[replica] = append(held[replica], i)
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	replicas := slices.Collect(maps.Keys(held))
+	answers, errs := AskEach(replicas, func(replica *Peer) ([]coord.SpanChecksums, error) {
+		req := coord.ChecksumRequest{Epoch: v.Topology.Epoch, Keyspace: keyspace}
+		for _, i := range held[replica] {
+			req.Spans = append(req.Spans, stretches[i].Span)
+		}
+		return replica.Replica.Checksums(ctx, req)
+	})
+	end := len(stretches)
+	for r, replica := range replicas {
+		if errs[r] != nil || len(answers[r]) == 0 {
+			failed[replica] = true
+			continue
+		}
+		for n, i := range held[replica] {
+			if n == len(answers[r]) {
+				end = min(end, i)
+				break
+			}
+			sums[i][replica] = answers[r][n]
+		}
+	}
+	return sums[:end]
+}
+
+func KeyspacesOf(answered map[*Peer]coord.SpanChecksums) (keyspaces []string) {
+	for _, sums := range answered {
+		for _, s := range sums {
+			keyspaces = append(keyspaces, s.Keyspace)
+		}
+	}
+	slices.Sort(keyspaces)
+	return slices.Compact(keyspaces)
+}
+
+// CompareChecksums reports whether the replicas that answered hold the same keys
+// and versions of a keyspace. Keys is the greatest number of keys that one of
+// them holds.
+func CompareChecksums(answered map[*Peer]coord.SpanChecksums, replicas []*Peer, keyspace string) (keys int64, equal bool) {
+	equal = true
+	var seen *coord.KeyspaceChecksum
+	for _, p := range replicas {
+		sums, ok := answered[p]
+		if !ok {
+			continue
+		}
+		mine := coord.KeyspaceChecksum{Keyspace: keyspace}
+		if at, found := slices.BinarySearchFunc(sums, keyspace, byKeyspace); found {
+			mine = sums[at]
+		}
+		keys = max(keys, mine.Keys)
+		if seen != nil && *seen != mine {
+			equal = false
+		}
+		seen = &mine
+	}
+	return keys, equal
+}
+
+func byKeyspace(s coord.KeyspaceChecksum, keyspace string) int {
+	return strings.Compare(s.Keyspace, keyspace)
+}
+
+// ChecksumBatch is the number of ranges whose checksums are fetched at a time.
+const ChecksumBatch = 256

@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Options configures a Cluster. The fields mean the same as in engine.Options,
+// and have no defaults.
+type Options struct {
+	Identity   coord.Identity
+	AutoNodeID bool
+	Metadata   coord.Metadata
+	Connect    func(coord.StorageNode) (coord.Replica, error)
+
+	Zone        string
+	Version     string
+	GRPCAddress string
+	OpsAddress  string
+
+	// OperationTimeout is the longest timeout of an operation. The connection to a
+	// former member stays open that long.
+	OperationTimeout time.Duration
+	MaxClockOffset   time.Duration
+	TenantTTL        time.Duration
+	TenantCacheSize  int
+	TopologyInterval time.Duration
+
+	Wall   func() time.Time
+	Events coord.Events
+}
+
+// Cluster is one coordinator's knowledge of its cluster. It is safe for concurrent use.
+type Cluster struct {
+	// HLC issues this coordinator's versions.
+	HLC *protocol.HLC
+
+	options  Options
+	events   coord.Events
+	metadata coord.Metadata
+	tenants  tenantCache
+	identity identityKeeper
+	clocks   nodeClocks
+
+	view     atomic.Pointer[View]
+	applying sync.Mutex // held while the view is replaced
+
+	origin    time.Time // the time of instant 0
+	startedAt time.Time
+
+	active  atomic.Int64 // operations in flight
+	closing atomic.Bool
+	idle    chan struct{} // capacity 1
+
+	background sync.WaitGroup // closes the connections to former members
+	retired    chan struct{}  // closed when no operation can use them any more
+}
+
+// New loads the topology and connects to its nodes, without waiting for them. It
+// fails if the metadata store does not respond.
+func New(ctx context.Context, options Options) (*Cluster, error) {
+	c := &Cluster{
+		options: options, events: options.Events, metadata: options.Metadata,
+		origin: time.Now(), startedAt: options.Wall(),
+		idle: make(chan struct{}, 1), retired: make(chan struct{}),
+	}
+	c.identity = identityKeeper{c: c, held: options.Identity, failed: make(chan error, 1)}
+	c.clocks.init()
+	c.HLC = protocol.NewHLC(options.Identity.Writer, c.Wall, options.MaxClockOffset)
+	c.tenants.open(c.metadata, options.TenantTTL, options.TenantCacheSize, c.Now, options.Events.TenantCache)
+	c.view.Store(&View{Ring: &ring.Ring{}})
+	t, err := c.metadata.Topology(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("load topology: %w", err)
+	}
+	if err := c.applyTopology(t); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Run keeps the view, the tenants, the clock and the identity up to date until ctx ends.
+func (c *Cluster) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	for _, task := range []func(context.Context){c.watchTopology, c.watchDisks, c.watchClock, c.identity.run, c.announceSelf} {
+		tasks.Go(func() { task(ctx) })
+	}
+	if watcher, ok := c.metadata.(coord.Watcher); ok {
+		watcher.Watch(ctx, func(event coord.MetadataEvent) { c.handleEvent(ctx, event) })
+	}
+	tasks.Wait()
+}
+
+// Disconnect closes the connections to all storage nodes. It must be called once,
+// after everything that uses them has stopped.
+func (c *Cluster) Disconnect() error {
+	close(c.retired)
+	c.background.Wait()
+	return c.view.Load().close()
+}
+
+// ReleaseIdentity gives the node id back.
+func (c *Cluster) ReleaseIdentity() error { return c.identity.release() }
+
+// View returns the current view.
+func (c *Cluster) View() *View { return c.view.Load() }
+
+// Writer returns the coordinator's current node id and incarnation.
+func (c *Cluster) Writer() coord.Writer { return c.identity.writer() }
+
+// Stats contains the current figures of a Cluster.
+type Stats struct {
+	StartedAt       time.Time
+	InFlight        int // operations
+	CachedTenants   int
+	EvictedTenants  uint64
+	ClockCorrection time.Duration // added to the coordinator's wall clock
+}
+
+// Stats returns the current figures. It does no I/O.
+func (c *Cluster) Stats() Stats {
+	return Stats{
+		StartedAt: c.startedAt, InFlight: int(c.active.Load()), ClockCorrection: c.clockCorrection(),
+		CachedTenants: c.tenants.cache.EstimatedSize(), EvictedTenants: c.tenants.evicted.Load(),
+	}
+}

@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// coverage is the result of the last search for a gap.
+type coverage struct {
+	rf      int
+	missing string
+	gap     []*Peer
+}
+
+// Gap returns the replicas of some key that have a majority without any of the nodes that
+// answered, or nil if there is no such key. rf is the tenant's replication factor.
+func (v *View) Gap(rf int, answers []ScanResponse) []*Peer {
+	answered := func(p *Peer) bool {
+		return slices.ContainsFunc(answers, func(a ScanResponse) bool { return a.Peer == p })
+	}
+	if len(v.Members)-len(answers) <= rf/2 {
+		return nil // too few are missing for any key
+	}
+	var ids strings.Builder
+	for _, p := range v.Members {
+		if !answered(p) {
+			ids.WriteString(p.Node.ID + "\x00")
+		}
+	}
+	missing := ids.String()
+	// The pages of a listing usually lack the same nodes.
+	if last := v.covered.Load(); last != nil && last.rf == rf && last.missing == missing {
+		return last.gap
+	}
+	found := coverage{rf: rf, missing: missing}
+	for _, r := range ring.Ranges(v.Ring, rf, v.Ring, rf) {
+		have := 0
+		for _, n := range r.Old {
+			if answered(v.Members[n]) {
+				have++
+			}
+		}
+		if have < protocol.Fence(len(r.Old), rf) {
+			found.gap = Pick(v.Members, r.Old)
+			break
+		}
+	}
+	v.covered.Store(&found)
+	return found.gap
+}

@@ -1,0 +1,116 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// describeTimeout is the timeout of a request for a node's description.
+const describeTimeout = 2 * time.Second
+
+// Nodes lists the registered nodes by id, and asks each for its current state.
+func (c *Cluster) Nodes(ctx context.Context, ledger map[string]coord.HintBacklog) []coord.NodeState {
+	v := c.view.Load()
+	states := c.NodeStates(v, ledger)
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for i := range states {
+		s := &states[i]
+		if s.Unavailable != nil {
+			continue
+		}
+		all.Go(func() {
+			who, err := v.Peers[s.ID].Describe(ctx)
+			if err != nil {
+				s.Unavailable = err
+				return
+			}
+			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction
+		})
+	}
+	all.Wait()
+	return states
+}
+
+// AwaitNodes waits until the connection to each node has been established or
+// has failed once, for at most a second. Requests before that would fail even
+// if the nodes are running.
+func (c *Cluster) AwaitNodes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, awaitNodes)
+	defer cancel()
+	tick := time.NewTicker(awaitNodes / 200)
+	defer tick.Stop()
+	peers := c.view.Load().Peers
+	began := make(map[string]error, len(peers))
+	for id, p := range peers {
+		began[id] = p.Replica.Unavailable()
+	}
+	for id, p := range peers {
+		for now := began[id]; now != nil && now == began[id]; now = p.Replica.Unavailable() {
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// awaitNodes is the longest time that AwaitNodes waits.
+const awaitNodes = time.Second
+
+// Identify connects to a node that may not be a member, and asks for its
+// identity.
+func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.NodeDescription, error) {
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	n.UUID = "" // accept any data directory
+	replica, err := c.options.Connect(n)
+	if err != nil {
+		return coord.NodeDescription{}, fmt.Errorf("connect to node %q at %s: %w", n.ID, n.Address(), err)
+	}
+	defer replica.Close()
+	who, err := replica.Describe(ctx)
+	if err != nil {
+		return coord.NodeDescription{}, &coord.QuorumError{Phase: "ask storage node who it is", Level: coord.One, Need: 1,
+			Replicas: []coord.ReplicaError{{Node: n.ID + " at " + n.Address(), Err: err}}}
+	}
+	return who, nil
+}
+
+// Holds reports whether a registered node answers with its registered data
+// directory.
+func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
+	p := c.view.Load().Peers[n.ID]
+	if p == nil || p.Node.UUID != n.UUID || p.Replica.Unavailable() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	who, err := p.Describe(ctx)
+	return err == nil && who.UUID == n.UUID
+}
+
+// NodeStates returns what is known of the nodes of a view, with their hint backlogs. It does no I/O.
+func (c *Cluster) NodeStates(v *View, ledger map[string]coord.HintBacklog) []coord.NodeState {
+	now := c.Now()
+	states := make([]coord.NodeState, 0, len(v.Topology.Nodes))
+	for _, n := range v.Topology.Nodes {
+		p := v.Peers[n.ID]
+		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: ledger[n.ID]}
+		s.ClockOffset, s.ClockKnown = c.clockOffset(p)
+		if who := p.described.Load(); who != nil {
+			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction
+		}
+		if s.Unavailable == nil {
+			s.Unavailable = p.frozen(now)
+		}
+		states = append(states, s)
+	}
+	return states
+}

@@ -1,0 +1,209 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// A storage node may start with an older copy of its disk: a snapshot, or the
+// backup of a machine. It then lacks writes that it has acknowledged, and may
+// hold values that were deleted everywhere and whose tombstones were collected.
+//
+// Such a disk is recognised by its generation. The leader raises the generation
+// of every node that has stored something in the last minute, and of the nodes
+// involved before tombstones are collected. It records the new generations in
+// the topology. Every call states the generation that is known of the node's
+// disk, and a node with a lower one refuses the call.
+//
+// The node is then treated like one with an empty disk: its disk is cleared and
+// rebuilt from the other replicas. If these are not enough, nothing is cleared,
+// and an operator decides (see AcceptOlder).
+
+// Disk is what a coordinator knows about the disk of a node.
+type Disk struct {
+	Known    atomic.Uint64                        // its greatest known generation
+	Older    atomic.Pointer[coord.OlderDiskError] // set while it is an older copy
+	compared atomic.Uint64                        // incarnation of the node in which it was compared last; 0: must be compared
+	raisedIn atomic.Uint64                        // incarnation of the node in which it was raised last
+	raisedAt atomic.Int64                         // instant
+}
+
+// Generation returns the greatest known generation.
+func (d *Disk) Generation() uint64 {
+	if mutant.Planted == mutant.OlderDiskVotes {
+		return 0
+	}
+	return d.Known.Load()
+}
+
+// Know records a generation that the disk has, or had.
+func (d *Disk) Know(generation uint64) {
+	if d.Rise(generation) {
+		d.compared.Store(0)
+	}
+}
+
+func (d *Disk) Rise(generation uint64) bool {
+	for {
+		known := d.Known.Load()
+		if generation <= known {
+			return false
+		}
+		if d.Known.CompareAndSwap(known, generation) {
+			return true
+		}
+	}
+}
+
+// Compare processes a generation that the node has reported. Known is what was
+// known of it before the node was asked.
+func (d *Disk) Compare(generation, known uint64) {
+	d.Rise(generation)
+	if generation < known {
+		d.Older.Store(&coord.OlderDiskError{Generation: generation, Known: known})
+	} else {
+		d.Older.Store(nil)
+	}
+}
+
+// Fault returns an *OlderDiskError if the disk is an older copy, or nil.
+func (d *Disk) Fault() error {
+	if older := d.Older.Load(); older != nil {
+		return older
+	}
+	return nil
+}
+
+const (
+	// DiskPoll is how often coordinators look for nodes that have restarted.
+	DiskPoll = 250 * time.Millisecond
+	// raiseEvery is how often generations are raised. A copy that is older
+	// than this is recognised.
+	raiseEvery = time.Minute
+)
+
+// watchDisks compares the disks of nodes that have restarted, until ctx ends.
+func (c *Cluster) watchDisks(ctx context.Context) {
+	tick := time.NewTicker(DiskPoll)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if len(c.view.Load().uncompared()) == 0 {
+			continue
+		}
+		bounded, cancel := context.WithTimeout(ctx, describeTimeout)
+		// Other coordinators may have recorded greater generations. If metadata
+		// does not answer, those that are known must do.
+		_ = c.Refresh(bounded)
+		c.compareDisks(bounded, c.view.Load().uncompared())
+		cancel()
+	}
+}
+
+// uncompared returns the nodes that have restarted, or whose generation was
+// raised, since their disk was compared.
+func (v *View) uncompared() (peers []*Peer) {
+	for _, p := range v.Peers {
+		if p.NodeClock().Incarnation != p.Disk.compared.Load() && p.Replica.Unavailable() == nil {
+			peers = append(peers, p)
+		}
+	}
+	return peers
+}
+
+func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
+	var all sync.WaitGroup
+	for _, p := range peers {
+		all.Go(func() {
+			p.Disk.compared.Store(p.NodeClock().Incarnation)
+			if _, err := p.Describe(ctx); err != nil {
+				p.Disk.compared.Store(0)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// RaiseGenerations raises the generations of nodes, and records them, if that was not
+// done for one of them within raiseEvery.
+func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
+	now := c.Now()
+	notFor := func(age time.Duration) func(*Peer) bool {
+		return func(p *Peer) bool {
+			return p.Unavailable() == nil && (p.NodeClock().Incarnation != p.Disk.raisedIn.Load() || now-protocol.Instant(p.Disk.raisedAt.Load()) >= protocol.Instant(age))
+		}
+	}
+	if !slices.ContainsFunc(peers, notFor(raiseEvery)) {
+		return nil
+	}
+	// Others that are due soon are included, because each change rewrites the topology.
+	soon := notFor(raiseEvery / 2)
+	return c.Advance(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
+}
+
+// Advance raises the generations of nodes and records them. After it, a copy of
+// their disks is recognised if it lacks something from before the call.
+func (c *Cluster) Advance(ctx context.Context, peers []*Peer) error {
+	if len(peers) == 0 {
+		return nil
+	}
+	now := c.Now()
+	asking, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	// Another coordinator may have raised them just before. An older copy must not catch up.
+	if err := c.Refresh(asking); err != nil {
+		return err
+	}
+	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) { return p.Replica.Advance(asking, p.Disk.Generation(), 0) })
+	for i, p := range peers {
+		if errs[i] == nil {
+			p.Disk.Rise(raised[i])
+		}
+	}
+	recording, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	if err := c.ChangeTopology(recording, c.view.Load().RecordGenerations); err != nil {
+		return err
+	}
+	for i, p := range peers {
+		if errs[i] == nil {
+			p.Disk.raisedAt.Store(int64(now))
+			p.Disk.raisedIn.Store(p.NodeClock().Incarnation)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// RecordGenerations decides on a topology that contains the greatest known
+// generations.
+func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) {
+	next := *t
+	for i := range t.Nodes {
+		n := t.Nodes[i]
+		p := v.Peers[n.ID]
+		if p == nil || p.Node.UUID != n.UUID || p.Disk.Known.Load() <= n.Generation {
+			continue
+		}
+		if next.Version == t.Version {
+			next = topology.NextVersion(t)
+		}
+		next.Nodes[i].Generation = p.Disk.Known.Load()
+	}
+	if next.Version == t.Version {
+		return coord.TopologyStep{}, ErrUnchanged
+	}
+	return coord.TopologyStep{Next: next}, nil
+}

@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// identityKeeper holds the coordinator's identity. It acquires a new
+// incarnation in two cases:
+//
+//   - The lock on the node id may be lost (Identity.Lost). Writes continue, because
+//     another process that takes the id has another incarnation. The id is acquired
+//     again when the metadata store answers.
+//   - The wall clock has jumped back so far that replicas would refuse the timestamps
+//     of the process clock, which never goes back. With a new incarnation, the process
+//     clock can start again from the wall clock.
+type identityKeeper struct {
+	c      *Cluster
+	mu     sync.Mutex
+	held   coord.Identity
+	failed chan error // capacity 1: another process has taken the id
+}
+
+// identityRetry is the pause between attempts to acquire the id again.
+const (
+	identityRetry   = 500 * time.Millisecond
+	identityTimeout = 2 * time.Second
+)
+
+func (k *identityKeeper) writer() coord.Writer {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.held.Writer
+}
+
+func (k *identityKeeper) lost() <-chan struct{} {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.held.Lost
+}
+
+func (k *identityKeeper) release() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.held.Release == nil {
+		return nil
+	}
+	return k.held.Release()
+}
+
+// run renews the identity when necessary, until ctx ends.
+func (k *identityKeeper) run(ctx context.Context) {
+	for {
+		why := "the node id may be held by another process"
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.lost():
+		case <-k.c.HLC.Stuck:
+			why = "the wall clock has jumped back"
+		}
+		k.c.Report(ctx, "keep node id", fmt.Errorf("%s: acquiring a new incarnation", why))
+		if err := k.renew(ctx); err != nil {
+			if ctx.Err() == nil {
+				k.failed <- err
+			}
+			return
+		}
+	}
+}
+
+// renew acquires the id again. If another process holds it, renew takes a free one
+// if the options permit that, and fails otherwise.
+func (k *identityKeeper) renew(ctx context.Context) error {
+	was := k.writer().ID
+	id := was
+	_ = k.release() // the lock is lost, or is acquired again below
+	for {
+		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
+		identity, err := k.c.metadata.AcquireIdentity(bounded, id)
+		cancel()
+		switch {
+		case err == nil:
+			k.mu.Lock()
+			k.held = identity
+			k.mu.Unlock()
+			k.c.HLC.Reincarnate(identity.Writer)
+			if f := k.c.events.Renamed; f != nil && identity.Writer.ID != was {
+				f(identity.Writer.ID)
+			}
+			return nil
+		case errors.Is(err, coord.ErrNodeIDTaken) && k.c.options.AutoNodeID && id != coord.AutoNodeID:
+			k.c.Report(ctx, "keep node id", fmt.Errorf("taking a free one: %w", err))
+			id = coord.AutoNodeID
+			continue
+		case errors.Is(err, coord.ErrNodeIDTaken), ctx.Err() != nil:
+			return fmt.Errorf("acquire node id %q again: %w", id, err)
+		}
+		timer := time.NewTimer(identityRetry)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+		}
+	}
+}
+
+// Failed returns a channel that receives at most one error. After it, the
+// process must exit, because another one has taken its node id.
+func (c *Cluster) Failed() <-chan error { return c.identity.failed }

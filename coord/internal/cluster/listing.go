@@ -1,0 +1,124 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// ScanMembers asks all members for a page of a tenant's keys. If too few can be
+// reached, it waits for them as an operation does. Since contains the moments for
+// coord.ScanRequest.Since, by the UUID of the disk; it may be nil.
+func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
+	for ends := time.Now().Add(protocol.RetryLimit); ; {
+		answers, err := askMembers(ctx, v, tenant, req, since)
+		if !errors.Is(err, coord.ErrNoQuorum) || time.Now().After(ends) {
+			return answers, err
+		}
+		select {
+		case <-time.After(protocol.PollMax):
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
+// askMembers asks all members for a page of a tenant's keys. While a topology
+// change is in progress, these are the members before the change: every
+// acknowledged write is on a quorum of them too. It fails unless every majority of any
+// key's replicas includes a node that answers.
+func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
+	members := v.Members
+	if v.Migration != nil && topology.LostNode(v.Migration) != "" {
+		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return p.Node.ID == topology.LostNode(v.Migration) })
+	}
+	scan := func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
+		req := req
+		req.Since, req.After, req.Limit = since[p.Node.UUID], after, limit
+		return p.Scan(ctx, req)
+	}
+	// Twice the average share of a node is enough for most of them.
+	share := min(2*req.Limit*tenant.ReplicationFactor/max(len(members), 1)+1, req.Limit)
+	pages, errs := AskEach(members, func(p *Peer) (coord.ScanPage, error) { return scan(p, req.After, share) })
+	failed := &coord.QuorumError{Phase: "list keys", Level: coord.Quorum}
+	var answers []ScanResponse
+	for i, err := range errs {
+		if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {
+			return nil, err
+		}
+		if err != nil {
+			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: members[i].Node.ID, Err: err})
+			continue
+		}
+		answers = append(answers, ScanResponse{members[i], pages[i]})
+	}
+	if ctx.Err() != nil {
+		return nil, AbandonError(ctx)
+	}
+	if gap := v.Gap(tenant.ReplicationFactor, answers); gap != nil {
+		failed.Need = protocol.Fence(len(gap), tenant.ReplicationFactor)
+		for _, a := range answers {
+			if Contains(gap, a.Peer) {
+				failed.Have++
+			}
+		}
+		failed.Replicas = slices.DeleteFunc(failed.Replicas, func(r coord.ReplicaError) bool {
+			return !slices.ContainsFunc(gap, func(p *Peer) bool { return p.Node.ID == r.Node })
+		})
+		return nil, failed
+	}
+	extendScans(answers, share, req.Limit, scan)
+	return answers, nil
+}
+
+// extendScans continues scans that were asked for too few keys, until the answers together
+// cover the first limit keys. If every node sent that many, most of what a large cluster
+// sends would belong to later pages. If a node fails, its answer stays as it is, and the
+// page is shorter.
+func extendScans(answers []ScanResponse, asked, limit int, scan func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
+	for asked < limit {
+		end, more := nthPosition(answers, limit), min(3*asked, limit-asked)
+		var all sync.WaitGroup
+		complete := true
+		for i := range answers {
+			page := &answers[i].Page
+			// A node that sent less than it was asked for has reached its limit of work.
+			if page.Next == nil || len(page.Items) < asked || end != nil && page.Next.Compare(*end) >= 0 {
+				continue
+			}
+			complete = false
+			all.Go(func() {
+				if rest, err := scan(answers[i].Peer, page.Next, more); err == nil {
+					page.Items, page.Next = append(page.Items, rest.Items...), rest.Next
+				}
+			})
+		}
+		if complete {
+			return
+		}
+		all.Wait()
+		asked += more
+	}
+}
+
+// nthPosition returns the position of the nth key in all answers, starting at 1, or nil if
+// they contain fewer keys.
+func nthPosition(answers []ScanResponse, n int) *coord.Position {
+	var all []coord.Position
+	for _, a := range answers {
+		for i := range a.Page.Items {
+			all = append(all, a.Page.Items[i].Position)
+		}
+	}
+	slices.SortFunc(all, coord.Position.Compare)
+	if all = slices.Compact(all); len(all) < n {
+		return nil
+	}
+	return &all[n-1]
+}

@@ -1,0 +1,126 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// idleReplica is a replica that is never called. Only its availability
+// matters.
+type idleReplica struct{ down error }
+
+func (idleReplica) Do(*coord.Call)       {}
+func (r idleReplica) Unavailable() error { return r.down }
+func (idleReplica) Describe(context.Context) (coord.NodeDescription, error) {
+	return coord.NodeDescription{}, nil
+}
+func (idleReplica) Sizes(context.Context, []string) ([]int64, error) { return nil, nil }
+func (idleReplica) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, nil
+}
+func (idleReplica) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
+	return coord.ChangesPage{}, nil
+}
+func (idleReplica) Heartbeat() coord.Heartbeat                  { return coord.Heartbeat{} }
+func (idleReplica) Adopt(context.Context, uint64, []byte) error { return nil }
+func (idleReplica) Checksums(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	return nil, nil
+}
+func (idleReplica) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (idleReplica) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
+func (idleReplica) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+	return nil, nil
+}
+func (idleReplica) Close() error { return nil }
+
+// A short pause matters to the next request, but not to an operator.
+func TestFrozenPeerIsReported(t *testing.T) {
+	p := &Peer{Replica: idleReplica{}}
+	began := protocol.Instant(time.Hour)
+	p.Sending(began)
+	if now := began.Add(frozenAfter / 2); !p.Silent(now) || p.frozen(now) != nil {
+		t.Errorf("after a short pause: silent %t, %v", p.Silent(now), p.frozen(now))
+	}
+	if err := p.frozen(began.Add(2 * frozenAfter)); !errors.Is(err, coord.ErrReplicaUnavailable) {
+		t.Errorf("after a long one: %v", err)
+	}
+	p.Responded(began.Add(2*frozenAfter), 2*frozenAfter, true, nil)
+	if err := p.frozen(began.Add(4 * frozenAfter)); err != nil {
+		t.Errorf("it has answered: %v", err)
+	}
+}
+
+func TestRankPrefersThoseThatAnswer(t *testing.T) {
+	newPeer := func(id string, down error) *Peer {
+		return &Peer{Node: coord.StorageNode{ID: id}, Replica: idleReplica{down}}
+	}
+	dead := newPeer("dead", coord.ErrReplicaUnavailable)
+	silent, slow, first, second := newPeer("silent", nil), newPeer("slow", nil), newPeer("first", nil), newPeer("second", nil)
+	now := protocol.Instant(time.Hour)
+	silent.Sending(now - protocol.Instant(2*protocol.SilentAfter))
+	for range 50 {
+		for p, took := range map[*Peer]time.Duration{slow: 20 * time.Millisecond, first: time.Millisecond, second: 2 * time.Millisecond} {
+			p.Sending(now)
+			p.Responded(now, took, true, nil)
+		}
+	}
+	peers := []*Peer{dead, silent, slow, second, first}
+	var down [protocol.MaxTargets]error
+	Rank(peers, now, coord.Quorum, down[:])
+	// Equal peers keep the ring's order, in which second was before first.
+	for i, want := range []*Peer{second, first, slow, silent, dead} {
+		if peers[i] != want {
+			t.Errorf("place %d is %s, want %s", i, peers[i].Node.ID, want.Node.ID)
+		}
+	}
+	if down[4] != coord.ErrReplicaUnavailable || down[3] != nil {
+		t.Errorf("down are %v", down[:5])
+	}
+	first.Behind.Store(true)
+	peers = []*Peer{first, second}
+	if Rank(peers, now, coord.One, down[:]); peers[0] != second {
+		t.Error("a node that is owed hints is asked first at level one")
+	}
+	if h := HedgeAfter(peers, 2); h < hedgeMin || h > 10*time.Millisecond {
+		t.Errorf("hedge after %v", h)
+	}
+}
+
+func TestP95Estimate(t *testing.T) {
+	p := &Peer{Replica: idleReplica{}}
+	for i := range 20_000 {
+		took := time.Millisecond
+		if i%50 == 0 { // one in fifty is slow: beyond the 95th percentile
+			took = time.Second
+		}
+		p.Sending(0)
+		p.Responded(0, took, true, nil)
+	}
+	if got := time.Duration(p.P95.Load()); got < 800*time.Microsecond || got > 3*time.Millisecond {
+		t.Errorf("p95 estimate is %v, want about 1ms", got)
+	}
+}
+
+// The first answer of a new connection is slow. A few more show how fast the node is.
+func TestFirstAnswerIsSoonForgotten(t *testing.T) {
+	fresh, usual := &Peer{Replica: idleReplica{}}, &Peer{Replica: idleReplica{}}
+	now := protocol.Instant(time.Hour)
+	for i := range 6 {
+		for _, p := range []*Peer{fresh, usual} {
+			took := 300 * time.Microsecond
+			if p == fresh && i == 0 {
+				took = 4 * time.Millisecond
+			}
+			p.Sending(now)
+			p.Responded(now, took, true, nil)
+		}
+	}
+	if s := fresh.Standing(now, coord.Quorum, BestMeans([]*Peer{fresh, usual}), nil); s != coord.Preferred {
+		t.Errorf("after five fast answers it is %v", s)
+	}
+}

@@ -1,0 +1,128 @@
+package cluster
+
+import (
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Placement contains a key's replicas in a view, and its future replicas while
+// a topology change moves it.
+type Placement struct {
+	rf           [2]int
+	current      [coord.MaxReplicationFactor]*Peer
+	Pending      [coord.MaxReplicationFactor]*Peer
+	currentCount int
+	PendingCount int // 0 if the key does not move
+	lost         *Peer
+	loose        bool // one answer from the current replicas is enough
+	union        [protocol.MaxTargets]*Peer
+	unions       int
+	indexes      [coord.MaxReplicationFactor]uint32
+}
+
+// Place finds the replicas of a token. keyspace is the tenant's, and rf
+// its replication factor.
+func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
+	p.rf = [2]int{rf, rf}
+	p.currentCount, p.PendingCount, p.lost, p.loose = 0, 0, nil, false
+	for _, n := range v.Ring.Replicas(p.indexes[:0], token, min(rf, coord.MaxReplicationFactor)) {
+		p.current[p.currentCount] = v.Members[n]
+		p.currentCount++
+	}
+	m := v.Migration
+	if m != nil {
+		v.placeNext(p, m, keyspace, token, rf)
+	}
+	p.unions = 0
+	for _, peer := range p.current[:p.currentCount] {
+		if peer != p.lost || p.isPending(peer) {
+			p.union[p.unions] = peer
+			p.unions++
+		}
+	}
+	for _, peer := range p.Pending[:p.PendingCount] {
+		if !p.IsCurrent(peer) {
+			p.union[p.unions] = peer
+			p.unions++
+		}
+	}
+}
+
+// placeNext finds the future replicas of the key, if it moves.
+func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, token ring.Token, rf int) {
+	next, members := v.Next, v.NextMembers
+	if next == nil {
+		next, members = v.Ring, v.Members
+	}
+	if m.Kind == coord.MigrationResize {
+		if !topology.ResizesKeyspace(m, keyspace) {
+			return
+		}
+		p.rf[1] = m.To
+		rf = m.To
+	}
+	for _, n := range next.Replicas(p.indexes[:0], token, min(rf, coord.MaxReplicationFactor)) {
+		p.Pending[p.PendingCount] = members[n]
+		p.PendingCount++
+	}
+	if id := topology.LostNode(m); id != "" {
+		for _, peer := range p.current[:p.currentCount] {
+			if peer.Node.ID == id {
+				p.lost = peer
+			}
+		}
+	}
+	p.loose = m.AcceptLoss
+	if p.lost != nil || p.PendingCount != p.currentCount || p.rf[0] != p.rf[1] {
+		return
+	}
+	for _, peer := range p.Pending[:p.PendingCount] {
+		if !p.IsCurrent(peer) {
+			return
+		}
+	}
+	p.PendingCount = 0 // the replicas do not change
+}
+
+// Peers returns all replicas to be asked, in the ring's order. The result is
+// valid as long as p is.
+func (p *Placement) Peers() []*Peer { return p.union[:p.unions] }
+
+func (p *Placement) IsCurrent(peer *Peer) bool { return Contains(p.current[:p.currentCount], peer) }
+func (p *Placement) isPending(peer *Peer) bool { return Contains(p.Pending[:p.PendingCount], peer) }
+
+func Contains(peers []*Peer, x *Peer) bool {
+	for _, p := range peers {
+		if p == x {
+			return true
+		}
+	}
+	return false
+}
+
+// Sets returns which of the targets are on which side.
+func (p *Placement) Sets(targets []*Peer) (sides [2]protocol.ReplicaSet) {
+	if p.PendingCount == 0 && p.lost == nil {
+		sides[0] = protocol.NewReplicaSet(protocol.FirstN(len(targets)), p.rf[0])
+		return sides
+	}
+	var old, next protocol.Set
+	for i, peer := range targets {
+		if p.IsCurrent(peer) && peer != p.lost {
+			old = old.With(i)
+		}
+		if p.isPending(peer) {
+			next = next.With(i)
+		}
+	}
+	sides[0], sides[1] = protocol.NewReplicaSet(old, p.rf[0]), protocol.NewReplicaSet(next, p.rf[1])
+	if p.lost != nil {
+		sides[0] = sides[0].Survivors(p.currentCount, p.rf[0])
+		if p.loose {
+			sides[0] = sides[0].AnyMember()
+		}
+	}
+	return sides
+}

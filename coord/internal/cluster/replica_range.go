@@ -1,0 +1,48 @@
+package cluster
+
+import (
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// ReplicaRange is a span with its replicas for the greatest replication factor in
+// use.
+type ReplicaRange struct {
+	ring.Span
+	Replicas []*Peer
+}
+
+// ReplicaRanges divides a span into parts with the same replicas.
+func (v *View) ReplicaRanges(span ring.Span, most int) (all []ReplicaRange) {
+	if len(v.Members) == 0 || most == 0 {
+		return nil
+	}
+	for _, r := range ring.Ranges(v.Ring, most, v.Ring, most) {
+		if r.Last < span.First || r.First > span.Last {
+			continue
+		}
+		s := ring.Span{First: max(r.First, span.First), Last: min(r.Last, span.Last)}
+		all = append(all, ReplicaRange{s, Pick(v.Members, r.Old)})
+	}
+	return all
+}
+
+func Pick(peers []*Peer, at []uint32) []*Peer {
+	picked := make([]*Peer, len(at))
+	for i, n := range at {
+		picked[i] = peers[n]
+	}
+	return picked
+}
+
+func First(peers []*Peer, n int) []*Peer { return peers[:min(n, len(peers))] }
+
+// Natural returns a key's replicas in the ring's order.
+func (v *View) Natural(token ring.Token, rf int) []*Peer {
+	var nodes [protocol.MaxTargets]uint32
+	var peers []*Peer
+	for _, n := range v.Ring.Replicas(nodes[:0], token, min(rf, protocol.MaxTargets)) {
+		peers = append(peers, v.Members[n])
+	}
+	return peers
+}

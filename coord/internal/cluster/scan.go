@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// AskEach asks nodes the same thing at the same time, except those that are known
+// to be unavailable. The results are in the order of the peers.
+func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (answers []T, errs []error) {
+	answers, errs = make([]T, len(peers)), make([]error, len(peers))
+	var all sync.WaitGroup
+	for i, p := range peers {
+		if errs[i] = p.Unavailable(); errs[i] == nil {
+			all.Go(func() { answers[i], errs[i] = ask(p) })
+		}
+	}
+	all.Wait()
+	return answers, errs
+}
+
+// Scan asks the node for a page.
+func (p *Peer) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	req.Generation = p.Disk.Generation()
+	return p.Replica.Scan(ctx, req)
+}
+
+// ScanResponse is one node's answer to a scan that several nodes were asked for.
+type ScanResponse struct {
+	Peer *Peer
+	Page coord.ScanPage
+}
+
+// ScanAll asks nodes for the same page of a scan. It returns the answers, and the
+// errors of the nodes that did not answer.
+func ScanAll(ctx context.Context, peers []*Peer, req coord.ScanRequest) (answers []ScanResponse, failure error) {
+	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	pages, errs := AskEach(peers, func(p *Peer) (coord.ScanPage, error) { return p.Scan(ctx, req) })
+	for i, p := range peers {
+		if errs[i] == nil {
+			answers = append(answers, ScanResponse{p, pages[i]})
+		} else {
+			failure = errors.Join(failure, fmt.Errorf("scan storage node %s: %w", p.Node.ID, errs[i]))
+		}
+	}
+	return answers, failure
+}
+
+// FoundKey is a key in the answers to a scan.
+type FoundKey struct {
+	coord.Position
+	Newest  coord.Head
+	Holders []*Peer // the nodes that answered with the newest version
+	Changed bool    // a node has stored it since the moment that the scan named
+}
+
+// MergeScans merges the answers to one scan, in order, up to the least position
+// that all of them have covered. The scan continues after next, which is nil at
+// its end.
+func MergeScans(answers []ScanResponse) (found []FoundKey, next *coord.Position) {
+	for i := range answers {
+		if n := answers[i].Page.Next; n != nil && (next == nil || n.Compare(*next) < 0) {
+			next = n
+		}
+	}
+	at := make([]int, len(answers))
+	for {
+		var least *coord.Position
+		for i := range answers {
+			if items := answers[i].Page.Items; at[i] < len(items) {
+				if p := &items[at[i]].Position; least == nil || p.Compare(*least) < 0 {
+					least = p
+				}
+			}
+		}
+		if least == nil || next != nil && least.Compare(*next) > 0 {
+			return found, next
+		}
+		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(answers), protocol.MaxTargets))}
+		for i := range answers {
+			if items := answers[i].Page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
+				k.Changed = k.Changed || !items[at[i]].Unchanged
+				switch order := items[at[i]].Head.Compare(&k.Newest); {
+				case order > 0:
+					k.Newest, k.Holders = items[at[i]].Head, append(k.Holders[:0], answers[i].Peer)
+				case order == 0:
+					k.Holders = append(k.Holders, answers[i].Peer)
+				}
+				at[i]++
+			}
+		}
+		found = append(found, k)
+	}
+}
+
+// Lacking reports whether any of the peers holds less than the newest version of
+// the key, or did not answer.
+func (k *FoundKey) Lacking(peers []*Peer) bool {
+	return slices.ContainsFunc(peers, func(p *Peer) bool { return !Contains(k.Holders, p) })
+}
+
+const (
+	// BackgroundTimeout limits one call of background work on a store or node.
+	BackgroundTimeout = 5 * time.Second
+	// ScanPage is the number of keys in a page of a background scan.
+	ScanPage = 512
+)

@@ -1,0 +1,45 @@
+package cluster
+
+import (
+	"context"
+	"math"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// StoredSizes asks the storage nodes how much tenants store. It accepts at most
+// coord.MaxSizes tenants. The share of nodes that do not answer is estimated from the
+// others, of which at least half must answer.
+func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
+	if err := c.Begin(); err != nil {
+		return coord.StoredSizes{}, err
+	}
+	defer c.End()
+	keyspaces := make([]string, len(tenants))
+	for i := range tenants {
+		keyspaces[i] = tenants[i].Keyspace
+	}
+	v := c.view.Load()
+	answers, errs := AskEach(v.Members, func(p *Peer) ([]int64, error) { return p.Replica.Sizes(ctx, keyspaces) })
+	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
+	sizes := coord.StoredSizes{Bytes: make([]int64, len(tenants)), Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology)}
+	for n, err := range errs {
+		if err != nil {
+			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: v.Members[n].Node.ID, Err: err})
+			continue
+		}
+		failed.Have++
+		for i, bytes := range answers[n] {
+			sizes.Bytes[i] += bytes
+		}
+	}
+	if failed.Have < failed.Need || failed.Have == 0 {
+		return coord.StoredSizes{}, failed
+	}
+	for i := range tenants {
+		copies := float64(tenants[i].ReplicationFactor) * float64(failed.Have) / float64(len(v.Members))
+		sizes.Bytes[i] = int64(math.Round(float64(sizes.Bytes[i]) / copies))
+	}
+	return sizes, nil
+}

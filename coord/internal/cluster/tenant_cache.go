@@ -1,0 +1,146 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/maypok86/otter/v2"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// tenantCache caches a limited number of tenants for a limited time.
+// Concurrent requests for a tenant share one load. While the metadata store
+// does not answer, outdated tenants are still used, so an outage affects only
+// unknown tenants.
+type tenantCache struct {
+	metadata coord.Metadata
+	ttl      protocol.Instant
+	now      func() protocol.Instant
+	looked   func(hit bool)
+	cache    *otter.Cache[string, cachedTenant]
+	// changes is incremented when any tenant may have changed unnoticed.
+	// Tenants that were loaded before that are outdated.
+	changes atomic.Uint64
+	evicted atomic.Uint64 // tenants dropped because the cache was full
+}
+
+type cachedTenant struct {
+	tenant     *coord.Tenant
+	freshUntil protocol.Instant
+	changes    uint64 // tenantCache.changes when it was loaded
+}
+
+func (t *tenantCache) fresh(c cachedTenant) bool {
+	return t.now() < c.freshUntil && c.changes == t.changes.Load()
+}
+
+// invalidateAll marks every tenant as outdated.
+func (t *tenantCache) invalidateAll() { t.changes.Add(1) }
+
+const (
+	// tenantLoadTimeout is the timeout of one load.
+	tenantLoadTimeout = 2 * time.Second
+	// tenantWait is how long a request waits for a newer copy of an
+	// outdated tenant before it uses the outdated one.
+	tenantWait = 100 * time.Millisecond
+	// tenantRetry is how long an outdated tenant is used before it is loaded
+	// again.
+	tenantRetry = time.Second
+)
+
+func (t *tenantCache) open(m coord.Metadata, ttl time.Duration, size int, now func() protocol.Instant, looked func(bool)) {
+	t.metadata, t.ttl, t.now, t.looked = m, protocol.Instant(ttl), now, looked
+	if t.looked == nil {
+		t.looked = func(bool) {}
+	}
+	t.cache = otter.Must(&otter.Options[string, cachedTenant]{
+		MaximumSize: size,
+		// Refresh is called explicitly, because an outdated tenant must be
+		// loaded before it is used, not after.
+		RefreshCalculator: otter.RefreshWriting[string, cachedTenant](1 << 62),
+		Logger:            &otter.NoopLogger{},
+		OnDeletion: func(e otter.DeletionEvent[string, cachedTenant]) {
+			if e.WasEvicted() {
+				t.evicted.Add(1)
+			}
+		},
+	})
+}
+
+// ready returns a tenant if get would return it without waiting. Nobody may
+// change it.
+func (t *tenantCache) ready(id string) (*coord.Tenant, bool) {
+	cached, have := t.cache.GetIfPresent(id)
+	if !have || !t.fresh(cached) {
+		return nil, false
+	}
+	t.looked(true)
+	return cached.tenant, true
+}
+
+// get returns a tenant, from memory if it is fresh. If atLeast is not 0, the
+// tenant was read at that epoch of the topology or later.
+func (t *tenantCache) get(ctx context.Context, id string, atLeast uint64) (*coord.Tenant, error) {
+	cached, have := t.cache.GetIfPresent(id)
+	have = have && cached.tenant.AsOf >= atLeast
+	if have && t.fresh(cached) {
+		t.looked(true)
+		return cached.tenant, nil
+	}
+	t.looked(false)
+	var patience <-chan time.Time
+	if have {
+		timer := time.NewTimer(tenantWait)
+		defer timer.Stop()
+		patience = timer.C
+	}
+	loaded := t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, cachedTenant](t.load))
+	select {
+	case r := <-loaded:
+		switch {
+		case r.Err == nil:
+			return r.Value.tenant, nil
+		case errors.Is(r.Err, otter.ErrNotFound):
+			return nil, fmt.Errorf("%w: %q; create it with: coordinator tenant create %s", coord.ErrTenantNotFound, id, id)
+		case have:
+			t.extend(id)
+			return cached.tenant, nil
+		}
+		return nil, fmt.Errorf("load tenant %q: %w", id, r.Err)
+	case <-patience:
+		t.extend(id)
+		return cached.tenant, nil
+	case <-ctx.Done():
+		return nil, AbandonError(ctx)
+	}
+}
+
+// extend keeps an outdated tenant in use for a moment, if it is still cached.
+func (t *tenantCache) extend(id string) {
+	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
+		if t.fresh(old) {
+			return old, otter.CancelOp // loaded in the meantime
+		}
+		old.freshUntil, old.changes = t.now().Add(tenantRetry), t.changes.Load()
+		return old, otter.WriteOp
+	})
+}
+
+func (t *tenantCache) load(ctx context.Context, id string) (cachedTenant, error) {
+	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
+	defer cancel()
+	changes := t.changes.Load()
+	tenant, err := t.metadata.Tenant(ctx, id)
+	if errors.Is(err, coord.ErrTenantNotFound) {
+		return cachedTenant{}, otter.ErrNotFound
+	}
+	if err != nil {
+		return cachedTenant{}, err
+	}
+	return cachedTenant{&tenant, t.now() + t.ttl, changes}, nil
+}

@@ -1,0 +1,171 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// Tenant reads a tenant from the metadata store. If that does not answer, it
+// returns the last known state. It fails with ErrTenantNotFound.
+func (c *Cluster) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
+	t, err := c.metadata.Tenant(ctx, id)
+	if errors.Is(err, coord.ErrMetadataUnavailable) {
+		if known, ok := c.tenants.cache.GetIfPresent(id); ok {
+			return *known.tenant, nil
+		}
+	}
+	return t, err
+}
+
+// Tenants lists at most limit tenants whose ids are greater than after, sorted
+// by id.
+func (c *Cluster) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
+	return c.metadata.Tenants(ctx, after, limit)
+}
+
+// CreateTenant creates a tenant. It fails with ErrTenantExists, or with
+// ErrInvalidReplicationFactor if there are too few nodes.
+func (c *Cluster) CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error) {
+	for attempt := 1; ; attempt++ {
+		v := c.view.Load()
+		if err := v.CheckReplicationFactor(replicationFactor); err != nil {
+			return coord.Tenant{}, err
+		}
+		t, err := c.metadata.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)
+		if errors.Is(err, coord.ErrMigrationConflict) && attempt < ChangeAttempts {
+			// The number of nodes may have changed.
+			if err := c.Refresh(ctx); err != nil {
+				return coord.Tenant{}, err
+			}
+			continue
+		}
+		if err == nil {
+			c.tenants.cache.Invalidate(id)
+		}
+		return t, err
+	}
+}
+
+// DeleteTenant deletes a tenant, or returns ErrTenantNotFound. Requests for
+// the tenant fail at once on this coordinator. Its data is removed in the
+// background.
+func (c *Cluster) DeleteTenant(ctx context.Context, id string) error {
+	err := c.metadata.DeleteTenant(ctx, id)
+	if err == nil {
+		c.tenants.cache.Invalidate(id)
+	}
+	return err
+}
+
+// Serves reports whether a tenant may be used in a view. The tenant must have
+// been read after the last change of any replication factor, and the view must
+// not be older than the tenant's own.
+func (v *View) Serves(t *coord.Tenant) bool {
+	if mutant.Planted == mutant.StaleFactor {
+		return true
+	}
+	return t.AsOf >= v.Topology.TenantsEpoch && t.Since <= v.Topology.Epoch
+}
+
+// ReadyTenant returns a tenant and a view that serves it, if both are in memory.
+func (c *Cluster) ReadyTenant(id string) (*View, *coord.Tenant, bool) {
+	t, ok := c.tenants.ready(id)
+	v := c.view.Load()
+	return v, t, ok && v.Serves(t)
+}
+
+// AwaitTenant loads a tenant and a view that serves it. It waits until due at
+// the latest.
+func (c *Cluster) AwaitTenant(ctx context.Context, id string, due time.Time) (*View, *coord.Tenant, error) {
+	if !due.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, due)
+		defer cancel()
+	}
+	for {
+		v := c.view.Load()
+		t, err := c.tenants.get(ctx, id, v.Topology.TenantsEpoch)
+		if err != nil {
+			return nil, nil, err
+		}
+		if v.Serves(t) {
+			return v, t, nil
+		}
+		// The tenant belongs to a newer topology than this coordinator knows.
+		if err := c.Refresh(ctx); err != nil {
+			return nil, nil, err
+		}
+		if now := c.view.Load(); now == v {
+			return nil, nil, fmt.Errorf("%w: tenant %q belongs to epoch %d, but the known topology to epoch %d", coord.ErrMetadataUnavailable, id, t.Since, v.Topology.Epoch)
+		}
+	}
+}
+
+func (v *View) CheckReplicationFactor(rf int) error {
+	if rf < 1 || rf > coord.MaxReplicationFactor {
+		return fmt.Errorf("%w: %d, want 1 to %d", coord.ErrInvalidReplicationFactor, rf, coord.MaxReplicationFactor)
+	}
+	nodes := v.Ring.Len()
+	if v.Next != nil {
+		nodes = min(nodes, v.Next.Len())
+	}
+	if rf > nodes {
+		return fmt.Errorf("%w: %d, but there are %d active nodes", coord.ErrInvalidReplicationFactor, rf, nodes)
+	}
+	return nil
+}
+
+// SetTenantLimits changes a tenant's limits for all coordinators and returns
+// the changed tenant, or ErrTenantNotFound.
+func (c *Cluster) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
+	t, err := c.metadata.SetTenantLimits(ctx, id, change)
+	if err == nil {
+		c.tenants.cache.Invalidate(id)
+	}
+	return t, err
+}
+
+// KnownTenant returns a tenant if it is cached, even if it may have changed. It does
+// no I/O.
+func (c *Cluster) KnownTenant(id string) (t coord.Tenant, known bool) {
+	cached, known := c.tenants.cache.GetIfPresent(id)
+	if !known {
+		return coord.Tenant{}, false
+	}
+	return *cached.tenant, true
+}
+
+// TenantOf returns the tenant that a keyspace belongs to, or nil if that
+// tenant was deleted.
+func (c *Cluster) TenantOf(ctx context.Context, v *View, keyspace string) (*coord.Tenant, error) {
+	id := coord.TenantOfKeyspace(keyspace)
+	t, ok := c.tenants.ready(id)
+	if !ok || !v.Serves(t) {
+		var err error
+		t, err = c.tenants.get(ctx, id, v.Topology.TenantsEpoch)
+		if errors.Is(err, coord.ErrTenantNotFound) {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if t.Keyspace != keyspace {
+		return nil, nil
+	}
+	if !v.Serves(t) {
+		return nil, fmt.Errorf("%w: the ring has changed", coord.ErrMigrationConflict)
+	}
+	return t, nil
+}
+
+// CachedTenant returns a tenant, from memory if it is fresh. The tenant was read at
+// epoch atLeast or later. Nobody may change it.
+func (c *Cluster) CachedTenant(ctx context.Context, id string, atLeast uint64) (*coord.Tenant, error) {
+	return c.tenants.get(ctx, id, atLeast)
+}

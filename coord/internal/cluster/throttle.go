@@ -1,0 +1,37 @@
+package cluster
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// NewThrottle limits background work to a number of bytes per second. It
+// allows a burst of one second's worth, up to the greatest size of a value.
+func NewThrottle(bytesPerSecond int64) *rate.Limiter {
+	return rate.NewLimiter(rate.Limit(bytesPerSecond), int(min(bytesPerSecond, coord.MaxValueBytes)))
+}
+
+// Spend waits until the throttle has room for bytes that were just moved.
+func Spend(ctx context.Context, throttle *rate.Limiter, bytes int64) error {
+	for bytes > 0 {
+		n := min(bytes, int64(throttle.Burst()))
+		if err := throttle.WaitN(ctx, int(n)); err != nil {
+			return err
+		}
+		bytes -= n
+	}
+	return ctx.Err()
+}
+
+// LatencyLimit returns how long a window of calls may take at a node that is not
+// overloaded.
+func (c *Cluster) LatencyLimit(node string) time.Duration {
+	if p := c.view.Load().Peers[node]; p != nil {
+		return max(8*time.Duration(p.Mean.Load()), 50*time.Millisecond)
+	}
+	return 50 * time.Millisecond
+}

@@ -1,0 +1,32 @@
+package cluster
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// The rate also holds for little data, and for values that need many seconds.
+func TestThrottleIsAtMostOneSecondAhead(t *testing.T) {
+	for _, c := range []struct{ rate, size int64 }{
+		{1 << 10, 100},
+		{1 << 10, coord.MaxValueBytes},
+		{64 << 20, coord.MaxValueBytes},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const values = 30
+			throttle, began := NewThrottle(c.rate), time.Now()
+			for range values {
+				if err := Spend(t.Context(), throttle, c.size); err != nil {
+					t.Fatal(err)
+				}
+			}
+			want := time.Duration(values*c.size) * time.Second / time.Duration(c.rate)
+			if ahead := (want - time.Since(began)).Round(time.Millisecond); ahead < 0 || ahead > time.Second {
+				t.Errorf("%d values of %d bytes at %d bytes per second: %v ahead, want 0 to 1s", values, c.size, c.rate, ahead)
+			}
+		})
+	}
+}

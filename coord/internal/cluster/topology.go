@@ -1,0 +1,190 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// watchTopology refreshes the topology periodically, because another
+// coordinator may have changed it. It also asks nodes for their UUIDs if they
+// were registered before they could be reached.
+func (c *Cluster) watchTopology(ctx context.Context) {
+	interval := time.NewTicker(c.options.TopologyInterval)
+	defer interval.Stop()
+	learn := time.NewTimer(0)
+	defer learn.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-interval.C:
+			c.Report(ctx, "refresh topology", c.Refresh(ctx))
+			learn.Reset(0)
+		case <-learn.C:
+			if c.learnUUIDs(ctx) {
+				learn.Reset(learnInterval)
+			}
+		}
+	}
+}
+
+// handleEvent handles a change that another coordinator may have made.
+func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
+	if change.Lost {
+		c.tenants.invalidateAll()
+	}
+	if change.Tenant != "" {
+		c.tenants.cache.Invalidate(change.Tenant)
+	}
+	if change.Topology || change.Lost {
+		c.Report(ctx, "refresh topology", c.Refresh(ctx))
+	}
+}
+
+// learnInterval is the pause between attempts to identify nodes that have
+// never answered.
+const learnInterval = 500 * time.Millisecond
+
+// learnUUIDs asks nodes without a UUID for it and stores the answers. It
+// reports whether any are still unknown.
+func (c *Cluster) learnUUIDs(ctx context.Context) (unknown bool) {
+	for _, n := range c.view.Load().Topology.Nodes {
+		if n.UUID != "" {
+			continue
+		}
+		unknown = true
+		if err := c.learnUUID(ctx, n); !errors.Is(err, coord.ErrReplicaUnavailable) {
+			c.Report(ctx, "identify storage node "+n.ID, err)
+		}
+	}
+	return unknown
+}
+
+func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
+	v := c.view.Load()
+	p := v.Peers[n.ID]
+	if p == nil {
+		return nil
+	}
+	if err := p.Replica.Unavailable(); err != nil {
+		return fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	who, err := p.Describe(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
+	}
+	if err := topology.CheckDescription(&v.Topology, n, who); err != nil {
+		return err
+	}
+	return c.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
+		now := t.Node(n.ID)
+		if now == nil || now.UUID != "" {
+			return coord.TopologyStep{}, ErrUnchanged // another coordinator was faster
+		}
+		known := *now
+		known.UUID = who.UUID
+		return coord.TopologyStep{Next: topology.WithNode(t, known)}, nil
+	})
+}
+
+// Refresh reads the topology from the metadata store now.
+func (c *Cluster) Refresh(ctx context.Context) error {
+	t, newer, err := c.metadata.NewerTopology(ctx, c.view.Load().Topology.Version)
+	if err != nil || !newer {
+		return err
+	}
+	return c.applyTopology(t)
+}
+
+// ErrUnchanged is returned by a decide function if no change is needed.
+var ErrUnchanged = errors.New("nothing to change")
+
+// ChangeAttempts limits how often a change is decided again because another
+// coordinator has changed the topology in the meantime.
+const ChangeAttempts = 10
+
+// ChangeTopology changes the topology by one step. Decide makes the step from the
+// current topology, or returns errUnchanged. If another coordinator is faster,
+// it is called again.
+func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topology) (coord.TopologyStep, error)) error {
+	for attempt := 1; ; attempt++ {
+		now, err := c.metadata.Topology(ctx)
+		if err != nil {
+			return err
+		}
+		step, err := decide(&now)
+		if errors.Is(err, ErrUnchanged) {
+			return c.applyTopology(now)
+		}
+		if err != nil {
+			return err
+		}
+		err = c.metadata.SetTopology(ctx, step)
+		if errors.Is(err, coord.ErrMigrationConflict) && attempt < ChangeAttempts {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		return c.applyTopology(step.Next)
+	}
+}
+
+// LearnRing reads the topology from the metadata store. If that does not
+// answer, it asks the storage nodes, which keep the newest topology that they
+// received.
+func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
+	bounded, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	failure := c.Refresh(bounded)
+	if c.view.Load().Topology.Epoch >= epoch {
+		return nil
+	}
+	for _, p := range c.view.Load().Peers {
+		if p.Replica.Unavailable() != nil {
+			continue
+		}
+		who, err := p.Describe(bounded)
+		if err != nil || who.Epoch < epoch || len(who.Topology) == 0 {
+			continue
+		}
+		t, err := coord.DecodeTopology(who.Topology)
+		if err != nil {
+			failure = errors.Join(failure, fmt.Errorf("ring of storage node %s: %w", p.Node.ID, err))
+			continue
+		}
+		if err := c.applyTopology(t); err != nil {
+			return err
+		}
+		return nil
+	}
+	return failure
+}
+
+// PublishTopology sends the topology to all nodes, so that they refuse older epochs
+// and can pass it on. Nodes that do not answer learn the epoch with the first
+// call that reaches them.
+func (c *Cluster) PublishTopology(ctx context.Context, v *View) {
+	encoded, err := v.Topology.Encode()
+	if err != nil {
+		c.Report(ctx, "send the topology to storage nodes", err)
+		return
+	}
+	bounded, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, p := range v.Peers {
+		if p.Replica.Unavailable() == nil {
+			all.Go(func() { _ = p.Replica.Adopt(bounded, v.Topology.Epoch, encoded) })
+		}
+	}
+	all.Wait()
+}

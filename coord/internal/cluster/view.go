@@ -1,0 +1,165 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// View is the cluster as operations see it: the current ring, the ring after
+// the topology change in progress, and connections to their nodes. It is
+// immutable. Every step of a change makes a new view.
+type View struct {
+	Topology    coord.Topology
+	Migration   *coord.Migration // in progress; may be nil
+	Ring        *ring.Ring       // of the current members
+	Members     []*Peer          // of ring, by its index
+	Next        *ring.Ring       // of the members after the change; nil if they do not change
+	NextMembers []*Peer
+	Peers       map[string]*Peer // all registered nodes, by id
+	covered     atomic.Pointer[coverage]
+	replaced    chan struct{}
+}
+
+// Superseded returns a channel that is closed when the cluster has a newer view.
+func (v *View) Superseded() <-chan struct{} { return v.replaced }
+
+func (v *View) close() error {
+	var errs []error
+	for _, p := range v.Peers {
+		if err := p.Replica.Close(); err != nil {
+			errs = append(errs, fmt.Errorf("close storage node %s: %w", p.Node.ID, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// applyTopology replaces the view by that of a topology, unless the current one is
+// as new. Connections to unchanged nodes stay open.
+func (c *Cluster) applyTopology(t coord.Topology) error {
+	c.applying.Lock()
+	defer c.applying.Unlock()
+	old := c.view.Load()
+	if old.Peers != nil && t.Version <= old.Topology.Version {
+		return nil
+	}
+	peers := make(map[string]*Peer, len(t.Nodes))
+	for _, n := range t.Nodes {
+		// What is known of the disk of a node ends when it leaves.
+		if p := old.Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Joined == n.Joined && p.Node.Address() == n.Address() {
+			peers[n.ID] = p
+			c.note(p, &n)
+			continue // current registration data is in the topology
+		}
+		replica, err := c.options.Connect(n)
+		if err != nil {
+			closeNew(peers, old)
+			return fmt.Errorf("open storage node %s at %s: %w", n.ID, n.Address(), err)
+		}
+		peers[n.ID] = &Peer{Node: n, Replica: replica}
+		c.note(peers[n.ID], &n)
+	}
+	next, err := newView(t, peers)
+	if err != nil {
+		closeNew(peers, old)
+		return err
+	}
+	c.view.Store(next)
+	if old.replaced != nil {
+		close(old.replaced)
+	}
+	c.checkZone(&old.Topology, &t)
+	for id, p := range old.Peers {
+		if next.Peers[id] != p {
+			c.retire(p)
+		}
+	}
+	return nil
+}
+
+// note records what the topology says about a node and may change.
+func (c *Cluster) note(p *Peer, n *coord.StorageNode) {
+	p.Disk.Know(n.Generation)
+	p.far.Store(c.options.Zone != "" && c.options.Zone != n.Zone)
+}
+
+// Seats returns the peers of a ring's nodes, by the ring's index.
+func (v *View) Seats(r *ring.Ring) []*Peer {
+	peers := make([]*Peer, 0, r.Len())
+	for _, n := range r.Nodes() {
+		peers = append(peers, v.Peers[n.ID])
+	}
+	return peers
+}
+
+// closeNew closes the peers that an older view lacks.
+func closeNew(peers map[string]*Peer, old *View) {
+	for id, p := range peers {
+		if old.Peers[id] != p {
+			p.Replica.Close()
+		}
+	}
+}
+
+// retire closes a node when all operations that may use it have ended, or when
+// the coordinator closes.
+func (c *Cluster) retire(p *Peer) {
+	c.background.Go(func() {
+		timer := time.NewTimer(c.options.OperationTimeout + time.Second)
+		defer timer.Stop()
+		select {
+		case <-timer.C:
+		case <-c.retired:
+		}
+		c.Report(context.Background(), "close storage node "+p.Node.ID, p.Replica.Close())
+	})
+}
+
+// checkZone reports a topology in which the coordinator's zone has no members, unless the
+// one before had the same zones. The name is probably misspelled.
+func (c *Cluster) checkZone(before, after *coord.Topology) {
+	names := func(t *coord.Topology) []string {
+		return slices.Compact(slices.Sorted(maps.Values(topology.RecordedZones(t))))
+	}
+	own, report := c.options.Zone, c.options.Events.ZoneEmpty
+	if own == "" || report == nil {
+		return
+	}
+	if zones := names(after); len(zones) > 0 && !slices.Contains(zones, own) && !slices.Equal(zones, names(before)) {
+		report(zones)
+	}
+}
+
+// Planned returns the view of a topology that does not exist yet, with the peers
+// of v. It returns nil if the topology has a node that v lacks.
+func (v *View) Planned(t coord.Topology) (*View, error) {
+	next, err := newView(t, v.Peers)
+	if err != nil || slices.ContainsFunc(t.Nodes, func(n coord.StorageNode) bool { return v.Peers[n.ID] == nil }) {
+		return nil, err
+	}
+	return next, nil
+}
+
+// newView builds the rings of a topology, and finds their nodes among peers.
+func newView(t coord.Topology, peers map[string]*Peer) (v *View, err error) {
+	v = &View{Topology: t, Migration: t.Current(), Peers: peers, replaced: make(chan struct{})}
+	if v.Ring, err = t.Ring(); err == nil {
+		v.Next, err = t.NextRing()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("build ring of epoch %d: %w", t.Epoch, err)
+	}
+	v.Members = v.Seats(v.Ring)
+	if v.Next != nil {
+		v.NextMembers = v.Seats(v.Next)
+	}
+	return v, nil
+}

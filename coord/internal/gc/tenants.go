@@ -1,0 +1,123 @@
+package gc
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/ring"
+)
+
+const purgeInterval = time.Second
+
+// purgeAll removes the keys of deleted tenants from all nodes. No request reaches
+// these keys, because a new tenant with the same id has another keyspace. It runs periodically until ctx ends.
+func (k *Collector) purgeAll(ctx context.Context) {
+	k.cluster.Repeat(ctx, purgeInterval, "remove the keys of deleted tenants", k.purgeOnce)
+}
+
+func (k *Collector) purgeOnce(ctx context.Context) error {
+	for after := ""; ; {
+		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+		keyspaces, err := k.metadata.DeletedKeyspaces(bounded, after, 100)
+		cancel()
+		if err != nil || len(keyspaces) == 0 {
+			return err
+		}
+		for _, keyspace := range keyspaces {
+			if err := k.purge(ctx, keyspace); err != nil {
+				return fmt.Errorf("tenant %q: %w", coord.TenantOfKeyspace(keyspace), err)
+			}
+		}
+		after = keyspaces[len(keyspaces)-1]
+	}
+}
+
+// purged is the checkpoint of a purge.
+type purged struct {
+	Since time.Time `json:"since"`          // when the purge began
+	Empty time.Time `json:"empty,omitzero"` // when all nodes were last found empty
+}
+
+// purge removes the keys of a keyspace from all nodes. It is finished once
+// every node was found empty at a time when nothing could be written there any
+// more.
+func (k *Collector) purge(ctx context.Context, keyspace string) error {
+	name := "purge/" + strings.ToValidUTF8(keyspace, "")
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	saved, err := k.metadata.Checkpoint(bounded, name)
+	if err != nil {
+		return err
+	}
+	var state purged
+	if saved != nil {
+		if err := json.Unmarshal(saved, &state); err != nil {
+			return fmt.Errorf("read checkpoint %q: %w: %w", name, coord.ErrCorrupt, err)
+		}
+	}
+	now := k.cluster.Wall().UTC()
+	if state.Since.IsZero() {
+		state.Since = now
+	}
+	final := now.Sub(state.Since) > k.options.PurgeDelay
+	if !state.Empty.IsZero() && !final {
+		return nil // it is checked once more later
+	}
+	v := k.cluster.View()
+	whole := true
+	for _, id := range slices.Sorted(maps.Keys(v.Peers)) {
+		peer := v.Peers[id]
+		if peer.Unavailable() != nil {
+			whole = false
+			continue
+		}
+		if err := k.purgeNode(ctx, v, peer, keyspace); err != nil {
+			return err
+		}
+	}
+	bounded, cancel2 := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel2()
+	if whole && final {
+		// An older copy of a disk still has the keys.
+		if err := k.cluster.Advance(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
+			return err
+		}
+		if err := k.metadata.ForgetKeyspace(bounded, keyspace); err != nil {
+			return err
+		}
+		return k.metadata.SaveCheckpoint(bounded, name, nil)
+	}
+	if whole {
+		state.Empty = now
+	}
+	if saved, err = json.Marshal(&state); err != nil {
+		return err
+	}
+	return k.metadata.SaveCheckpoint(bounded, name, saved)
+}
+
+func (k *Collector) purgeNode(ctx context.Context, v *cluster.View, peer *cluster.Peer, keyspace string) error {
+	for after := (*coord.Position)(nil); ; {
+		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+		page, err := peer.Scan(bounded, coord.ScanRequest{
+			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: keyspace, After: after, Limit: cluster.DropPage,
+		})
+		cancel()
+		if err != nil {
+			return fmt.Errorf("scan storage node %s: %w", peer.Node.ID, err)
+		}
+		if err := k.cluster.DropAll(ctx, v, peer, page.Items); err != nil {
+			return err
+		}
+		if after = page.Next; after == nil {
+			return nil
+		}
+	}
+}

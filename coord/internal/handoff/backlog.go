@@ -1,0 +1,73 @@
+package handoff
+
+import (
+	"context"
+	"fmt"
+	"math/bits"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// refresh reads what nodes are owed. This includes the hints that were just
+// stored, so the ledger always counts them.
+func (h *Handoff) refresh(ctx context.Context) error {
+	debts, err := h.store.Backlogs(ctx)
+	if err != nil {
+		return fmt.Errorf("read the hints and ranges owed to storage nodes: %w", err)
+	}
+	h.mu.Lock()
+	h.storing, h.stored = nil, debts
+	h.mu.Unlock()
+	for id, p := range h.cluster.View().Peers {
+		p.Behind.Store(slices.ContainsFunc(debts, func(d coord.HintBacklog) bool { return d.Node == id }))
+	}
+	return nil
+}
+
+// Backlogs returns what every node is owed, including hints and ranges that are
+// still in memory. A hint that is both stored and in memory may be counted
+// twice for a moment, but is never missed.
+func (h *Handoff) Backlogs() map[string]coord.HintBacklog {
+	ledger := map[string]coord.HintBacklog{}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, d := range h.stored {
+		ledger[d.Node] = d
+	}
+	for node, pending := range h.waits {
+		d := ledger[node]
+		d.Node = node
+		d.Hints += pending.Hints
+		d.Bytes += pending.Bytes
+		if d.Oldest.IsZero() || pending.Oldest.Before(d.Oldest) {
+			d.Oldest = pending.Oldest
+		}
+		ledger[node] = d
+	}
+	for i := range h.storing {
+		d := ledger[h.storing[i].Node]
+		d.Node = h.storing[i].Node
+		countHint(&d, &h.storing[i])
+		ledger[d.Node] = d
+	}
+	for node, ranges := range h.dirty {
+		unstored := 0
+		for _, word := range ranges {
+			unstored += bits.OnesCount64(word)
+		}
+		d := ledger[node]
+		d.Node = node
+		d.DirtyRanges = max(d.DirtyRanges, unstored) // it is unknown which of them are also stored
+		ledger[node] = d
+	}
+	return ledger
+}
+
+func countHint(d *coord.HintBacklog, hint *coord.Hint) {
+	d.Hints++
+	d.Bytes += hint.Size()
+	if d.Oldest.IsZero() || hint.Since.Before(d.Oldest) {
+		d.Oldest = hint.Since
+	}
+}

@@ -1,0 +1,185 @@
+package handoff
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+)
+
+// poll refreshes what nodes are owed, and starts replays to those that answer.
+func (h *Handoff) poll(ctx context.Context) {
+	bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
+	defer cancel()
+	err := h.refresh(bounded)
+	if err == nil {
+		err = h.expire(bounded)
+	}
+	if err != nil {
+		h.cluster.Report(ctx, "look for hints to replay", err)
+		return
+	}
+	v := h.cluster.View()
+	for _, d := range h.stored { // only this goroutine changes it
+		p := v.Peers[d.Node]
+		if d.Hints == 0 || p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Now())) {
+			continue
+		}
+		if _, busy := h.replaying.LoadOrStore(d.Node, struct{}{}); busy {
+			continue
+		}
+		h.replays.Go(func() {
+			defer h.replaying.Delete(d.Node)
+			h.cluster.Report(ctx, "replay hints to storage node "+d.Node, h.replay(ctx, d.Node))
+		})
+	}
+}
+
+// expire removes hints that are too old, for at most expireFor, so that
+// replays do not wait. It asks the store only if the ledger contains such
+// hints, because it runs every second.
+func (h *Handoff) expire(ctx context.Context) error {
+	before := h.cluster.Wall().Add(-h.options.HintLifetime)
+	// Only this goroutine changes the ledger.
+	if !slices.ContainsFunc(h.stored, func(d coord.HintBacklog) bool { return d.Hints > 0 && d.Oldest.Before(before) }) {
+		return nil
+	}
+	for began := time.Now(); time.Since(began) < expireFor; {
+		expired, err := h.store.ExpireHints(ctx, before, expireGroup)
+		if err != nil {
+			return err
+		}
+		if expired < expireGroup {
+			break
+		}
+	}
+	return h.refresh(ctx)
+}
+
+// replay sends a node's hints until none are left or one fails. The number of
+// concurrent calls grows while answers come quickly and halves when they slow
+// down, so that a recovered node is not overloaded.
+func (h *Handoff) replay(ctx context.Context, node string) error {
+	window := 1
+	var after *coord.Position
+	for {
+		bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
+		page, err := h.store.Hints(bounded, node, h.cluster.Writer().ID, h.cluster.Wall().Add(-orphanAge), after, replayPage, replayPageBytes)
+		cancel()
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for len(page) > 0 {
+			n := min(window, len(page))
+			started := h.cluster.Now()
+			settled, failure := h.deliver(ctx, page[:n])
+			took := time.Duration(h.cluster.Now() - started)
+			if len(settled) > 0 {
+				h.replayed.Add(uint64(len(settled)))
+				bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
+				err := h.store.DropHints(bounded, settled)
+				cancel()
+				if err != nil {
+					return err
+				}
+			}
+			if failure != nil {
+				return failure
+			}
+			if took > h.cluster.LatencyLimit(node) {
+				window = max(window/2, 1)
+			} else {
+				window = min(2*window, maxReplayWindow)
+			}
+			last := page[n-1]
+			after = &coord.Position{Token: last.Token, Keyspace: last.Keyspace, Key: last.Key}
+			page = page[n:]
+		}
+	}
+}
+
+// deliver sends hints to the current owners of their keys, all at the same
+// time. It returns those that can be dropped. If the range has moved, the new
+// owners receive the hint.
+func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []coord.Hint, failure error) {
+	v := h.cluster.View()
+	out := cluster.NewCallGroup()
+	deadline := time.Now().Add(replayTimeout)
+	owners := make([][]*coord.Call, len(hints))
+	for i := range hints {
+		hint := &hints[i]
+		id := coord.TenantOfKeyspace(hint.Keyspace)
+		tenant, err := h.cluster.CachedTenant(ctx, id, v.Topology.TenantsEpoch)
+		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && tenant.Keyspace != hint.Keyspace {
+			continue // its data was deleted with the tenant
+		}
+		if err == nil && !v.Serves(tenant) {
+			err = fmt.Errorf("%w: the ring is older than tenant %q", coord.ErrMetadataUnavailable, id)
+		}
+		if err != nil {
+			failure = err
+			owners[i] = []*coord.Call{{Err: err}}
+			continue
+		}
+		var where cluster.Placement
+		v.Place(&where, tenant.Keyspace, hint.Token, tenant.ReplicationFactor)
+		// While the key's replicas change, both replica sets receive the hint.
+		targets := where.Peers()
+		at := slices.IndexFunc(targets, func(p *cluster.Peer) bool { return p.Node.ID == hint.Node })
+		if at >= 0 && where.PendingCount == 0 {
+			targets = targets[at : at+1]
+		}
+		if len(targets) == 0 {
+			owners[i] = []*coord.Call{{Err: errNoOwner}}
+		}
+		for _, p := range targets {
+			intent := coord.IntentPropose
+			if hint.Committed {
+				intent = coord.IntentRepair
+			}
+			call := &coord.Call{
+				Kind: coord.CallApply, Intent: intent,
+				Keyspace: hint.Keyspace, Key: hint.Key, Token: hint.Token, Epoch: v.Topology.Epoch,
+				Version: hint.Version, Deadline: deadline,
+			}
+			heard := p.NodeClock()
+			call.Incarnation, call.NodeClock, call.Generation = heard.Incarnation, heard.Clock, p.Disk.Generation()
+			owners[i] = append(owners[i], call)
+			// This process may have been paused since it read the hint. By
+			// now, the tombstone that replaced its version may have been
+			// collected. If the pause comes after this check, the node refuses
+			// the call as too old.
+			if h.cluster.Wall().Sub(hint.Since) >= h.options.HintLifetime {
+				call.Err = errHintExpired
+				continue
+			}
+			out.Start(p.Replica, call)
+		}
+	}
+	out.Wait()
+	for i, calls := range owners {
+		kept := false
+		for _, call := range calls {
+			if outbid := (*coord.PreemptedError)(nil); errors.As(call.Err, &outbid) {
+				continue // a later change has decided the fate of the version
+			}
+			if call.Err != nil {
+				kept = true
+				failure = fmt.Errorf("hint for %s: %w", hints[i].Node, call.Err)
+			}
+		}
+		if !kept {
+			settled = append(settled, hints[i])
+		}
+	}
+	return settled, failure
+}
+
+var (
+	errNoOwner     = errors.New("no storage node owns the key")
+	errHintExpired = errors.New("the hint has expired")
+)

@@ -1,0 +1,46 @@
+package kv
+
+import (
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/handoff"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// Options configures an Executor. The fields mean the same as in engine.Options,
+// and have no defaults.
+type Options struct {
+	Idempotency  coord.Idempotency
+	DefaultLevel coord.Level
+	WriteTimeout time.Duration
+	ReadTimeout  time.Duration
+	AwaitRepair  bool
+	Events       coord.Events
+}
+
+// Executor runs operations on keys. It is safe for concurrent use.
+type Executor struct {
+	options Options
+	cluster *cluster.Cluster
+	handoff *handoff.Handoff
+
+	hedges *protocol.HedgeBudget
+	queue  Queue // of conditional operations
+	alarms alarms
+	rings  rings     // operations that wait for a newer ring
+	pool   sync.Pool // of operations
+}
+
+// New returns an Executor that passes the versions that replicas miss to hints.
+// Operations that meet a newer ring continue only while Run is running.
+func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
+	x := &Executor{
+		options: options, cluster: c, handoff: hints, hedges: protocol.NewHedgeBudget(protocol.MaxHedges),
+		rings: rings{wake: make(chan struct{}, 1)}, pool: sync.Pool{New: newOperation},
+	}
+	x.alarms.init(c.Now)
+	return x
+}

@@ -1,0 +1,57 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Explain describes where a key is stored, and in which order its replicas
+// would be asked now. It does not ask any of them.
+func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error) {
+	if err := x.cluster.Begin(); err != nil {
+		return coord.Explanation{}, err
+	}
+	defer x.cluster.End()
+	v, t, err := x.cluster.AwaitTenant(ctx, tenant, time.Time{})
+	if err != nil {
+		return coord.Explanation{}, err
+	}
+	if level == coord.LevelDefault {
+		level = x.options.DefaultLevel
+	}
+	peers := v.Natural(ring.KeyToken(tenant, key), t.ReplicationFactor)
+	places := make(map[*cluster.Peer]int, len(peers))
+	for i, p := range peers {
+		places[p] = i + 1
+	}
+	now := x.cluster.Now()
+	down := make([]error, len(peers))
+	cluster.Rank(peers, now, level, down)
+	ledger := x.handoff.Backlogs()
+	e := coord.Explanation{
+		Epoch: v.Topology.Epoch, Token: ring.KeyToken(tenant, key), ReplicationFactor: t.ReplicationFactor, Level: level,
+		HedgeAfter: cluster.HedgeAfter(peers, protocol.Needed(level, t.ReplicationFactor)),
+	}
+	best := cluster.BestMeans(peers)
+	up := 0
+	for i, p := range peers {
+		if down[i] == nil {
+			up++
+		}
+		e.Replicas = append(e.Replicas, coord.ExplainedReplica{
+			Node: *v.Topology.Node(p.Node.ID), Place: places[p], Standing: p.Standing(now, level, best, down[i]), Unavailable: down[i],
+			Latency: time.Duration(p.Mean.Load()), P95: time.Duration(p.P95.Load()),
+			Outstanding: int(p.Outstanding.Load()), Debt: ledger[p.Node.ID],
+		})
+	}
+	for _, l := range []coord.Level{coord.One, coord.Quorum, coord.All} {
+		need := protocol.Needed(l, t.ReplicationFactor)
+		e.Levels = append(e.Levels, coord.ExplainedLevel{Level: l, Need: need, Met: up >= need})
+	}
+	return e, nil
+}

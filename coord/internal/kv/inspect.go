@@ -1,0 +1,91 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Inspect reads a key from each of its replicas, in the ring's order. It
+// changes and repairs nothing. It waits for all replicas, up to the read
+// timeout.
+func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error) {
+	if err := x.cluster.Begin(); err != nil {
+		return nil, err
+	}
+	defer x.cluster.End()
+	v, t, err := x.cluster.AwaitTenant(ctx, tenant, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	token := ring.KeyToken(tenant, key)
+	peers := v.Natural(token, t.ReplicationFactor)
+	copies := make([]coord.Copy, len(peers))
+	calls := make([]inspected, len(peers))
+	answers := make(chan *inspected, len(peers)) // room for all, because Done must not block
+	deadline := time.Now().Add(x.options.ReadTimeout)
+	started := x.cluster.Now()
+	for i, p := range peers {
+		copies[i].Node = p.Node.ID
+		call := &calls[i]
+		call.at, call.answers = i, answers
+		call.Call = coord.Call{Kind: coord.CallRead, Keyspace: t.Keyspace, Key: key, Token: token, Epoch: v.Topology.Epoch, Deadline: deadline, Caller: call}
+		call.Generation = p.Disk.Generation()
+		p.Sending(x.cluster.Now())
+		p.Replica.Do(&call.Call)
+	}
+	// Calls use their memory until their deadline, so this waits for all of
+	// them even if ctx has ended.
+	for range peers {
+		call := <-answers
+		out := &copies[call.at]
+		out.Took = time.Duration(x.cluster.Now() - started)
+		peers[call.at].Responded(x.cluster.Now(), out.Took, false, call.Err)
+		if out.Err = call.Err; call.Err == nil {
+			out.Version = call.Held
+		}
+	}
+	if ctx.Err() != nil {
+		return nil, cluster.AbandonError(ctx)
+	}
+	relate(copies)
+	return copies, nil
+}
+
+// relate compares the copies with the greatest of them.
+func relate(copies []coord.Copy) {
+	var greatest *coord.Head
+	for i := range copies {
+		if h := &copies[i].Version.Head; copies[i].Err == nil && h.Exists() && (greatest == nil || h.Compare(greatest) > 0) {
+			greatest = h
+		}
+	}
+	if greatest == nil {
+		return
+	}
+	for i := range copies {
+		out := &copies[i]
+		if out.Err != nil {
+			continue
+		}
+		out.Greatest = out.Version.Compare(greatest) == 0
+		if out.Relation = out.Version.Clock.Compare(greatest.Clock); out.Relation == coord.After {
+			// Pruning may have removed an entry from the greater version's
+			// clock.
+			out.Relation = coord.Concurrent
+		}
+	}
+}
+
+// inspected is a call of Inspect.
+type inspected struct {
+	coord.Call
+	at      int // index of the replica
+	answers chan<- *inspected
+}
+
+// Done receives the finished call.
+func (i *inspected) Done(*coord.Call) { i.answers <- i }

@@ -1,0 +1,164 @@
+package kv
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// If a replica knows a newer ring, its operation stops asking. It waits until
+// this coordinator knows that ring too, and then continues with it, because a
+// phase counts the answers of one ring only.
+
+// outdate records that a replica knows a newer epoch. mu is held. It adds a
+// reference to the operation, which resume or abort removes.
+func (o *operation) outdate(epoch uint64) {
+	o.machine.Plan().Outdated = true
+	o.refs++
+	o.x.rings.await(o, epoch)
+}
+
+// resume continues an operation with the newer ring that it waited for, unless
+// it has ended. No lock is held. It removes the reference of outdate.
+func (o *operation) resume() {
+	x := o.x
+	o.mu.Lock()
+	if o.machine.Responded() {
+		o.refs--
+		o.dispatch()
+		return
+	}
+	if now := x.cluster.Now(); now >= o.deadline {
+		// After a pause of the process, the operation's timer may fire later
+		// than this. The clocks that nodes reported before the pause are then
+		// too old for a new call.
+		o.machine.Wake(now, &o.fx)
+		o.refs--
+		o.dispatch()
+		return
+	}
+	v, t, ok := x.cluster.ReadyTenant(o.id)
+	if !ok {
+		// The tenant may have another replication factor.
+		id, due := o.id, o.expires
+		o.mu.Unlock()
+		go func() {
+			_, _, err := x.cluster.AwaitTenant(context.Background(), id, due)
+			if err != nil {
+				o.abort(err)
+				return
+			}
+			o.resume()
+		}()
+		return
+	}
+	o.calls = nil // calls of the previous attempt still use them
+	o.attempt++
+	o.rf = t.ReplicationFactor
+	sub := o.machine.Plan()
+	sub.Outdated = false
+	o.place(v, sub)
+	o.machine.Restart(x.cluster.Now(), &o.fx)
+	o.refs--
+	o.dispatch()
+}
+
+// abort ends an operation that cannot continue with a newer ring.
+func (o *operation) abort(err error) {
+	o.mu.Lock()
+	if !o.machine.Responded() {
+		o.machine.Cancel(err, &o.fx)
+	}
+	o.refs--
+	o.dispatch()
+}
+
+// rings contains the operations that wait for a newer ring.
+type rings struct {
+	mu      sync.Mutex
+	waiting []ringWait
+	wake    chan struct{} // capacity 1
+}
+
+type ringWait struct {
+	o     *operation
+	epoch uint64
+}
+
+func (r *rings) await(o *operation, epoch uint64) {
+	r.mu.Lock()
+	r.waiting = append(r.waiting, ringWait{o, epoch})
+	r.mu.Unlock()
+	r.notify()
+}
+
+// notify makes Run look again.
+func (r *rings) notify() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// take removes and returns the operations that wait for at most epoch, or all.
+// Left is the highest epoch that the others wait for, or 0.
+func (r *rings) take(epoch uint64, all bool) (ready []*operation, left uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	kept := r.waiting[:0]
+	for _, w := range r.waiting {
+		if all || w.epoch <= epoch {
+			ready = append(ready, w.o)
+		} else {
+			kept = append(kept, w)
+			left = max(left, w.epoch)
+		}
+	}
+	clear(r.waiting[len(kept):])
+	r.waiting = kept
+	return ready, left
+}
+
+// ringRetryMin and ringRetryMax limit the pauses between attempts to get a
+// newer ring.
+const (
+	ringRetryMin = 5 * time.Millisecond
+	ringRetryMax = 500 * time.Millisecond
+)
+
+// Run gets newer rings for the operations that wait for one, until ctx
+// ends. Operations still end by their own deadlines.
+func (x *Executor) Run(ctx context.Context) {
+	pause := ringRetryMin
+	for {
+		v := x.cluster.View()
+		ready, wanted := x.rings.take(v.Topology.Epoch, false)
+		for _, o := range ready {
+			o.resume()
+		}
+		var retry <-chan time.Time
+		if wanted > 0 {
+			err := x.cluster.LearnRing(ctx, wanted)
+			if x.cluster.View().Topology.Epoch >= wanted {
+				pause = ringRetryMin
+				continue
+			}
+			x.cluster.Report(ctx, "get a newer ring", err)
+			retry = time.After(pause)
+			pause = min(2*pause, ringRetryMax)
+		}
+		select {
+		case <-ctx.Done():
+			ready, _ := x.rings.take(0, true)
+			for _, o := range ready {
+				o.abort(coord.ErrShuttingDown)
+			}
+			return
+		case <-x.rings.wake:
+		case <-v.Superseded():
+		case <-retry:
+		}
+	}
+}

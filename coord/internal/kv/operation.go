@@ -1,0 +1,380 @@
+package kv
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// operation runs one write, read or edit over real replicas and stores. It passes
+// each event to the state machine, one at a time under its lock, and then
+// carries out the machine's effects without the lock. It starts no goroutine
+// for calls on replicas: the goroutine that finishes a call continues the
+// operation.
+//
+// Operations are pooled. An operation returns to the pool when its caller has
+// left and all its calls and store steps have ended. Each of them has a
+// deadline.
+type operation struct {
+	x *Executor
+
+	mu      sync.Mutex
+	kind    operationKind
+	machine protocol.Machine // write, read or edit
+	write   protocol.Write
+	read    protocol.Read
+	update  *protocol.Update // nil before the first edit
+	fx      protocol.Effects // of the current event; protected by mu
+	refs    int              // references: the caller, and calls and store steps in flight
+	wakeAt  protocol.Instant // the time of its alarm, or later
+	alarm   alarm
+	timer   *time.Timer // if the alarms cannot wake it in time; may be nil
+
+	record   coord.IdempotentRequest
+	began    time.Time // by the wall clock
+	started  protocol.Instant
+	deadline protocol.Instant
+	expires  time.Time        // deadline as wall clock time, for calls
+	limit    protocol.Instant // the caller's own deadline; never if it is not before deadline
+	trace    *coord.Trace     // nil: not traced
+	waiter   coord.Waiter     // receives the answer; nil if the caller waits in run
+
+	peers      []*cluster.Peer // in the order of the subject's targets
+	peersBuf   [protocol.MaxTargets]*cluster.Peer
+	targetsBuf [protocol.MaxTargets]protocol.Target
+	clocks     [protocol.MaxTargets]cluster.NodeClock // by the peers, before the operation's version was decided on
+	calls      []outCall
+	used       int
+	attempt    uint32        // number of rings that the operation was tried with
+	rf         int           // of the tenant
+	transfers  bool          // it reads for a backup or a watch, so its write-backs are no read repairs
+	id         string        // of the tenant; calls contain its keyspace
+	responded  chan struct{} // capacity 1
+}
+
+type operationKind uint8
+
+const (
+	opNone operationKind = iota
+	opWrite
+	opRead
+	opUpdate
+)
+
+// outCall is a call, with the data needed to process its answer.
+type outCall struct {
+	coord.Call
+	o       *operation
+	peer    *cluster.Peer
+	sentAt  protocol.Instant
+	attempt uint32 // of the operation
+	phase   protocol.Phase
+	target  uint8
+	hedge   bool
+}
+
+func newOperation() any {
+	return &operation{responded: make(chan struct{}, 1)}
+}
+
+// acquire takes an operation from the pool. It has one reference, for its
+// caller. It is locked, because an alarm from its previous use may still fire.
+func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation {
+	o := x.pool.Get().(*operation)
+	o.mu.Lock()
+	o.x, o.kind, o.refs, o.wakeAt, o.limit = x, kind, 1, protocol.Never, protocol.Never
+	switch kind {
+	case opWrite:
+		o.machine = &o.write
+	case opRead:
+		o.machine = &o.read
+	case opUpdate:
+		if o.update == nil {
+			o.update = new(protocol.Update)
+		}
+		o.machine = o.update
+	}
+	o.started = x.cluster.Now()
+	o.began = x.cluster.WallAt(o.started)
+	o.deadline = o.started.Add(timeout)
+	o.expires = x.cluster.TimeOf(o.deadline)
+	return o
+}
+
+// place chooses the replicas from the view and ranks them.
+func (o *operation) place(v *cluster.View, sub *protocol.ReplicaPlan) {
+	var down [protocol.MaxTargets]error
+	var p cluster.Placement
+	v.Place(&p, sub.Keyspace, sub.Token, o.rf)
+	o.peers = append(o.peersBuf[:0], p.Peers()...)
+	cluster.Rank(o.peers, o.started, sub.Level, down[:])
+	sub.Epoch, sub.RF = v.Topology.Epoch, o.rf
+	sub.Sets = p.Sets(o.peers)
+	sub.Targets = o.targetsBuf[:len(o.peers)]
+	for i, peer := range o.peers {
+		sub.Targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i]}
+		o.clocks[i] = peer.NodeClock()
+	}
+	sub.HedgeAfter = cluster.HedgeAfter(o.peers, coord.Majority(o.rf))
+	if o.kind == opRead {
+		sub.HedgeAfter = cluster.HedgeAfter(o.peers, protocol.Needed(sub.Level, o.rf))
+	}
+	// A replica is asked once in each phase, and a read has three. More calls
+	// are only made after a wait for replicas.
+	if size := 3 * len(o.peers); cap(o.calls) < size {
+		o.calls = make([]outCall, size)
+	} else {
+		o.calls = o.calls[:size]
+	}
+	o.used = 0
+}
+
+// start starts the operation. It must be locked, and is unlocked afterwards.
+func (o *operation) start() {
+	o.machine.Start(o.started, &o.fx)
+	o.dispatch()
+}
+
+// run starts the operation, which must be locked. It waits for the answer, the
+// caller's deadline, or the end of ctx.
+func (o *operation) run(ctx context.Context) {
+	o.start()
+	select {
+	case <-o.responded:
+	case <-ctx.Done():
+	}
+}
+
+// Done continues the operation with a finished call.
+func (out *outCall) Done(call *coord.Call) {
+	o := out.o
+	now := o.x.cluster.Now()
+	took := time.Duration(now - out.sentAt)
+	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.hedge, call.Err)
+	if f := o.x.options.Events.ReplicaCall; f != nil {
+		f(out.peer.Node.ID, call.Kind, took, call.Err)
+	}
+	o.mu.Lock()
+	if o.trace != nil {
+		o.traceReply(out, now)
+	}
+	newer := protocol.NewerEpoch(call.Err)
+	switch {
+	case !o.machine.Plan().Counts(out.attempt, o.attempt):
+	case newer != 0 && !o.machine.Responded():
+		o.outdate(newer)
+	default:
+		if out.phase == protocol.PhasePrepare {
+			// The operation may have waited for longer than a message lives.
+			o.clocks[out.target] = out.peer.NodeClock()
+		}
+		o.machine.Reply(out.phase, int(out.target), protocol.ResponseTo(call), now, &o.fx)
+	}
+	o.refs--
+	o.dispatch()
+}
+
+// wake tells the state machine that time has passed. It does nothing if the
+// operation has ended or was reused.
+func (o *operation) wake() {
+	o.mu.Lock()
+	if o.refs == 0 || o.wakeAt == protocol.Never {
+		o.mu.Unlock()
+		return
+	}
+	o.wakeAt = protocol.Never
+	if sub := o.machine.Plan(); sub.Waiting() {
+		// The nodes' clocks are read before the time. If the process is paused
+		// in between, the nodes refuse what is sent afterwards as too old.
+		cluster.Revisit(o.peers, sub.Targets, o.clocks[:])
+	}
+	now := o.x.cluster.Now()
+	o.machine.Wake(now, &o.fx)
+	if now >= o.limit && !o.machine.Responded() {
+		o.expire()
+		return
+	}
+	o.dispatch()
+}
+
+// dispatch carries out the effects of the last event. mu is held before, and
+// released after. Calls may finish before Do returns, and then continue the
+// operation.
+func (o *operation) dispatch() {
+	fx := o.fx
+	o.fx.Reset()
+	var calls [2 * protocol.MaxTargets]*outCall
+	if fx.N > 0 {
+		now := o.x.cluster.Now()
+		for i, s := range fx.Sends[:fx.N] {
+			calls[i] = o.prepare(s, fx.Hold, now)
+		}
+	}
+	o.refs += fx.N
+	if fx.Store != protocol.NoStep {
+		o.refs++
+	}
+	if o.trace != nil {
+		o.traceEffects(&fx)
+	}
+	if fx.Missed != 0 {
+		o.noteMissed(&fx)
+	}
+	tell := false
+	if fx.Respond {
+		o.noteResponse()
+		if tell = o.waiter != nil || o.kind == opUpdate; !tell {
+			o.release()
+		}
+	}
+	o.setAlarm()
+	// The operation may be recycled once mu is released and no reference is
+	// left. The code below uses only what it has counted as references.
+	if o.refs == 0 {
+		o.recycle()
+		return
+	}
+	o.mu.Unlock()
+
+	if fx.Store != protocol.NoStep {
+		go o.store(fx.Store)
+	}
+	for _, call := range calls[:fx.N] {
+		call.peer.Replica.Do(&call.Call)
+	}
+	if tell {
+		o.callBack()
+	}
+}
+
+// release lets the caller in run continue.
+func (o *operation) release() {
+	select {
+	case o.responded <- struct{}{}:
+	default: // it was released before, by its deadline
+	}
+}
+
+// prepare fills in a call that is sent now.
+func (o *operation) prepare(s protocol.Send, hold time.Duration, now protocol.Instant) *outCall {
+	var out *outCall
+	if o.used < len(o.calls) {
+		out = &o.calls[o.used]
+		o.used++
+	} else {
+		out = new(outCall)
+	}
+	sub := o.machine.Plan()
+	out.Call = coord.Call{
+		Kind: s.Kind, Intent: s.Intent,
+		Keyspace: sub.Keyspace, Key: sub.Key, Token: sub.Token, Epoch: sub.Epoch,
+		Deadline: o.expires, Caller: out,
+	}
+	out.o, out.attempt, out.peer = o, o.attempt, o.peers[s.Target]
+	if s.Kind == coord.CallApply || s.Kind == coord.CallPrepare || s.Kind == coord.CallRelease {
+		heard := &o.clocks[s.Target]
+		out.Incarnation, out.NodeClock = heard.Incarnation, heard.Clock
+		out.Version, out.Hold = *o.machine.Outgoing(s.Phase), hold
+		if s.Phase == protocol.PhaseRepair && !o.transfers {
+			o.x.noteRepair(o.id, sub.Key, out.peer.Node.ID)
+		}
+	}
+	out.Generation = out.peer.Disk.Generation()
+	out.phase, out.target, out.hedge = s.Phase, s.Target, s.Hedge
+	out.sentAt = now
+	out.peer.Sending(out.sentAt)
+	if o.trace != nil {
+		out.Trace = o.trace.Context.Child()
+		o.traceCall(out)
+	}
+	if f := o.x.options.Events.Hedge; s.Hedge && f != nil {
+		f(out.peer.Node.ID)
+	}
+	return out
+}
+
+func (o *operation) setAlarm() {
+	at := o.machine.WakeAt()
+	if at != protocol.Never { // it has no answer yet
+		at = min(at, o.limit)
+	}
+	if at >= o.wakeAt {
+		return // the alarm is early enough; waking too early is harmless
+	}
+	o.wakeAt = at
+	if o.x.alarms.set(o, at) {
+		return
+	}
+	wait := time.Duration(at - o.x.cluster.Now())
+	if o.timer == nil {
+		o.timer = time.AfterFunc(wait, o.wake)
+	} else {
+		o.timer.Reset(wait)
+	}
+}
+
+// leave removes the caller's reference. mu is held before, and released after.
+func (o *operation) leave() {
+	o.refs--
+	o.dispatch()
+}
+
+// recycle returns the operation to the pool. mu is held before, and released
+// after. There are no references.
+func (o *operation) recycle() {
+	x := o.x
+	if o.timer != nil {
+		o.timer.Stop()
+	}
+	select {
+	case <-o.responded: // the caller left before the answer came
+	default:
+	}
+	// A pooled operation must not keep values, keys and errors alive.
+	clear(o.calls[:o.used])
+	clear(o.peersBuf[:])
+	clear(o.targetsBuf[:])
+	switch o.kind {
+	case opWrite:
+		o.write = protocol.Write{}
+	case opRead:
+		o.read = protocol.Read{}
+	case opUpdate:
+		*o.update = protocol.Update{}
+	}
+	trace := o.trace
+	o.kind, o.wakeAt, o.record, o.peers, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil, nil
+	o.attempt, o.id, o.transfers = 0, "", false
+	o.mu.Unlock()
+	x.pool.Put(o)
+	if trace != nil && trace.Ended != nil {
+		trace.Ended(trace)
+	}
+	x.cluster.End()
+}
+
+// takeWrite fills in a write from its request. The operation is locked.
+func (o *operation) takeWrite(req *coord.WriteRequest) {
+	o.traceFrom(req.Trace)
+	var print coord.Fingerprint
+	if req.IdempotencyKey != "" {
+		print = protocol.Fingerprint(*req)
+	}
+	o.write.Prepare(o.environment(), req, print, o.newAttempt(req.IdempotencyKey))
+}
+
+// takeRead fills in a read. The operation is locked.
+func (o *operation) takeRead(trace *coord.Trace, options protocol.ReadOptions) {
+	o.traceFrom(trace)
+	o.transfers = options.Transfer != nil
+	options.AwaitRepair = options.AwaitRepair || o.x.options.AwaitRepair
+	o.read.Prepare(o.environment(), o.began, options)
+}
+
+func (o *operation) environment() protocol.Environment {
+	return protocol.Environment{HLC: o.x.cluster.HLC, Hedges: o.x.hedges, Deadline: o.deadline}
+}

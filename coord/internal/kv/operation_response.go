@@ -1,0 +1,125 @@
+package kv
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// leaveWrite returns the result of a write and removes the caller's reference.
+// If there is no result yet, the write is abandoned. mu is held before, and
+// released after.
+func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
+	x, w := o.x, &o.write
+	result, err := w.Response()
+	phase := w.PhaseName()
+	if !o.machine.Responded() {
+		cause := cluster.AbandonError(ctx)
+		err = &coord.WriteError{Outcome: w.Abandon(cause, &o.fx), Err: cause}
+	}
+	o.leave()
+	x.noteFailure(phase, err)
+	return result, err
+}
+
+// leaveRead does the same for a read.
+func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
+	x, r := o.x, &o.read
+	result, err := r.Response()
+	if !o.machine.Responded() {
+		err = cluster.AbandonError(ctx)
+	}
+	o.leave()
+	x.noteFailure("read", err)
+	return result, err
+}
+
+// leaveUpdate passes the results of an edit to its turns, and starts the next edit of the
+// key. mu is held before, and released after.
+func (o *operation) leaveUpdate() {
+	x := o.x
+	turns, results, err := o.update.Response()
+	o.leave()
+	x.noteFailure("change", err)
+	for i, t := range turns {
+		if err != nil {
+			t.End(coord.UpdateResult{}, err)
+		} else {
+			t.End(results[i], nil)
+		}
+	}
+	x.nextBatch(turns[0])
+}
+
+// callBack passes the answer to the waiter. The waiter's reference keeps the
+// operation alive until then.
+func (o *operation) callBack() {
+	o.mu.Lock()
+	o.callBackLocked()
+}
+
+// callBackLocked does the same. mu is held before, and released after.
+func (o *operation) callBackLocked() {
+	waiter := o.waiter
+	o.waiter = nil
+	switch o.kind {
+	case opWrite:
+		waiter.Written(o.leaveWrite(context.Background()))
+	case opRead:
+		waiter.Found(o.leaveRead(context.Background()))
+	case opUpdate:
+		o.leaveUpdate()
+	}
+}
+
+// expire ends the wait of a caller whose deadline has passed. mu is held
+// before, and released after.
+func (o *operation) expire() {
+	o.limit = protocol.Never
+	if o.waiter != nil {
+		o.callBackLocked()
+		return
+	}
+	o.release()
+	o.dispatch()
+}
+
+func (o *operation) noteResponse() {
+	if f := o.x.options.Events.Wait; f != nil && o.machine.Plan().Waited() {
+		f()
+	}
+	_, clash := o.machine.Decided()
+	if f := o.x.options.Events.Conflict; f != nil && clash.Winner.Exists() {
+		f(o.id, o.machine.Plan().Key, clash.Winner, clash.Loser)
+	}
+}
+
+func (x *Executor) noteFailure(operation string, err error) {
+	if err == nil || x.options.Events.QuorumFailure == nil {
+		return
+	}
+	quorum := (*coord.QuorumError)(nil) // allocates, so only after a failure
+	if errors.As(err, &quorum) {
+		x.options.Events.QuorumFailure(operation, quorum)
+	}
+}
+
+func (x *Executor) noteRepair(tenant, key, node string) {
+	if f := x.options.Events.Repair; f != nil {
+		f(tenant, key, node)
+	}
+}
+
+// noteMissed creates hints for the replicas that missed a version.
+func (o *operation) noteMissed(fx *protocol.Effects) {
+	sub := o.machine.Plan()
+	for missed := fx.Missed; missed != 0; missed = missed.Without(missed.First()) {
+		o.x.handoff.Add(coord.Hint{
+			Node: sub.Targets[missed.First()].Node, Keyspace: sub.Keyspace, Key: sub.Key, Token: sub.Token,
+			Version: *fx.Version, Committed: fx.Committed, Since: o.began,
+		})
+	}
+}

@@ -1,0 +1,79 @@
+package kv
+
+import (
+	"fmt"
+	"sync"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// Queue makes conditional operations on the same key wait for each other, so that this
+// coordinator has one proposal in flight for each key. The next edit carries out all that
+// have waited.
+type Queue struct {
+	shards [queueShards]struct {
+		mu sync.Mutex
+		// keys has an entry for each key with an edit in progress.
+		keys map[queueKey][]*protocol.UpdateRequest
+	}
+}
+
+type queueKey struct{ tenant, key string }
+
+func (k *queueKey) shard() int {
+	sum := uint32(2166136261)
+	for i := range k.key {
+		sum = (sum ^ uint32(k.key[i])) * 16777619
+	}
+	return int(sum % queueShards)
+}
+
+// Join adds a turn. It reports whether the caller must start an edit with it.
+func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
+	k := queueKey{t.Request.Tenant, t.Request.Key}
+	s := &q.shards[k.shard()]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	waiting, busy := s.keys[k]
+	switch {
+	case !busy:
+		if s.keys == nil {
+			s.keys = map[queueKey][]*protocol.UpdateRequest{}
+		}
+		s.keys[k] = nil
+		return true, nil
+	case len(waiting) >= maxWaiting:
+		return false, fmt.Errorf("%w: %d conditional operations wait for the key", coord.ErrOverloaded, len(waiting))
+	}
+	s.keys[k] = append(waiting, t)
+	return false, nil
+}
+
+// Next returns the turns for the next edit of a key, after one has ended. If there are
+// none, the key is free again.
+func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
+	k := queueKey{tenant, key}
+	s := &q.shards[k.shard()]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	waiting := s.keys[k]
+	if len(waiting) == 0 {
+		delete(s.keys, k)
+		return nil
+	}
+	n := 1
+	for n < min(len(waiting), maxBatch) && !waiting[0].Alone() && !waiting[n].Alone() {
+		n++
+	}
+	s.keys[k] = waiting[n:]
+	return waiting[:n:n]
+}
+
+const (
+	// maxBatch is how many conditional operations an edit carries out at once.
+	maxBatch = 64
+	// maxWaiting limits those that wait for one key.
+	maxWaiting  = 1024
+	queueShards = 64
+)

@@ -1,0 +1,59 @@
+package kv
+
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// traceFrom starts to record the operation in a trace, which may be nil. The
+// replicas must already be chosen.
+func (o *operation) traceFrom(t *coord.Trace) {
+	o.trace = t
+	if t == nil {
+		return
+	}
+	t.Begin(o.began)
+	for _, target := range o.machine.Plan().Targets {
+		if target.Down != nil {
+			t.Record(coord.TraceStep{Kind: coord.TraceSkip, Node: target.Node, Err: target.Down})
+		}
+	}
+}
+
+func (o *operation) traceCall(out *outCall) {
+	o.trace.Record(coord.TraceStep{At: time.Duration(out.sentAt - o.started), Kind: coord.TraceSend, Node: out.peer.Node.ID, What: out.phase.String(), Hedge: out.hedge, Span: out.Trace.Span})
+}
+
+func (o *operation) traceReply(out *outCall, now protocol.Instant) {
+	s := coord.TraceStep{At: time.Duration(now - o.started), Kind: coord.TraceReply, Node: out.peer.Node.ID, What: out.phase.String(),
+		Took: time.Duration(now - out.sentAt), Err: out.Err, Span: out.Trace.Span}
+	if out.Err == nil {
+		s.Held = out.Held.Head
+	}
+	o.trace.Record(s)
+}
+
+// traceEffects records what an event made the operation do besides calls.
+func (o *operation) traceEffects(fx *protocol.Effects) {
+	at := time.Duration(o.x.cluster.Now() - o.started)
+	if fx.Store != protocol.NoStep {
+		o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceRecord, What: fx.Store.String()})
+	}
+	for i := range o.peers {
+		if fx.Missed.Has(i) {
+			o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceHint, Node: o.peers[i].Node.ID})
+		}
+	}
+	if !fx.Respond {
+		return
+	}
+	o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceAnswer})
+	version, _ := o.machine.Decided()
+	o.trace.Settle(version)
+}
+
+func (o *operation) traceStored(step protocol.StoreStep, err error) {
+	o.trace.Record(coord.TraceStep{At: time.Duration(o.x.cluster.Now() - o.started), Kind: coord.TraceRecorded, What: step.String(), Err: err})
+}

@@ -1,0 +1,201 @@
+package protocol
+
+import (
+	"hash/maphash"
+	"math/bits"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// HLC issues the versions of one coordinator. Their timestamps come from a
+// hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014),
+// which needs no separate logical part because nanoseconds leave enough room.
+// The issuer also remembers the greatest counter of each recently written key.
+//
+// A timestamp is the wall clock, or one more than every timestamp seen or
+// issued, whichever is later. There is one exception, which keeps a broken
+// clock elsewhere from spreading. If a key's version is further ahead of the
+// wall clock than maxOffset, only the next timestamp of that key is raised
+// above it.
+type HLC struct {
+	writer    coord.Writer
+	wall      func() time.Time
+	maxOffset time.Duration
+	last      atomic.Int64 // greatest timestamp issued by the process clock
+	// Stuck receives a token when this incarnation has issued a timestamp that is
+	// further ahead of the wall clock than replicas accept. Capacity 1.
+	Stuck  chan struct{}
+	seed   maphash.Seed
+	shards [hlcShards]hlcShard
+}
+
+func NewHLC(writer coord.Writer, wall func() time.Time, maxOffset time.Duration) *HLC {
+	return &HLC{writer: writer, wall: wall, maxOffset: maxOffset, Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed()}
+}
+
+// A shard remembers at least the last issuerShardKeys written keys, by token.
+// If two keys have the same token, it remembers the one written last. A
+// forgotten key may get the same counter twice. This is harmless, because
+// timestamp and writer identify a version. Forgotten keys leave their greatest
+// timestamp behind (forgotten). It is needed for timestamps that are far
+// ahead, because those do not come from the process clock.
+const (
+	hlcShards    = 64
+	hlcShardKeys = 256
+)
+
+type hlcShard struct {
+	mu        sync.Mutex
+	recent    map[ring.Token]issued
+	older     map[ring.Token]issued
+	forgotten int64 // greatest timestamp issued for any forgotten key
+	_         [64]byte
+}
+
+// issued is what the issuer remembers about a key. It contains no pointers, so
+// it does not keep the memory of requests alive.
+type issued struct {
+	name    uint64 // hash of tenant and key, to distinguish keys with the same token
+	counter int64  // greatest one issued for the key
+	last    int64  // greatest timestamp issued for the key
+}
+
+// issue returns the head of a new version of a key. Seen is the greatest
+// timestamp of the versions that it replaces, and clock is the join of their
+// clocks. The intent is IntentWrite, so that replicas check this process's clock,
+// or IntentPropose if the timestamp is far ahead only because a replica's was.
+func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool) (coord.Head, coord.Intent) {
+	shard := &s.shards[token%hlcShards]
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+	mine := shard.find(token, s.name(tenant, key))
+
+	var timestamp int64
+	intent := coord.IntentWrite
+	wall := s.wall().UnixNano()
+	floor := max(seen, mine.last)
+	switch mutant.Planted {
+	case mutant.WallClock:
+		floor = 0
+	case mutant.SharedTimestamp:
+		floor = seen
+	}
+	if floor-wall > int64(s.maxOffset) && mutant.Planted != mutant.ProcessClock {
+		if mine.last-wall <= int64(s.maxOffset) { // the key may have been forgotten
+			floor = max(floor, shard.forgotten)
+		}
+		timestamp = floor + 1
+		if s.last.Load()-wall <= int64(s.maxOffset) {
+			intent = coord.IntentPropose
+		} else if timestamp-seen > int64(time.Second) {
+			// Replicas accept only a version just above theirs. What this
+			// process has issued beyond that was refused.
+			s.signal()
+		}
+	} else {
+		timestamp = s.tick(wall, floor)
+	}
+	mine.last = timestamp
+	mine.counter = max(mine.counter, clock.Counter(s.writer.ID)) + 1
+	shard.recent[token] = mine
+	return coord.Head{
+		Timestamp: timestamp,
+		Writer:    s.writer,
+		Clock:     clock.With(s.writer.ID, mine.counter, timestamp),
+		Tombstone: tombstone,
+	}, intent
+}
+
+// tick advances the process clock to the wall clock, or just above floor and
+// everything it has issued.
+func (s *HLC) tick(wall, floor int64) int64 {
+	for {
+		last := s.last.Load()
+		next := max(wall, last+1, floor+1)
+		if mutant.Planted == mutant.SharedTimestamp {
+			next = max(wall, floor+1)
+		}
+		if s.last.CompareAndSwap(last, next) {
+			if last-wall > int64(s.maxOffset) {
+				s.signal()
+			}
+			return next
+		}
+	}
+}
+
+// signal reports that replicas refuse what this incarnation issues.
+func (s *HLC) signal() {
+	select {
+	case s.Stuck <- struct{}{}:
+	default:
+	}
+}
+
+// Reincarnate continues with another incarnation, like a restarted process: it
+// forgets all keys, and its clock is the wall clock.
+func (s *HLC) Reincarnate(w coord.Writer) {
+	for i := range s.shards {
+		s.shards[i].mu.Lock()
+	}
+	s.writer = w
+	s.last.Store(0)
+	select {
+	case <-s.Stuck: // by the previous incarnation
+	default:
+	}
+	for i := range s.shards {
+		s.shards[i].recent, s.shards[i].older, s.shards[i].forgotten = nil, nil, 0
+	}
+	for i := range s.shards {
+		s.shards[i].mu.Unlock()
+	}
+}
+
+// name returns a hash of a key's full name. If two keys have the same hash and
+// the same token, their counters and timestamps are only greater than
+// necessary.
+func (s *HLC) name(tenant, key string) uint64 {
+	return maphash.String(s.seed, key) ^ bits.RotateLeft64(maphash.String(s.seed, tenant), 1)
+}
+
+// find returns what is remembered about a key. The caller updates it and
+// stores it in recent. mu is held.
+func (s *hlcShard) find(token ring.Token, name uint64) issued {
+	e, ok := s.recent[token]
+	if !ok {
+		if len(s.recent) >= hlcShardKeys {
+			s.age()
+		}
+		if s.recent == nil {
+			s.recent = make(map[ring.Token]issued)
+		}
+		if e, ok = s.older[token]; !ok {
+			return issued{name: name}
+		}
+	}
+	if e.name != name {
+		s.forgotten = max(s.forgotten, e.last)
+		return issued{name: name}
+	}
+	return e
+}
+
+// age forgets the keys that were not written since the previous call.
+func (s *hlcShard) age() {
+	for token, e := range s.older {
+		if _, ok := s.recent[token]; !ok {
+			s.forgotten = max(s.forgotten, e.last)
+		}
+	}
+	s.older, s.recent = s.recent, s.older
+	clear(s.recent)
+}
+
+// Latest returns the highest timestamp that the process clock has issued.
+func (s *HLC) Latest() int64 { return s.last.Load() }

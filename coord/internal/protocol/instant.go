@@ -1,0 +1,12 @@
+package protocol
+
+import "time"
+
+// Instant is a time on the engine's monotonic clock, in nanoseconds since its
+// start.
+type Instant int64
+
+func (t Instant) Add(d time.Duration) Instant { return t + Instant(d) }
+
+// Never is later than every instant.
+const Never = Instant(1<<63 - 1)

@@ -1,0 +1,90 @@
+package protocol
+
+import (
+	"errors"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Machine is the state machine of an operation. It does no I/O. Its methods take events
+// and return effects.
+type Machine interface {
+	Plan() *ReplicaPlan
+	Start(now Instant, fx *Effects)
+	// Restart continues with the replicas of a newer ring, which are already in the
+	// subject.
+	Restart(now Instant, fx *Effects)
+	// Reply processes the answer of target i to a call of a phase.
+	Reply(p Phase, i int, a Response, now Instant, fx *Effects)
+	// WakeAt returns when wake must be called next.
+	WakeAt() Instant
+	Wake(now Instant, fx *Effects)
+	// Responded reports whether the result is known. Calls may still be in flight.
+	Responded() bool
+	// Cancel ends the operation with an error, because nobody can continue it.
+	Cancel(err error, fx *Effects)
+	// Outgoing returns the version that a call of a phase carries.
+	Outgoing(p Phase) *coord.Version
+	// Decided returns the version that the operation has written or found, and a
+	// pair of concurrent versions that it has seen. Either may be zero.
+	Decided() (coord.Head, conflict)
+	// Snapshot shows the state to a checker.
+	Snapshot() Snapshot
+}
+
+// Recorder is a machine that may use an idempotency record.
+type Recorder interface {
+	// RecordArguments returns the arguments of a step. They do not change during it.
+	RecordArguments() recordArguments
+	// Recorded processes the result of a step to reserve, mint or retract a record.
+	Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects)
+}
+
+// recordArguments are the arguments of steps on an idempotency record.
+type recordArguments struct {
+	Fingerprint coord.Fingerprint
+	Attempt     coord.AttemptID
+	Version     coord.Head
+	Response    []byte
+	Level       coord.Level
+}
+
+// Response is a replica's response to a call.
+type Response struct {
+	Held         *coord.Version
+	Valued       bool          // see coord.Call.Valued
+	Age          time.Duration // see coord.Call.Age
+	LowWaterMark int64         // see coord.Call.Floor
+	Err          error
+	Sent         coord.Ballot // of the version in the call
+}
+
+// ResponseTo returns the response in a finished call. It refers to the call.
+func ResponseTo(call *coord.Call) Response {
+	return Response{&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Err, call.Version.Ballot()}
+}
+
+// NewerEpoch returns the epoch of a replica that refused a call because its
+// epoch was lower. It returns 0 for every other error and for nil.
+func NewerEpoch(err error) uint64 {
+	if err == nil {
+		return 0 // avoids an allocation
+	}
+	stale := (*coord.StaleRingError)(nil)
+	if !errors.As(err, &stale) {
+		return 0
+	}
+	return stale.Epoch
+}
+
+// Environment is what a state machine gets from its coordinator.
+type Environment struct {
+	HLC      *HLC
+	Hedges   *HedgeBudget
+	Deadline Instant // when the operation fails
+}
+
+// RecordLease is how long a reservation blocks other attempts if its owner has
+// died. A slower owner must reserve again.
+const RecordLease = 2 * time.Second

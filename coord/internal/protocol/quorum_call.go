@@ -1,0 +1,161 @@
+package protocol
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// quorumCall asks replicas in order of preference until enough have answered. It
+// first asks as many as are needed, then one more for each that fails, and one
+// more when an answer is late.
+type quorumCall struct {
+	tally   tally
+	asked   Set
+	absent  Set // failed without having been reached, so they may be asked again
+	errs    [MaxTargets]error
+	expired bool // the deadline has passed; replicas without an answer count as failed
+}
+
+// open starts an inquiry among the targets. Replicas that are known to be
+// unavailable count as failed.
+func (q *quorumCall) open(targets []Target, need groups) {
+	*q = quorumCall{tally: tally{groups: need}}
+	for i := range targets {
+		if targets[i].Down != nil {
+			q.fail(i, targets[i].Down)
+			q.absent = q.absent.With(i)
+		}
+	}
+}
+
+func (q *quorumCall) fail(i int, err error) {
+	q.errs[i] = err
+	q.tally.fail(i)
+	if errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable) {
+		q.absent = q.absent.With(i)
+	}
+}
+
+// recoverable reports whether the inquiry could succeed if absent replicas returned.
+func (q *quorumCall) recoverable() bool {
+	t := q.tally
+	t.no &^= q.absent
+	return t.verdict() != lost
+}
+
+// readmit returns the absent replicas that can be reached again. From then on
+// they count as replicas that were never asked.
+func (q *quorumCall) readmit(targets []Target) Set {
+	var back Set
+	for i := range targets {
+		if q.absent.Has(i) && targets[i].Down == nil {
+			back = back.With(i)
+			q.errs[i] = nil
+		}
+	}
+	q.absent &^= back
+	q.asked &^= back
+	q.tally.no &^= back
+	return back
+}
+
+// preempted reports whether a replica has refused a ballot, and whether one only waits for the
+// proposal of another operation. Enough replicas accept the next ballot if it is above a
+// timestamp. A single replica may want more, because its clock was wrong.
+func (q *quorumCall) preempted() (outbid, busy bool, above int64) {
+	var wanted [MaxTargets]int64
+	for i := range q.errs {
+		if refusal := (*coord.PreemptedError)(nil); q.errs[i] != nil && errors.As(q.errs[i], &refusal) {
+			outbid, busy, wanted[i] = true, busy || refusal.Busy, refusal.Above
+		}
+	}
+	for _, g := range q.tally.groups {
+		var of []int64
+		for i, timestamp := range wanted {
+			if g.voters.Has(i) && timestamp != 0 {
+				of = append(of, timestamp)
+			}
+		}
+		slices.Sort(of)
+		if missing := g.need - (q.tally.yes & g.voters).size(); missing > 0 && len(of) > 0 {
+			above = max(above, of[min(missing, len(of))-1])
+		}
+	}
+	return outbid, busy, above
+}
+
+// unasked returns the voters that were not asked and have neither agreed nor
+// failed.
+func (q *quorumCall) unasked() Set { return q.tally.voters() &^ q.asked &^ q.tally.yes &^ q.tally.no }
+
+// outstanding returns the replicas that were asked and have neither agreed nor
+// failed.
+func (q *quorumCall) outstanding() Set { return q.asked &^ q.tally.yes &^ q.tally.no }
+
+// next chooses the next replica that must be asked, and marks it as asked. It
+// belongs to a group that would fall short even if all asked replicas agreed.
+func (q *quorumCall) next() (int, bool) {
+	var short Set
+	for _, g := range q.tally.groups {
+		if (g.voters & (q.asked | q.tally.yes) &^ q.tally.no).size() < g.need {
+			short |= g.voters
+		}
+	}
+	return q.ask(short)
+}
+
+// spare chooses one more replica and marks it as asked.
+func (q *quorumCall) spare() (int, bool) { return q.ask(q.tally.voters()) }
+
+func (q *quorumCall) ask(of Set) (int, bool) {
+	left := q.unasked() & of
+	if left == 0 {
+		return 0, false
+	}
+	i := left.First()
+	q.asked = q.asked.With(i)
+	return i, true
+}
+
+var errNoResponse = errors.New("no response in time")
+
+// shortfall returns the error of an inquiry that did not succeed. It describes
+// a group that falls short.
+func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
+	at := -1
+	for i := range q.tally.groups { // preferably one that can no longer succeed
+		g := &q.tally.groups[i]
+		switch short := (q.tally.yes & g.voters).size() < g.need; {
+		case short && (g.voters&^q.tally.no).size() < g.need:
+			at = i
+		case short && at < 0:
+			at = i
+		}
+	}
+	at = max(at, 0)
+	g := &q.tally.groups[at]
+	e := &coord.QuorumError{Phase: what, Level: s.Level, Need: g.need, Have: (q.tally.yes & g.voters).size()}
+	if reachable := (g.voters &^ q.tally.no).size(); q.asked&g.voters == 0 && reachable < g.need {
+		e.Have, e.Unasked = reachable, true
+	}
+	if s.joint() {
+		e.Side = [...]string{"before", "after"}[at]
+	}
+	if members := g.voters.size(); members < g.need {
+		e.Replicas = append(e.Replicas, coord.ReplicaError{Node: "ring",
+			Err: fmt.Errorf("only %d of %d replicas exist", members, s.RF)})
+	}
+	for i := range s.Targets {
+		switch {
+		case !g.voters.Has(i):
+		case q.errs[i] != nil:
+			e.Replicas = append(e.Replicas, coord.ReplicaError{Node: s.Targets[i].Node, Err: q.errs[i]})
+		case q.expired && !q.tally.yes.Has(i) && q.asked.Has(i):
+			e.Replicas = append(e.Replicas, coord.ReplicaError{Node: s.Targets[i].Node, Err: errNoResponse})
+		}
+	}
+	return e
+}

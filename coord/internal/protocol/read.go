@@ -1,0 +1,484 @@
+package protocol
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// Read is the state machine of a read. Like write, it does no I/O.
+//
+//	asking -> [fetching ->] [writing back ->] [contending ->] answered [-> repairing]
+//	   ^------------ outbid ------'
+//
+// It asks the preferred replica for the whole version, and as many others as
+// the level needs for its head. If they agree, that is the answer. If they do
+// not, the greatest version must be on a majority before the read returns it.
+// Otherwise a later read might miss the version that this read has returned.
+type Read struct {
+	ReplicaPlan
+	hlc      *HLC
+	mode     ReadMode
+	wall     time.Time // when it began, by the wall clock; values that have expired by then are absent
+	stage    readStage
+	began    Instant // the latest attempt
+	deadline Instant
+	hedgeAt  Instant
+	hedges   *HedgeBudget
+	overdue  bool // the hedge budget was exhausted; the next hedge needs none
+	// awaitRepair makes the read wait until all stale replicas that it found
+	// are repaired, instead of a majority.
+	awaitRepair bool
+	// transfer is set if the read exports or restores a version for a backup.
+	transfer *Transfer
+	hurried  bool // stop waiting for more heads than the level needs, when restoring a version
+
+	asks   quorumCall
+	heads  [MaxTargets]coord.Head // what each replica holds at least
+	valued Set                    // asked for the value, and not failed yet
+	best   coord.Version          // the greatest version found; its value only if value is set
+	value  bool                   // the value of best is known, or best is absent or a tombstone
+
+	fetches   quorumCall // who was asked for the value of best
+	repairs   quorumCall // who was sent best
+	conflict  conflict
+	pending   int          // calls in flight, except those of contest
+	rereads   int          // how often it began again because an edit had outbid the write-back
+	preempted coord.Ballot // of the version that it had found before that
+	proposer  *proposer    // if beginning again did not help
+
+	result coord.ReadResult
+	err    error
+}
+
+type readStage uint8
+
+const (
+	readAsking readStage = iota
+	readFetching
+	readWritingBack
+	readContending // as a part of a conditional operation
+	readResponded
+)
+
+// ReadOptions says what a read does besides returning a value. The zero value
+// is a client's read.
+type ReadOptions struct {
+	Mode ReadMode
+	// AwaitRepair delays the response until all stale replicas that the read has
+	// found are repaired, instead of a majority.
+	AwaitRepair bool
+	Transfer    *Transfer // may be nil
+}
+
+// Prepare sets up a zero read whose subject is filled in. Values that have
+// expired at wall are absent.
+func (r *Read) Prepare(env Environment, wall time.Time, options ReadOptions) {
+	r.hlc, r.hedges, r.deadline, r.wall = env.HLC, env.Hedges, env.Deadline, wall
+	r.mode, r.awaitRepair, r.transfer = options.Mode, options.AwaitRepair, options.Transfer
+}
+
+// Response returns the result of a read that has responded.
+func (r *Read) Response() (coord.ReadResult, error) { return r.result, r.err }
+
+// Decided implements machine.
+func (r *Read) Decided() (coord.Head, conflict) { return r.best.Head, r.conflict }
+
+func (r *Read) Start(now Instant, fx *Effects) {
+	level := r.Level
+	if mutant.Planted == mutant.ReadAtOne && level == coord.Quorum {
+		level = coord.One
+	}
+	r.asks.open(r.Targets, r.at(level))
+	r.fetches.open(r.Targets, groups{{voters: FirstN(len(r.Targets)), need: 1}})
+	r.repairs.open(r.Targets, r.at(coord.Quorum))
+	if mutant.Planted == mutant.ReadOldSide {
+		r.asks.tally.groups[1] = group{}
+	}
+	if mutant.Planted == mutant.WriteBackOldSide {
+		r.repairs.tally.groups[1] = group{}
+	}
+	if r.mode == ModeCopy {
+		old, next := &r.Sets[0], &r.Sets[1]
+		r.asks.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
+		if mutant.Planted == mutant.CopyFromOne {
+			r.asks.open(r.Targets, groups{{old.members, 1}})
+		}
+		// The old replicas have a vote, because they may have promised a greater ballot.
+		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
+	}
+	r.began, r.hedgeAt = now, now.Add(r.HedgeAfter)
+	r.value = true // the absent version has no value
+	if r.restores() {
+		// The restored version is treated like one that a replica returned.
+		r.best = *r.transfer.Restored
+	}
+	r.ask(now, fx)
+}
+
+// Restart starts again with the replicas in the subject, which may be those of a
+// newer ring. No answer to an earlier call may follow.
+func (r *Read) Restart(now Instant, fx *Effects) {
+	switch r.stage {
+	case readResponded:
+		return
+	case readContending:
+		r.proposer.restart(now, fx)
+		r.conclude(fx)
+		return
+	}
+	*r = Read{ReplicaPlan: r.ReplicaPlan, hlc: r.hlc, mode: r.mode, wall: r.wall, deadline: r.deadline, hedges: r.hedges,
+		awaitRepair: r.awaitRepair, transfer: r.transfer, rereads: r.rereads, preempted: r.preempted}
+	r.Start(now, fx)
+}
+
+func (r *Read) call(kind coord.CallKind, intent coord.Intent, p Phase, target int, fx *Effects) {
+	r.pending++
+	fx.call(kind, intent, p, target)
+}
+
+// poll continues after a wait for replicas, which may be back.
+func (r *Read) poll(now Instant, fx *Effects) {
+	r.asks.readmit(r.Targets)
+	r.fetches.readmit(r.Targets)
+	r.repairs.readmit(r.Targets)
+	r.hedgeAt = now.Add(r.HedgeAfter)
+	switch r.stage {
+	case readAsking:
+		r.ask(now, fx)
+	case readFetching:
+		r.fetch(now, fx)
+	case readWritingBack:
+		r.writeBack(now, fx)
+	}
+}
+
+func (r *Read) ask(now Instant, fx *Effects) {
+	if r.asks.tally.verdict() == lost {
+		if !r.awaitsReplicas(&r.asks, now) {
+			r.fail(r.asks.shortfall("read", &r.ReplicaPlan), fx)
+		}
+		return
+	}
+	for {
+		i, ok := r.asks.next()
+		if !ok && r.mode != ModeRead {
+			i, ok = r.asks.spare()
+		}
+		if !ok {
+			return
+		}
+		if r.valued == 0 && !r.restores() {
+			r.valued = r.valued.With(i)
+			r.call(coord.CallRead, 0, phaseRead, i, fx)
+		} else {
+			r.call(coord.CallHead, 0, phaseRead, i, fx)
+		}
+	}
+}
+
+func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
+	if p >= PhasePrepare {
+		r.proposer.reply(p, i, a, now, fx)
+		r.conclude(fx)
+		if r.proposer.stage == proposerEnded { // what it has replaced may have left hints for an older version
+			r.proposer.hint(fx)
+		}
+		return
+	}
+	r.pending--
+	held, err := a.Held, a.Err
+	if err == nil && held.Compare(&r.heads[i]) > 0 {
+		r.heads[i] = held.Head
+	}
+	switch p {
+	case phaseRead:
+		r.readReply(i, held, err, now, fx)
+	case phaseFetch:
+		r.fetchReply(i, held, err, now, fx)
+	case PhaseRepair:
+		r.repairReply(i, err, now, fx)
+	}
+}
+
+func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
+	if err != nil {
+		r.asks.fail(i, err)
+		r.valued = r.valued.Without(i)
+		if r.stage == readAsking {
+			r.ask(now, fx)
+			r.settleOnce(now, fx)
+		}
+		r.checkBackground(fx)
+		return
+	}
+	r.asks.tally.ack(i)
+	switch r.stage {
+	case readAsking:
+		r.meet(i, held)
+		r.settleOnce(now, fx)
+	case readFetching:
+		// The answer may still contain the value, even if a hedge or a fetch
+		// was faster.
+		if r.valued.Has(i) && held.Compare(&r.best.Head) >= 0 {
+			r.meet(i, held)
+			r.settle(now, fx)
+		}
+	case readWritingBack:
+		if r.restores() { // include replicas whose answer was not awaited
+			r.repairStale(fx)
+		}
+	case readResponded:
+		r.meet(i, held)
+		r.checkBackground(fx)
+	}
+}
+
+// meet records a version that replica i holds. Its value is known if the
+// replica was asked for it.
+func (r *Read) meet(i int, held *coord.Version) {
+	r.conflict.note(&r.best.Head, &held.Head)
+	full := r.valued.Has(i) || held.Tombstone
+	if mutant.Planted == mutant.FirstAnswer && r.best.Exists() {
+		return
+	}
+	switch order := held.Compare(&r.best.Head); {
+	case order > 0:
+		r.best, r.value = *held, full
+	case order == 0 && full && !r.value:
+		r.best.Value, r.value = held.Value, true
+	}
+}
+
+// holders returns the replicas that are known to hold best or a greater
+// version.
+func (r *Read) holders() Set {
+	var s Set
+	for i := range r.Targets {
+		if r.heads[i].Exists() && r.heads[i].Compare(&r.best.Head) >= 0 {
+			s = s.With(i)
+		}
+	}
+	return s
+}
+
+// stale returns the replicas that answered with less than best.
+func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
+
+// settleOnce settles a read as soon as its level is met. A read with an errand
+// waits for all replicas first.
+func (r *Read) settleOnce(now Instant, fx *Effects) {
+	waits := r.mode != ModeRead && r.asks.outstanding() != 0 && !r.hurried
+	if r.stage != readAsking || r.asks.tally.verdict() != won || waits {
+		return
+	}
+	r.settle(now, fx)
+}
+
+// settle takes the next step of a read whose level is met.
+func (r *Read) settle(now Instant, fx *Effects) {
+	if !r.best.Exists() {
+		r.respond(fx)
+		if r.Level == coord.One {
+			r.askRest(fx)
+		}
+		return
+	}
+	if r.supersedes(&r.best.Head) {
+		// Only its ballot is greater, for example because it was restored, too.
+		r.compete(0, now, fx)
+		return
+	}
+	if r.restores() && r.stale() == 0 {
+		// Enough replicas hold it or a greater version, whatever its value is.
+		r.respond(fx)
+		return
+	}
+	if !r.value {
+		r.stage = readFetching
+		r.fetch(now, fx)
+		return
+	}
+	if r.Level == coord.One {
+		r.respond(fx)
+		r.askRest(fx)
+		return
+	}
+	if mutant.Planted == mutant.AnswerBeforeWriteBack || mutant.Planted == mutant.NoWriteBack {
+		r.respond(fx)
+		if mutant.Planted == mutant.AnswerBeforeWriteBack {
+			r.checkBackground(fx)
+		}
+		return
+	}
+	if r.stale() == 0 {
+		// All replicas that answered hold it, and they are a majority.
+		r.respond(fx)
+		return
+	}
+	r.stage = readWritingBack
+	r.repairs.tally.yes = r.holders()
+	r.writeBack(now, fx)
+}
+
+// fetch asks one holder of best for its value.
+func (r *Read) fetch(now Instant, fx *Effects) {
+	candidates := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no
+	if candidates == 0 {
+		outstanding := r.fetches.asked&^r.fetches.tally.no != 0
+		if !outstanding && !(r.holders()&r.fetches.absent != 0 && r.retry.lasts(now)) {
+			r.fail(r.fetches.shortfall("read", &r.ReplicaPlan), fx)
+		}
+		return
+	}
+	i := candidates.First()
+	r.fetches.asked = r.fetches.asked.With(i)
+	r.valued = r.valued.With(i)
+	r.call(coord.CallRead, 0, phaseFetch, i, fx)
+}
+
+func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
+	if err == nil && held.Compare(&r.best.Head) < 0 {
+		err = fmt.Errorf("%w: it answered with an older version than before", coord.ErrReplicaUnavailable)
+	}
+	if err != nil {
+		r.fetches.fail(i, err)
+		if r.stage == readFetching {
+			r.fetch(now, fx)
+		}
+		return
+	}
+	switch r.stage {
+	case readFetching:
+		r.meet(i, held)
+		r.settle(now, fx)
+	case readResponded:
+		r.meet(i, held)
+		r.repairStale(fx)
+	}
+}
+
+// Outgoing implements machine.
+func (r *Read) Outgoing(p Phase) *coord.Version {
+	if p >= PhasePrepare {
+		return r.proposer.outgoing(p)
+	}
+	return &r.best
+}
+
+// Plan implements machine.
+func (r *Read) Plan() *ReplicaPlan { return &r.ReplicaPlan }
+
+func (r *Read) Responded() bool { return r.stage == readResponded }
+
+// Cancel implements machine.
+func (r *Read) Cancel(err error, fx *Effects) { r.fail(err, fx) }
+
+func (r *Read) respond(fx *Effects) {
+	if r.transfer != nil {
+		r.transfer.done(&r.best, r.repairs.asked != 0 || r.proposer != nil, r.asks.tally.yes == FirstN(len(r.Targets)))
+	}
+	if r.best.Live(r.wall) {
+		r.result = coord.ReadResult{Value: r.best.Value, Clock: r.best.Clock, Change: r.best.Change(), Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall}
+	} else {
+		r.err = coord.ErrKeyNotFound
+	}
+	r.stage = readResponded
+	fx.Respond = true
+}
+
+func (r *Read) fail(err error, fx *Effects) {
+	r.err = err
+	r.stage = readResponded
+	fx.Respond = true
+}
+
+// askRest asks the other replicas after a read at level one has answered, to
+// compare them.
+func (r *Read) askRest(fx *Effects) {
+	for {
+		i, ok := r.asks.spare()
+		if !ok {
+			return
+		}
+		r.call(coord.CallHead, 0, phaseRead, i, fx)
+	}
+}
+
+func (r *Read) WakeAt() Instant {
+	if r.stage == readResponded {
+		return Never
+	}
+	switch {
+	case r.stage == readContending:
+		return r.proposer.wakeAt()
+	case r.Outdated:
+		return r.deadline
+	case r.retry.waits():
+		return min(r.deadline, r.retry.pollAt)
+	}
+	return min(r.deadline, r.hedgeAt)
+}
+
+func (r *Read) Wake(now Instant, fx *Effects) {
+	switch {
+	case r.stage == readResponded:
+	case r.stage == readContending:
+		r.proposer.wake(now, fx)
+		r.conclude(fx)
+	case now >= r.deadline:
+		r.expire(fx)
+	case r.Outdated: // the newer ring may have other replicas
+	case r.retry.waits():
+		if r.retry.polls(now) {
+			r.poll(now, fx)
+		}
+	case now >= r.hedgeAt:
+		r.hedgeAt = Never
+		if r.restores() {
+			r.hurried = true
+			r.settleOnce(now, fx)
+			return
+		}
+		r.hedgeRead(now, fx)
+	}
+}
+
+// hedgeRead asks one more replica for the value, so that the level can be met
+// without the slow one.
+func (r *Read) hedgeRead(now Instant, fx *Effects) {
+	asking := r.stage == readAsking && r.asks.unasked() != 0
+	fetching := r.stage == readFetching && r.holders()&^r.fetches.asked&^r.fetches.tally.no != 0
+	switch {
+	case !asking && !fetching:
+	case !r.overdue && !r.hedges.take():
+		// As in write.wake, a silent replica needs no budget.
+		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
+	case asking:
+		i, _ := r.asks.spare()
+		r.valued = r.valued.With(i)
+		r.call(coord.CallRead, 0, phaseRead, i, fx)
+		fx.hedged()
+	default:
+		r.fetch(now, fx)
+		fx.hedged()
+	}
+}
+
+func (r *Read) expire(fx *Effects) {
+	r.asks.expired, r.fetches.expired, r.repairs.expired = true, true, true
+	switch r.stage {
+	case readAsking:
+		r.fail(r.asks.shortfall("read", &r.ReplicaPlan), fx)
+	case readFetching:
+		r.fail(r.fetches.shortfall("read", &r.ReplicaPlan), fx)
+	case readWritingBack:
+		if r.repairs.tally.verdict() == won {
+			r.respond(fx) // only awaitRepair has delayed it
+			return
+		}
+		r.fail(r.repairs.shortfall("write back for read", &r.ReplicaPlan), fx)
+	}
+}

@@ -1,0 +1,42 @@
+package protocol
+
+import "github.com/pairdb/coordinator/coord"
+
+// Transfer carries a version from or to a read: the version to restore, or the
+// version that it found.
+type Transfer struct {
+	Restored *coord.Version // nil for an export
+	Version  coord.Version
+	Sent     bool // to at least one replica
+	Complete bool // all replicas have answered
+}
+
+func (t *Transfer) done(best *coord.Version, sent, complete bool) {
+	t.Version, t.Sent, t.Complete = *best, sent, complete
+}
+
+// restores reports whether the read restores a version.
+func (r *Read) restores() bool { return r.transfer != nil && r.transfer.Restored != nil }
+
+// supersedes reports whether the read restores a later change than that of a version.
+func (r *Read) supersedes(h *coord.Head) bool {
+	return r.restores() && h.Origin() < r.transfer.Restored.Origin()
+}
+
+// ReadMode is an additional purpose of a read.
+type ReadMode uint8
+
+const (
+	ModeRead ReadMode = iota
+	// ModeCopy writes the greatest version to a quorum of the future
+	// replicas, and to all others of them that answer. From the current
+	// replicas it needs only enough answers that every quorum includes one of
+	// them.
+	ModeCopy
+	// ModeRepair writes the greatest version to every replica that answers.
+	ModeRepair
+	// ModeRestore writes a version from a backup, or a greater one that
+	// replicas hold, to a quorum of the replicas and to all others that
+	// answer.
+	ModeRestore
+)

@@ -1,0 +1,190 @@
+package protocol
+
+import (
+	"errors"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// writeBack sends best to the stale replicas, and also to the others if the
+// stale ones are not enough for a majority. The read answers when a majority
+// holds it.
+func (r *Read) writeBack(now Instant, fx *Effects) {
+	r.repairStale(fx)
+	for {
+		i, ok := r.repairs.next()
+		if !ok {
+			break
+		}
+		r.repair(i, fx)
+	}
+	r.decideWriteBack(now, fx)
+}
+
+func (r *Read) repairStale(fx *Effects) {
+	for left := r.stale() &^ r.repairs.asked &^ r.repairs.tally.no; left != 0; left = left.Without(left.First()) {
+		r.repair(left.First(), fx)
+	}
+}
+
+func (r *Read) repair(i int, fx *Effects) {
+	if mutant.Planted == mutant.RepairRestamped && r.repairs.asked == 0 {
+		r.best.Timestamp++
+	}
+	intent := coord.IntentPropose
+	if r.committed() || mutant.Planted == mutant.RepairDecides {
+		intent = coord.IntentRepair
+	}
+	if mutant.Planted == mutant.RepairAsWrite {
+		intent = coord.IntentWrite
+	}
+	r.repairs.asked = r.repairs.asked.With(i)
+	r.call(coord.CallApply, intent, PhaseRepair, i, fx)
+}
+
+func (r *Read) repairReply(i int, err error, now Instant, fx *Effects) {
+	if err != nil {
+		r.repairs.fail(i, err)
+	} else {
+		r.repairs.tally.ack(i)
+	}
+	r.insist(fx)
+	if r.stage == readWritingBack {
+		r.writeBack(now, fx)
+	}
+}
+
+func (r *Read) decideWriteBack(now Instant, fx *Effects) {
+	switch r.repairs.tally.verdict() {
+	case won:
+		if r.awaitRepair && r.repairs.outstanding() != 0 {
+			return
+		}
+		r.respond(fx)
+	case lost:
+		if r.contend(now, fx) || r.awaitsReplicas(&r.repairs, now) {
+			return
+		}
+		r.fail(r.repairs.shortfall("write back for read", &r.ReplicaPlan), fx)
+	}
+}
+
+// committed reports whether so many replicas hold exactly best that it cannot disappear.
+func (r *Read) committed() bool {
+	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked}
+	if r.mode == ModeCopy {
+		// Until the change ends, every prepare asks a quorum of the old replicas, and finds it.
+		t.groups = groups{{r.Sets[0].members, r.Sets[0].fence}}
+	}
+	for i := range r.Targets {
+		if r.heads[i].Compare(&r.best.Head) == 0 {
+			t.ack(i)
+		}
+	}
+	return t.verdict() == won
+}
+
+// insist sends best again to the replicas that refused it because of a promise, once it is
+// known to be committed.
+func (r *Read) insist(fx *Effects) {
+	for i := range r.Targets {
+		if outbid := (*coord.PreemptedError)(nil); r.repairs.tally.no.Has(i) && errors.As(r.repairs.errs[i], &outbid) && r.committed() {
+			r.repairs.tally.no, r.repairs.errs[i] = r.repairs.tally.no.Without(i), nil
+			r.repair(i, fx)
+		}
+	}
+}
+
+const (
+	// maxRereads is how often a read begins again before it competes with edits for a ballot.
+	maxRereads = 3
+	// rereadReserve is how many attempts like the last one must fit into the remaining
+	// time, so that enough is left to compete.
+	rereadReserve = 16
+)
+
+// mayReread reports whether an outbid read may begin again. An errand may not, because
+// it must settle the version that it has found. If a read finds the same version
+// twice, nobody else is about to settle it.
+func (r *Read) mayReread(now Instant) bool {
+	return r.mode == ModeRead && r.pending == 0 && r.best.Ballot() != r.preempted &&
+		r.rereads < maxRereads && rereadReserve*(now-r.began) < r.deadline-now
+}
+
+// contend continues a read whose write-back was refused because of a conditional change.
+// It reports false if that is not so. Usually the change is committed a moment later, so
+// the read begins again, which holds nobody up. As a last resort it becomes a conditional
+// operation that changes nothing.
+func (r *Read) contend(now Instant, fx *Effects) bool {
+	outbid, _, above := r.repairs.preempted()
+	if !outbid {
+		return false
+	}
+	if r.mayReread(now) {
+		r.rereads, r.preempted = r.rereads+1, r.best.Ballot()
+		r.Restart(now, fx)
+	} else {
+		r.compete(above, now, fx)
+	}
+	return true
+}
+
+// compete continues as a conditional operation whose ballots are above a timestamp.
+func (r *Read) compete(above int64, now Instant, fx *Effects) {
+	r.stage = readContending
+	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r, deadline: r.deadline, roundTrip: r.HedgeAfter,
+		above: max(above, r.best.Timestamp), restores: r.restores()}
+	if r.value {
+		r.proposer.seen = r.best
+	}
+	r.proposer.begin(now, fx)
+	r.conclude(fx)
+}
+
+// needsValue implements chooser.
+func (r *Read) needsValue() bool { return true }
+
+// choose implements chooser. Only a version from a backup replaces what was found, if it is
+// newer.
+func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, bool) {
+	if !r.supersedes(&found.Head) {
+		return coord.Version{}, false
+	}
+	restored := *r.transfer.Restored
+	restored.History = restored.Repeated()
+	return restored, true
+}
+
+// conclude ends the read if its conditional operation has ended.
+func (r *Read) conclude(fx *Effects) {
+	c := r.proposer
+	switch {
+	case r.stage != readContending || c.stage != proposerEnded:
+	case c.err != nil:
+		r.fail(c.err, fx)
+	default:
+		r.best, r.value = *c.result(), true
+		r.respond(fx)
+	}
+}
+
+// checkBackground repairs stale replicas after the answer, once all replicas
+// that were asked have answered or failed.
+func (r *Read) checkBackground(fx *Effects) {
+	if r.stage != readResponded {
+		return
+	}
+	if r.asks.outstanding() != 0 || !r.best.Exists() || r.stale() == 0 {
+		return
+	}
+	if r.value {
+		r.repairStale(fx)
+		return
+	}
+	if i := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no; i != 0 {
+		r.fetches.asked = r.fetches.asked.With(i.First())
+		r.valued = r.valued.With(i.First())
+		r.call(coord.CallRead, 0, phaseFetch, i.First(), fx)
+	}
+}

@@ -1,0 +1,86 @@
+package protocol
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// drivenRead is a quorum read of three replicas whose answers the test chooses.
+type drivenRead struct {
+	Read
+	now Instant
+	fx  Effects // of the last event
+}
+
+func startDrivenRead() *drivenRead {
+	wall := func() time.Time { return time.Unix(1000, 0) }
+	r := &drivenRead{Read: Read{ReplicaPlan: replicasOf(1, "n1", "n2", "n3"), hlc: newTestHLC(wall),
+		deadline: Instant(time.Minute), hedges: new(HedgeBudget)}}
+	r.hedges.credit.Store(hedgeBurst)
+	r.Start(0, &r.fx)
+	return r
+}
+
+func (r *drivenRead) finds(i int, timestamp int64, value string) {
+	held := coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "c2", Incarnation: 1}}, Value: []byte(value)}
+	r.fx.Reset()
+	r.Reply(phaseRead, i, Response{Held: &held}, r.now, &r.fx)
+}
+
+// isOutbid lets the read find a version on one replica, which the others refuse.
+func (r *drivenRead) isOutbid(timestamp int64) {
+	r.finds(0, timestamp, "uncommitted")
+	r.finds(1, 1, "")
+	for i := 1; i < 3; i++ {
+		r.fx.Reset()
+		r.Reply(PhaseRepair, i, Response{Err: &coord.PreemptedError{Above: timestamp + 1}}, r.now, &r.fx)
+	}
+}
+
+func (r *drivenRead) prepares() bool {
+	return slices.ContainsFunc(r.fx.Sends[:r.fx.N], func(s Send) bool { return s.Kind == coord.CallPrepare })
+}
+
+func TestOutbidReadNeedsNoBallot(t *testing.T) {
+	r := startDrivenRead()
+	if r.isOutbid(2); r.prepares() {
+		t.Fatal("the read competes with the edit")
+	}
+	r.finds(0, 3, "edited")
+	r.finds(1, 3, "")
+	if !r.Responded() || string(r.result.Value) != "edited" {
+		t.Errorf("the read returns %q, %v", r.result.Value, r.err)
+	}
+}
+
+// A late answer would be taken for the answer to a new call, which may have asked for more.
+func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
+	r := startDrivenRead()
+	r.Wake(r.WakeAt(), &r.fx) // it asks the third replica, too
+	if r.isOutbid(2); !r.prepares() {
+		t.Error("the read does not prepare a ballot")
+	}
+}
+
+func TestSlowReadKeepsItsTimeForABallot(t *testing.T) {
+	r := startDrivenRead()
+	r.now = r.deadline / 4
+	if r.isOutbid(2); !r.prepares() {
+		t.Error("the read does not prepare a ballot")
+	}
+}
+
+func TestReadThatStaysOutbidTakesABallot(t *testing.T) {
+	for name, found := range map[string][]int64{"the edit has died": {2, 2}, "edits are always faster": {2, 3, 4, 5}} {
+		r := startDrivenRead()
+		for _, timestamp := range found {
+			r.isOutbid(timestamp)
+		}
+		if !r.prepares() {
+			t.Errorf("%s: the read does not prepare a ballot", name)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package protocol
+
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Target is one replica of an operation's key. Targets are in order of
+// preference.
+type Target struct {
+	Node string
+	Down error // why it should not be asked, or nil
+}
+
+// ReplicaPlan is the key of an operation, with the replicas that it may ask.
+type ReplicaPlan struct {
+	Keyspace string
+	Key      string
+	Token    ring.Token
+	Epoch    uint64
+	Level    coord.Level
+	RF       int
+	Targets  []Target
+	// HedgeAfter is how long to wait for an answer before one more replica is asked.
+	HedgeAfter time.Duration
+	// Sets contains the key's replicas and, while a topology change moves the
+	// key, its future replicas. Otherwise the second side is empty.
+	Sets [2]ReplicaSet
+	// Outdated is set when a replica knows a newer ring. Nothing new is asked
+	// until the operation continues with that ring.
+	Outdated bool
+	retry    retryWindow
+}
+
+// WaitUntil lets the operation wait for unreachable replicas, but not beyond the
+// time at which its caller wants the response.
+func (s *ReplicaPlan) WaitUntil(due Instant) { s.retry.due = due }
+
+// Waiting reports whether the operation waits for unreachable replicas. The driver
+// must then update the targets before it wakes the operation.
+func (s *ReplicaPlan) Waiting() bool { return s.retry.waits() }
+
+// Waited reports whether the operation has ever waited for unreachable replicas.
+func (s *ReplicaPlan) Waited() bool { return s.retry.ends != 0 }
+
+// awaitsReplicas reports whether the operation waits for absent replicas, because an
+// inquiry has too few others. If not, the operation must fail.
+func (s *ReplicaPlan) awaitsReplicas(q *quorumCall, now Instant) bool {
+	return q.recoverable() && s.retry.lasts(now)
+}
+
+// Counts reports whether the answer to a call counts. The call was made with
+// ring number made, and the operation now uses ring number now. A phase counts
+// answers of one ring only.
+func (s *ReplicaPlan) Counts(made, now uint32) bool {
+	if mutant.Planted == mutant.MixedEpochs {
+		return true
+	}
+	return made == now && !s.Outdated
+}
+
+// joint reports whether the key's replicas are changing.
+func (s *ReplicaPlan) joint() bool { return s.Sets[1].members != 0 }
+
+// at returns what a phase needs at a level. At one, a single answer from the
+// current replicas is enough. At other levels, both sides must answer.
+func (s *ReplicaPlan) at(level coord.Level) (g groups) {
+	for i := range s.Sets {
+		side := &s.Sets[i]
+		if side.members == 0 || s.joint() && (mutant.Planted == mutant.OldSideOnly && i == 1 || mutant.Planted == mutant.NewSideOnly && i == 0) {
+			continue
+		}
+		g[i] = group{voters: side.members, need: side.quorum}
+		switch {
+		case level == coord.All:
+			g[i].need = side.all
+		case level == coord.One && i == 0:
+			g[i].need = 1
+		case level == coord.One:
+			g[i].need = 0
+		}
+	}
+	return g
+}

@@ -1,0 +1,58 @@
+package protocol
+
+import (
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// Needed returns how many of rf replicas a level requires. It depends on the
+// replication factor, not on the number of existing nodes: with too few nodes
+// a majority cannot be reached, instead of becoming smaller.
+func Needed(l coord.Level, rf int) int {
+	switch l {
+	case coord.One:
+		return 1
+	case coord.All:
+		return rf
+	}
+	return coord.Majority(rf)
+}
+
+// Fence returns the smallest number of a key's replicas that always includes a
+// member of every quorum. Members is the number of existing replicas, and rf
+// the replication factor. The result is 0 if there are too few members for a
+// quorum.
+func Fence(members, rf int) int { return max(members-rf/2, 0) }
+
+// ReplicaSet is one replica set among an operation's targets.
+type ReplicaSet struct {
+	members Set
+	quorum  int // how many of them an operation needs
+	all     int // how many of them the level all needs
+	fence   int // the smallest number of them that intersects every quorum
+}
+
+// NewReplicaSet returns the replica set of a key with rf replicas.
+func NewReplicaSet(members Set, rf int) ReplicaSet {
+	return ReplicaSet{members: members, quorum: coord.Majority(rf), all: rf, fence: Fence(members.size(), rf)}
+}
+
+// AnyMember returns the side with quorums of one member, for a change that accepts
+// data loss.
+func (s ReplicaSet) AnyMember() ReplicaSet {
+	s.quorum = min(1, s.members.size())
+	s.fence = s.quorum
+	return s
+}
+
+// Survivors returns the side after one of its members was lost for good. Of is
+// the number of members before. Every version that a quorum of them held is on
+// at least one of as many survivors as the fence of the former members.
+func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {
+	s.quorum, s.all = min(Fence(of, rf), s.members.size()), s.members.size()
+	if mutant.Planted == mutant.SurvivorsTooFew {
+		s.quorum = max(s.quorum-1, 1)
+	}
+	s.fence = s.quorum
+	return s
+}

@@ -1,0 +1,81 @@
+package protocol
+
+import (
+	"math/bits"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// verdict is the result of a vote.
+type verdict uint8
+
+const (
+	pending verdict = iota // more answers may decide it
+	won
+	lost // too few replicas can still agree
+)
+
+// MaxTargets is the greatest number of replicas of one operation. A set of
+// them is a bit mask.
+const MaxTargets = 2 * coord.MaxReplicationFactor
+
+// Set is a set of an operation's replicas, by index.
+type Set uint32
+
+func FirstN(n int) Set          { return Set(1)<<n - 1 }
+func (s Set) Has(i int) bool    { return s&(1<<i) != 0 }
+func (s Set) With(i int) Set    { return s | 1<<i }
+func (s Set) Without(i int) Set { return s &^ (1 << i) }
+func (s Set) size() int         { return bits.OnesCount32(uint32(s)) }
+
+// First returns the lowest index of a set that is not empty. Targets are in
+// order of preference, so this is the one to ask first.
+func (s Set) First() int { return bits.TrailingZeros32(uint32(s)) }
+
+// group is a set of voters, of whom need must agree. The zero group always
+// agrees.
+type group struct {
+	voters Set
+	need   int
+}
+
+// groups is what a phase needs. While a topology change moves the key, the
+// current and the future replicas must agree separately.
+type groups [2]group
+
+// voters returns all replicas that may be asked.
+func (g *groups) voters() Set { return g[0].voters | g[1].voters }
+
+// tally counts the answers of one phase. Each replica counts once in each
+// group. Its first yes is final: a later no changes nothing.
+type tally struct {
+	groups
+	yes Set
+	no  Set
+}
+
+func (t *tally) ack(i int) {
+	t.yes = t.yes.With(i)
+	t.no = t.no.Without(i)
+}
+
+func (t *tally) fail(i int) {
+	if !t.yes.Has(i) {
+		t.no = t.no.With(i)
+	}
+}
+
+func (t *tally) verdict() verdict {
+	v := won
+	for i := range t.groups {
+		g := &t.groups[i]
+		switch {
+		case (t.yes & g.voters).size() >= g.need:
+		case (g.voters &^ t.no).size() < g.need:
+			return lost
+		default:
+			v = pending
+		}
+	}
+	return v
+}

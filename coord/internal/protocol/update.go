@@ -1,0 +1,174 @@
+package protocol
+
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// Update is the state machine of conditional operations on one key. It carries out several
+// at once: their functions run one after another on the value that was found, and the
+// result is written once.
+type Update struct {
+	ReplicaPlan
+	proposer   proposer
+	requests   []*UpdateRequest
+	results    []coord.UpdateResult   // by turn, of the last round
+	sent       [][]coord.UpdateResult // by attempt of conditional
+	done       bool
+	idempotent *idempotentUpdate // nil without an idempotency key
+}
+
+// Plan implements machine.
+func (e *Update) Plan() *ReplicaPlan { return &e.ReplicaPlan }
+
+// Prepare sets up a zero update whose subject is filled in. A request with an
+// idempotency key must be the only one; attempt is used only then.
+func (e *Update) Prepare(env Environment, turns []*UpdateRequest, attempt coord.AttemptID) {
+	e.requests = turns
+	e.proposer.hlc, e.proposer.deadline, e.proposer.roundTrip = env.HLC, env.Deadline, e.HedgeAfter
+	if turns[0].Alone() {
+		e.idempotent = &idempotentUpdate{fingerprint: turns[0].Request.Fingerprint, attempt: attempt, retryAt: Never}
+	}
+}
+
+// Response returns the requests of an update that has responded, and either a
+// result for each of them or a *coord.WriteError for all.
+func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
+	if c := &e.proposer; c.err != nil {
+		return e.requests, nil, &coord.WriteError{Outcome: c.outcome, Err: c.err}
+	}
+	for i := range e.results {
+		r := &e.results[i]
+		r.Level, r.Replicas = e.Level, Needed(e.Level, e.RF)
+		if r.Clock == nil {
+			r.Clock = e.proposer.result().Clock
+		}
+	}
+	return e.requests, e.results, nil
+}
+
+// Decided implements machine.
+func (e *Update) Decided() (coord.Head, conflict) { return e.proposer.result().Head, conflict{} }
+
+func (e *Update) Start(now Instant, fx *Effects) {
+	e.proposer.ReplicaPlan, e.proposer.chooser = &e.ReplicaPlan, e
+	if e.idempotent != nil {
+		fx.Store = StepReserve
+		return
+	}
+	e.proposer.begin(now, fx)
+	e.settle(fx)
+}
+
+func (e *Update) Restart(now Instant, fx *Effects) {
+	e.proposer.restart(now, fx)
+	e.settle(fx)
+}
+
+func (e *Update) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
+	e.proposer.reply(p, i, a, now, fx)
+	e.settle(fx)
+}
+
+func (e *Update) WakeAt() Instant {
+	if e.idempotent != nil && !e.done {
+		return min(e.proposer.wakeAt(), e.idempotent.retryAt)
+	}
+	return e.proposer.wakeAt()
+}
+
+func (e *Update) Wake(now Instant, fx *Effects) {
+	if e.idempotent != nil && now >= e.idempotent.retryAt && !e.done {
+		e.idempotent.retryAt = Never
+		fx.Store = StepReserve
+		return
+	}
+	e.proposer.wake(now, fx)
+	e.settle(fx)
+}
+
+func (e *Update) Responded() bool { return e.done }
+
+// Cancel implements machine.
+func (e *Update) Cancel(err error, fx *Effects) {
+	e.proposer.fail(err)
+	e.settle(fx)
+}
+
+func (e *Update) Outgoing(p Phase) *coord.Version { return e.proposer.outgoing(p) }
+
+// needsValue implements chooser.
+func (e *Update) needsValue() bool {
+	for _, t := range e.requests {
+		if t.Request.NeedsValue {
+			return true
+		}
+	}
+	return false
+}
+
+// choose implements chooser.
+func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, changed bool) {
+	wall := e.proposer.hlc.wall()
+	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Age: e.proposer.age}
+	if state.Exists {
+		state.Value, state.Expires = found.Value, found.Expires
+	}
+	if mutant.Planted == mutant.LeaseByWall {
+		state.Age = wall.Sub(time.Unix(0, state.Change.Timestamp))
+	}
+	own := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
+	id, last := own.Change(), uint32(0)
+	e.results = make([]coord.UpdateResult, len(e.requests))
+	for i, t := range e.requests {
+		if !t.take() {
+			continue
+		}
+		update, answer := t.Request.Update(state, wall)
+		if update.Kind != coord.MutationNone {
+			changed, last = true, id.Part
+			state = coord.State{Exists: update.Kind == coord.MutationSet, Change: id}
+			if state.Exists {
+				state.Value, state.Expires = update.Value, update.Expires
+			}
+			if mutant.Planted != mutant.OneName {
+				id.Part++
+			}
+		}
+		e.results[i] = coord.UpdateResult{Response: answer, Change: state.Change}
+	}
+	if !changed {
+		return coord.Version{}, false
+	}
+	next.History = found.Changed(ballot, last)
+	next.Value, next.Expires, next.Tombstone = state.Value, state.Expires, !state.Exists
+	return next, true
+}
+
+// settle ends the operation if its conditional part has ended. Replicas that have missed the
+// result get hints, and so do those that are found to have missed it later.
+func (e *Update) settle(fx *Effects) {
+	e.conclude(fx)
+	if e.done {
+		e.proposer.hint(fx)
+	}
+}
+
+func (e *Update) conclude(fx *Effects) {
+	c := &e.proposer
+	if len(c.attempts) > len(e.sent) {
+		e.sent = append(e.sent, e.results)
+	}
+	if e.idempotent != nil && !e.done {
+		e.followRecord(fx)
+	}
+	if e.done || c.stage != proposerEnded {
+		return
+	}
+	e.done, fx.Respond = true, true
+	if c.err == nil && c.applied >= 0 && e.idempotent == nil {
+		e.results = e.sent[c.applied]
+	}
+}

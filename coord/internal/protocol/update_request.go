@@ -1,0 +1,48 @@
+package protocol
+
+import (
+	"sync/atomic"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// UpdateRequest is one client's conditional operation. It is answered once: with the result of the
+// edit that contains it, or earlier when its client leaves.
+type UpdateRequest struct {
+	Request  coord.UpdateRequest
+	state    atomic.Uint32
+	Callback func(coord.UpdateResult, error) // must not block
+}
+
+const (
+	requestWaits uint32 = iota
+	requestTaken        // its function has run, so it may take effect
+	requestEnded
+)
+
+// Alone reports whether the turn needs an edit of its own, because it has an idempotency key.
+func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
+
+// take reports whether the function of the turn may run. A request that was answered must
+// not take effect later.
+func (t *UpdateRequest) take() bool {
+	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken || mutant.Planted == mutant.LateComers
+}
+
+// End answers the client, unless it has left.
+func (t *UpdateRequest) End(r coord.UpdateResult, err error) {
+	if t.state.Swap(requestEnded) != requestEnded {
+		t.Callback(r, err)
+	}
+}
+
+// Leave answers a client that does not wait any longer.
+func (t *UpdateRequest) Leave(cause error) {
+	switch t.state.Swap(requestEnded) {
+	case requestWaits:
+		t.Callback(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: cause})
+	case requestTaken:
+		t.Callback(coord.UpdateResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: cause})
+	}
+}

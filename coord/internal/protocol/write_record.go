@@ -1,0 +1,120 @@
+package protocol
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// RecordArguments implements recorder.
+func (w *Write) RecordArguments() recordArguments {
+	return recordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.Level}
+}
+
+// Recorded implements recorder.
+func (w *Write) Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
+	if step == StepAssignVersion {
+		w.versionAssigned(record, err, now, fx)
+	} else {
+		w.reserved(record, err, now, fx)
+	}
+}
+
+// reserved processes the result of stepReserve.
+func (w *Write) reserved(record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
+	if w.stage != writeGathering && w.stage != writeWaiting {
+		if err == nil && record.State == coord.RecordReserved && record.Attempt == w.attempt && !w.assignSent {
+			fx.Store = StepRelease
+		}
+		return
+	}
+	if err != nil {
+		w.fail(w.unsent(), fmt.Errorf("reserve idempotency key: %w", err), fx)
+		return
+	}
+	w.follow(record, now, fx)
+}
+
+// versionAssigned processes the result of stepMint.
+func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
+	if w.stage != writeAssigning {
+		return
+	}
+	if err != nil {
+		w.fail(coord.InDoubt, fmt.Errorf("mint idempotency key: %w", err), fx)
+		return
+	}
+	switch {
+	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt && record.Version.Compare(&w.version.Head) == 0:
+		w.send(now, fx)
+	case record.State == 0 && mutant.Planted == mutant.LostMintSent:
+		w.send(now, fx)
+	case record.State == 0:
+		// The reservation ended before the mint arrived. The attempt keeps its
+		// id, and mintSent stays set. If a delayed copy of the mint still
+		// takes effect, the record contains its version, and the write
+		// continues with that one.
+		w.stage = writeGathering
+		w.owns = false
+		fx.Store = StepReserve
+	default:
+		w.follow(record, now, fx)
+	}
+}
+
+// follow acts on the current idempotency record. Either this attempt must mint
+// it, or its version is decided, or another attempt is in progress.
+func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects) {
+	switch {
+	case record.Fingerprint != w.fingerprint && mutant.Planted != mutant.NoFingerprint:
+		w.fail(w.unsent(), coord.ErrIdempotencyConflict, fx)
+	case record.State == coord.RecordReserved && record.Attempt == w.attempt:
+		w.owns = true
+		w.stage = writeGathering
+		w.askClocks(now, fx)
+		w.proceed(now, fx)
+	case record.State == coord.RecordReserved:
+		w.stage = writeWaiting
+		w.retryAt = now.Add(w.backoff)
+		w.backoff = min(2*w.backoff, recordPollMax)
+	default:
+		if mutant.Planted == mutant.RetryMintsAgain {
+			w.issue(max(w.seen.Timestamp, record.Version.Timestamp))
+			w.send(now, fx)
+			return
+		}
+		w.version = coord.Version{Head: record.Version, Value: w.value}
+		w.duplicate = true
+		w.intent = coord.IntentPropose
+		w.assignSent = true
+		w.noted, w.doneAt = record.State, record.Level
+		if record.State == coord.RecordDone && record.Level >= w.Level {
+			w.succeed(fx)
+			return
+		}
+		w.send(now, fx)
+	}
+}
+
+// Fingerprint identifies what a request with an idempotency key does. A retry
+// may use another level, but not another value, lifetime or operation. The
+// hash includes the value's length, so that the bytes after the value cannot
+// be mistaken for a part of it.
+func Fingerprint(req coord.WriteRequest) coord.Fingerprint {
+	h := sha256.New()
+	var head [9]byte
+	if req.Delete {
+		head[0] = 1
+	}
+	binary.BigEndian.PutUint64(head[1:], uint64(len(req.Value)))
+	h.Write(head[:])
+	h.Write(req.Value)
+	if req.TTL != 0 {
+		binary.BigEndian.PutUint64(head[1:], uint64(req.TTL))
+		h.Write(head[1:])
+	}
+	return coord.Fingerprint(h.Sum(nil)[:16])
+}

@@ -1,0 +1,74 @@
+package rebalance
+
+import (
+	"context"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// cleanUpNext sweeps one node, if SweepDelay has passed since the last migration. It
+// reports whether there was a node to sweep.
+func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, error) {
+	if r.cluster.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.SweepDelay {
+		return false, nil
+	}
+	for i := range v.Topology.Nodes {
+		n := &v.Topology.Nodes[i]
+		if n.Unswept == 0 || n.Status == coord.NodeInactive || v.Peers[n.ID].Unavailable() != nil {
+			continue
+		}
+		return true, r.cleanUp(ctx, v, n.ID)
+	}
+	return false, nil
+}
+
+// cleanUp removes the keys from a node that it does not own. This happens
+// between topology changes. Calls of the current epoch go only to a key's
+// owners, and the node refuses older epochs, so no key comes back.
+func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) error {
+	p := v.Peers[id]
+	if err := p.Unavailable(); err != nil {
+		return err
+	}
+	for after := (*coord.Position)(nil); ; {
+		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+		page, err := p.Scan(bounded, coord.ScanRequest{Epoch: v.Topology.Epoch, Span: ring.Everything(), After: after, Limit: cluster.DropPage})
+		cancel()
+		if err != nil {
+			return err
+		}
+		var drops []coord.ScanItem
+		for _, item := range page.Items {
+			tenant, err := r.cluster.TenantOf(ctx, v, item.Position.Keyspace)
+			if err != nil {
+				return err
+			}
+			var where cluster.Placement
+			if tenant != nil {
+				v.Place(&where, tenant.Keyspace, item.Position.Token, tenant.ReplicationFactor)
+			}
+			if tenant == nil || !cluster.Contains(where.Peers(), p) {
+				drops = append(drops, item)
+			}
+		}
+		if err := r.cluster.DropAll(ctx, v, p, drops); err != nil {
+			return err
+		}
+		if after = page.Next; after == nil {
+			break
+		}
+	}
+	// An older copy of the disk still has the keys.
+	if err := r.cluster.Advance(ctx, []*cluster.Peer{p}); err != nil {
+		return err
+	}
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		step.Next, err = topology.WithCleaned(t, id, v.Topology.Epoch)
+		return step, err
+	})
+}

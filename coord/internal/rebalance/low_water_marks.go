@@ -1,0 +1,195 @@
+package rebalance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// MarkTable contains a node's floors by range. A range without a floor has 0.
+type MarkTable [1 << coord.RangeBits]int64
+
+// Floors protect new versions from deleted ones. A write reads the floors from
+// a quorum, and issues a version above everything that was collected. When a
+// range moves, its floors move like versions do: they are read at the change's
+// epoch from enough old replicas that every old quorum includes one of them,
+// and stored by a quorum of the new replicas before the change ends. The
+// greatest floor counts. A tombstone that is not yet part of these floors is
+// still held by the nodes that were asked. They cannot drop it before the
+// change ends, so it is copied.
+
+// MarkResponse contains the floors that a node returned.
+type MarkResponse struct {
+	Peer  *cluster.Peer
+	Marks []coord.LowWaterMark
+}
+
+// MarkRaise contains the floors that a new replica must have at least.
+type MarkRaise struct {
+	Peer  *cluster.Peer
+	Marks []coord.LowWaterMark // sorted by range
+}
+
+// MovedMarks returns the floors that the new replicas of spans must adopt,
+// computed from the answers of all nodes. Even a node that has answered with a
+// greater floor must adopt it, because that may have been a promise for another key.
+func MovedMarks(shifts []RangeMove, m *coord.Migration, answers []MarkResponse) (raises []MarkRaise) {
+	held := make(map[*cluster.Peer]*MarkTable, len(answers))
+	for _, a := range answers {
+		held[a.Peer] = tableOf(a.Marks)
+	}
+	wanted := make(map[*cluster.Peer]*MarkTable)
+	var gaining []*cluster.Peer
+	for i := range shifts {
+		s := &shifts[i]
+		asked := s.Asked(m)
+		for r := coord.RangeOf(s.First); ; r++ {
+			highest := int64(0)
+			for _, p := range asked {
+				if t := held[p]; t != nil {
+					highest = max(highest, t[r])
+				}
+			}
+			for _, p := range s.new {
+				if highest == 0 {
+					continue
+				}
+				if wanted[p] == nil {
+					wanted[p] = new(MarkTable)
+					gaining = append(gaining, p)
+				}
+				wanted[p][r] = max(wanted[p][r], highest)
+			}
+			if r == coord.RangeOf(s.Last) {
+				break
+			}
+		}
+	}
+	for _, p := range gaining {
+		raise := MarkRaise{Peer: p}
+		for r, timestamp := range wanted[p] {
+			if timestamp != 0 {
+				raise.Marks = append(raise.Marks, coord.LowWaterMark{Range: uint16(r), Timestamp: timestamp})
+			}
+		}
+		raises = append(raises, raise)
+	}
+	return raises
+}
+
+func tableOf(floors []coord.LowWaterMark) *MarkTable {
+	t := new(MarkTable)
+	for _, f := range floors {
+		if int(f.Range) < len(t) {
+			t[f.Range] = max(t[f.Range], f.Timestamp)
+		}
+	}
+	return t
+}
+
+// MarksRaised returns an error unless the nodes that have raised their floors are
+// a quorum of the replicas after the change. Factors are the replication
+// factors before the change.
+func (s *RangeMove) MarksRaised(m *coord.Migration, factors []int, raised func(*cluster.Peer) bool) error {
+	if m.Kind == coord.MigrationResize {
+		factors = []int{m.To}
+	}
+	for _, rf := range factors {
+		next, have := cluster.First(s.new, rf), 0
+		need := min(coord.Majority(rf), len(next))
+		for _, p := range next {
+			if raised(p) {
+				have++
+			}
+		}
+		if have < need {
+			return fmt.Errorf("%w: %d of %d required replicas have raised their floors, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(next))
+		}
+	}
+	return nil
+}
+
+// Everyone returns all nodes that may hold data of the spans.
+func Everyone(shifts []RangeMove, m *coord.Migration) (all []*cluster.Peer) {
+	for i := range shifts {
+		for _, p := range shifts[i].Asked(m) {
+			if !cluster.Contains(all, p) {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+// moveMarks passes the floors of the old replicas to the new ones.
+func (cp *streaming) moveMarks(ctx context.Context, shifts []RangeMove) error {
+	if cp.Floors || mutant.Planted == mutant.FloorsLeft {
+		return nil
+	}
+	var ask []MarkRaise
+	for _, p := range Everyone(shifts, cp.m) {
+		ask = append(ask, MarkRaise{Peer: p})
+	}
+	answers, failure := raiseMarks(ctx, cp.v.Topology.Epoch, ask)
+	answered := RespondedBy(answers)
+	for i := range shifts {
+		if err := shifts[i].Fenced(cp.m, cp.factors, answered); err != nil {
+			return errors.Join(err, failure)
+		}
+	}
+	raises := MovedMarks(shifts, cp.m, answers)
+	answers, failure = raiseMarks(ctx, cp.v.Topology.Epoch, raises)
+	raised := RaisedBy(raises, answers)
+	for i := range shifts {
+		if err := shifts[i].MarksRaised(cp.m, cp.factors, raised); err != nil {
+			return errors.Join(err, failure)
+		}
+	}
+	cp.Floors = true
+	return cp.checkpoint(ctx, true)
+}
+
+// RespondedBy returns a function that reports whether a peer has answered.
+func RespondedBy(answers []MarkResponse) func(*cluster.Peer) bool {
+	return func(p *cluster.Peer) bool {
+		return slices.ContainsFunc(answers, func(a MarkResponse) bool { return a.Peer == p })
+	}
+}
+
+// RaisedBy returns a function that reports whether a peer has all floors that
+// it needs.
+func RaisedBy(raises []MarkRaise, answers []MarkResponse) func(*cluster.Peer) bool {
+	answered := RespondedBy(answers)
+	return func(p *cluster.Peer) bool {
+		return answered(p) || !slices.ContainsFunc(raises, func(r MarkRaise) bool { return r.Peer == p })
+	}
+}
+
+// raiseMarks raises the floors of nodes, or only reads them if there is
+// nothing to raise. It returns the answers, and the errors of the nodes that
+// did not answer.
+func raiseMarks(ctx context.Context, epoch uint64, raises []MarkRaise) (answers []MarkResponse, failure error) {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	peers := make([]*cluster.Peer, len(raises))
+	raise := make(map[*cluster.Peer][]coord.LowWaterMark, len(raises))
+	for i, r := range raises {
+		peers[i], raise[r.Peer] = r.Peer, r.Marks
+	}
+	floors, errs := cluster.AskEach(peers, func(p *cluster.Peer) ([]coord.LowWaterMark, error) {
+		return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
+	})
+	for i, r := range raises {
+		if errs[i] == nil {
+			answers = append(answers, MarkResponse{r.Peer, floors[i]})
+		} else {
+			failure = errors.Join(failure, fmt.Errorf("floors of storage node %s: %w", r.Peer.Node.ID, errs[i]))
+		}
+	}
+	return answers, failure
+}

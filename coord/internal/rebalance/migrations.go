@@ -1,0 +1,230 @@
+package rebalance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// copied is a migration's progress on this coordinator.
+type copied struct {
+	id string
+	coord.MigrationProgress
+}
+
+const (
+	migrationInterval = 500 * time.Millisecond
+	migrationPoll     = 2 * time.Second // reads the store even if it reports no changes
+	migrationRetryMax = 5 * time.Second
+	maxCopyWindow     = 64 // keys in progress
+	checkpointEvery   = time.Second
+)
+
+// notify makes the leader look for migrations now.
+func (r *Rebalancer) notify() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// migrate carries out migrations until ctx ends.
+func (r *Rebalancer) migrate(ctx context.Context) {
+	tick := time.NewTicker(migrationInterval)
+	defer tick.Stop()
+	pause := migrationInterval
+	for ctx.Err() == nil {
+		more, err := r.step(ctx)
+		if err != nil && ctx.Err() == nil {
+			r.cluster.Report(ctx, "change the topology", err)
+			select {
+			case <-ctx.Done():
+			case <-r.wake:
+			case <-time.After(pause):
+			}
+			pause = min(2*pause, migrationRetryMax)
+			continue
+		}
+		pause = migrationInterval
+		if more {
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-r.wake:
+		case <-tick.C:
+		}
+	}
+}
+
+// step does the next piece of work. More is true if there may be more.
+func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
+	if v := r.cluster.View(); v.Migration == nil && topology.Next(&v.Topology) == nil && !topology.NeedsCleanup(&v.Topology) && time.Since(r.polled) < migrationPoll {
+		return false, nil // most stores report what others change
+	}
+	r.polled = time.Now()
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	err = r.cluster.Refresh(bounded)
+	cancel()
+	if err != nil {
+		return false, err
+	}
+	v := r.cluster.View()
+	if v.Migration != nil {
+		return true, r.note(v.Migration.ID, r.execute(ctx, v))
+	}
+	next := topology.Next(&v.Topology)
+	if next == nil {
+		return r.cleanUpNext(ctx, v)
+	}
+	if must := topology.NodesToClean(&v.Topology, next); len(must) > 0 {
+		for _, id := range must {
+			err := r.cleanUp(ctx, v, id)
+			if err != nil && v.Peers[id].Unavailable() != nil && r.giveUp(ctx, id) == nil {
+				err = nil
+			}
+			if err != nil {
+				return false, r.note(next.ID, fmt.Errorf("remove keys that node %s does not own, before it receives more: %w", id, err))
+			}
+		}
+		return true, nil
+	}
+	if next.Older != 0 {
+		cleared, err := r.clear(ctx, v, next)
+		if err != nil {
+			return false, r.note(next.ID, err)
+		}
+		if !cleared { // it was accepted, or replaced by the newest one
+			return true, r.CancelMigration(ctx, next.ID)
+		}
+	}
+	return true, r.note(next.ID, r.begin(ctx, next.ID))
+}
+
+// giveUp makes sure that the data of a node that is being removed by force never counts
+// again, even if the node returns. It fails if the node is not removed by force.
+func (r *Rebalancer) giveUp(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		step.Next, err = topology.WithLostDisk(t, id)
+		return step, err
+	})
+}
+
+// note remembers why a migration does not continue.
+func (r *Rebalancer) note(id string, err error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stuck == nil {
+		r.stuck = map[string]string{}
+	}
+	if err == nil {
+		delete(r.stuck, id)
+	} else {
+		r.stuck[id] = err.Error()
+	}
+	return err
+}
+
+func (r *Rebalancer) waiting(id string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.stuck[id]
+}
+
+// begin takes a migration's first step. If the migration has become
+// impossible, it fails instead.
+func (r *Rebalancer) begin(ctx context.Context, id string) error {
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	err := r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		next := t.Migration(id)
+		if next == nil || next.Status != coord.MigrationPending || t.Current() != nil {
+			return coord.TopologyStep{}, cluster.ErrUnchanged
+		}
+		if len(topology.NodesToClean(t, next)) > 0 {
+			return coord.TopologyStep{}, cluster.ErrUnchanged // the caller looks again
+		}
+		reason, err := r.impossible(bounded, t, next)
+		if err != nil {
+			return coord.TopologyStep{}, err
+		}
+		if reason != "" {
+			step.Next, err = topology.Fail(t, id, reason, r.cluster.Wall().UTC())
+		} else {
+			step.Next, err = topology.Begin(t, id, r.cluster.Wall().UTC())
+			if next.Kind == coord.MigrationRemove && !next.Force {
+				step.MostReplicas = t.Members() - 1 // covers tenants that are created at the same time, too
+			}
+		}
+		return step, err
+	})
+	if err != nil {
+		return fmt.Errorf("begin migration %s: %w", id, err)
+	}
+	return nil
+}
+
+// impossible returns why a waiting migration can never begin, or "" if it can.
+func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord.Migration) (string, error) {
+	members := t.Members()
+	switch m.Kind {
+	case coord.MigrationResize:
+		if m.To > members {
+			return fmt.Sprintf("replication factor %d, but there are only %d active nodes", m.To, members), nil
+		}
+		tenant, err := r.metadata.Tenant(ctx, m.Tenant)
+		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && !topology.ResizesKeyspace(m, tenant.Keyspace) {
+			return fmt.Sprintf("tenant %q was deleted", m.Tenant), nil
+		}
+		if err != nil {
+			return "", err
+		}
+	case coord.MigrationRemove:
+		if t.Node(m.Node) == nil {
+			return fmt.Sprintf("node %q is gone", m.Node), nil
+		}
+		factors, err := r.metadata.ReplicationFactors(ctx)
+		if err != nil {
+			return "", err
+		}
+		if len(factors) > 0 && members-1 < factors[len(factors)-1] && !m.Force {
+			return fmt.Sprintf("%d nodes would be left, but a tenant has replication factor %d", members-1, factors[len(factors)-1]), nil
+		}
+	case coord.MigrationReplace:
+		if t.Node(m.Node) == nil {
+			return fmt.Sprintf("node %q is gone", m.Node), nil
+		}
+	}
+	return "", nil
+}
+
+// execute copies the data of the migration in progress, and takes its second
+// step.
+func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
+	r.cluster.PublishTopology(ctx, v)
+	cp := &streaming{r: r, v: v, m: v.Migration, window: 4}
+	if err := cp.run(ctx); err != nil {
+		return fmt.Errorf("copy for migration %s: %w", v.Migration.ID, err)
+	}
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	err := r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		if now := t.Current(); now == nil || now.ID != v.Migration.ID || now.Joint != v.Migration.Joint || t.Epoch != v.Topology.Epoch {
+			return coord.TopologyStep{}, cluster.ErrUnchanged // cancelled, finished by another coordinator, or continued with other rules
+		}
+		step.Next, step.Resize, err = topology.Finish(t, r.cluster.Wall().UTC())
+		return step, err
+	})
+	if err != nil {
+		return fmt.Errorf("finish migration %s: %w", v.Migration.ID, err)
+	}
+	r.cluster.PublishTopology(ctx, r.cluster.View())
+	return nil
+}

@@ -1,0 +1,177 @@
+package rebalance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+func (r *Rebalancer) watchDisks(ctx context.Context) {
+	r.cluster.Repeat(ctx, cluster.DiskPoll, "look after the disks of storage nodes", r.tendDisks)
+}
+
+func (r *Rebalancer) tendDisks(ctx context.Context) error {
+	v := r.cluster.View()
+	err := r.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
+	if v.Migration == nil { // one node that does not answer does not stop it
+		err = errors.Join(err, r.replaceOlder(ctx, v))
+	}
+	switch {
+	case errors.Is(err, coord.ErrMetadataUnavailable): // it is reported elsewhere
+		return nil
+	case err != nil && time.Since(r.reported) < olderReport:
+		return nil
+	case err != nil:
+		r.reported = time.Now()
+	}
+	return err
+}
+
+// replaceOlder queues migrations that rebuild the nodes with an older disk. It
+// fails, and queues nothing, if the other nodes are not enough for that.
+func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
+	var older []string
+	for id, p := range v.Peers {
+		if p.Replica.Unavailable() == nil && p.Disk.Fault() != nil {
+			older = append(older, id)
+		}
+	}
+	if len(older) == 0 {
+		return nil
+	}
+	slices.Sort(older)
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	factors, err := r.metadata.ReplicationFactors(ctx)
+	if err != nil {
+		return err
+	}
+	for _, queue := range []bool{false, true} { // all of them are checked first
+		for _, id := range older {
+			if err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+				m := r.newMigration(coord.MigrationReplace, id)
+				if step.Next, err = QueueOlder(t, m, v.Peers[id], uuid.NewString()); err != nil {
+					return step, err
+				}
+				if err := r.rebuildable(step.Next, m.ID, factors); err != nil {
+					return step, fmt.Errorf("the disks of storage nodes %s are older copies, and cannot be rebuilt: %w;"+
+						" nothing is changed until these nodes answer, or the older disks are accepted with: coordinator node accept-older %s",
+						strings.Join(older, ", "), err, strings.Join(older, " "))
+				}
+				if !queue {
+					return step, cluster.ErrUnchanged
+				}
+				return step, nil
+			}); err != nil {
+				return err
+			}
+		}
+	}
+	r.notify()
+	return nil
+}
+
+// QueueOlder returns t with a waiting migration that clears a node's older disk
+// and rebuilds it. The disk gets a new UUID. If the node waits to join or to
+// leave, that migration fails first.
+func QueueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
+	n, older := t.Node(m.Node), p.Disk.Older.Load()
+	other := topology.Unfinished(t, func(u *coord.Migration) bool { return u.Node == m.Node })
+	switch {
+	case older == nil || n == nil || n.UUID != p.Node.UUID: // another coordinator was faster
+		return *t, cluster.ErrUnchanged
+	case other != nil && other.Status == coord.MigrationPending && topology.LostNode(other) == "":
+		return topology.Fail(t, other.ID, "the disk of the node is an older copy; try again", m.CreatedAt)
+	case other != nil:
+		return *t, cluster.ErrUnchanged
+	}
+	joining := *n
+	joining.UUID, joining.Generation, joining.Zone = uuid, 0, "" // it stays where it is
+	m.Joining, m.Older = &joining, older.Known
+	return topology.Queue(t, m)
+}
+
+// clear deletes what the node of a migration holds on its older disk. It does so
+// only while the other nodes can rebuild it. Done is false if the disk is no
+// older copy after all.
+func (r *Rebalancer) clear(ctx context.Context, v *cluster.View, next *coord.Migration) (done bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	factors, err := r.metadata.ReplicationFactors(ctx)
+	if err == nil {
+		err = r.rebuildable(v.Topology, next.ID, factors)
+	}
+	if err != nil {
+		return false, fmt.Errorf("clear the older disk of storage node %s: %w", next.Node, err)
+	}
+	return v.Peers[next.Node].Replica.Clear(ctx, next.Older, next.Joining.UUID)
+}
+
+// AcceptOlder gives nodes with an older disk their vote back, although writes
+// may be missing on it and deleted values may be back. It returns the nodes that
+// had no vote for this reason.
+func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	if err := r.cluster.Refresh(ctx); err != nil {
+		return nil, err
+	}
+	v := r.cluster.View()
+	generations := map[*cluster.Peer]uint64{}
+	for _, id := range ids {
+		p := v.Peers[id]
+		if p == nil {
+			return nil, fmt.Errorf("%w: %q", coord.ErrNodeNotFound, id)
+		}
+		who, err := p.Describe(ctx)
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("ask storage node %s for its generation: %w", id, err)
+		case p.Disk.Fault() != nil && who.UUID != p.Node.UUID:
+			return nil, fmt.Errorf("%w: the disk of node %q has been cleared, and is being rebuilt", coord.ErrMigrationConflict, id)
+		case p.Disk.Fault() != nil:
+			generations[p] = who.Generation
+			accepted = append(accepted, id)
+		}
+	}
+	for _, id := range accepted {
+		if err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+			m := topology.Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Older != 0 })
+			if m == nil {
+				return step, cluster.ErrUnchanged
+			}
+			step.Next, err = topology.Cancel(t, m.ID, r.cluster.Wall().UTC())
+			return step, err
+		}); err != nil {
+			return nil, err
+		}
+	}
+	for p, generation := range generations {
+		if _, err := p.Replica.Advance(ctx, generation, p.Disk.Generation()+1); err != nil {
+			return nil, fmt.Errorf("accept the disk of storage node %s: %w", p.Node.ID, err)
+		}
+		if _, err := p.Describe(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return accepted, r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
+		step, err := r.cluster.View().RecordGenerations(t)
+		if err == nil && len(accepted) > 0 {
+			step.Next.Epoch++ // the next backup must be full (see unmoved)
+		}
+		return step, err
+	})
+}
+
+// olderReport is how often it is reported that older disks need an operator.
+const olderReport = time.Minute

@@ -1,0 +1,200 @@
+package rebalance
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Plan estimates what a topology change would move. It changes nothing.
+func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Plan, error) {
+	v := r.cluster.View()
+	if v.Migration != nil {
+		return coord.Plan{}, fmt.Errorf("%w: migration %s is in progress; plan again when it has ended", coord.ErrMigrationConflict, v.Migration.ID)
+	}
+	factors, err := r.metadata.ReplicationFactors(ctx)
+	if err != nil {
+		return coord.Plan{}, err
+	}
+	next, err := r.plannedTopology(&v.Topology, req, factors)
+	if err != nil {
+		return coord.Plan{}, err
+	}
+	after, err := next.NextRing()
+	if err != nil {
+		return coord.Plan{}, fmt.Errorf("plan: %w", err)
+	}
+	p := planning{r: r, v: v, factors: factors, lost: topology.LostNode(next.Current()), after: after, nodes: map[string]*coord.PlanNode{}, moves: map[[2]string]*coord.PlanMove{}}
+	for _, r := range []*ring.Ring{v.Ring, after} {
+		for _, n := range r.Nodes() {
+			p.nodes[n.ID] = &coord.PlanNode{ID: n.ID}
+		}
+	}
+	if len(factors) > 0 && after.Len() > 0 && v.Ring.Len() > 0 {
+		if err := p.run(ctx); err != nil {
+			return coord.Plan{}, err
+		}
+	}
+	return p.plan(), nil
+}
+
+// plannedTopology returns the topology after the first step of the planned
+// change. It refuses a removal that RemoveNode would refuse.
+func (r *Rebalancer) plannedTopology(t *coord.Topology, req coord.PlanRequest, factors []int) (queued coord.Topology, err error) {
+	m := coord.Migration{ID: "planned"}
+	switch {
+	case req.Zones:
+		m.Kind = coord.MigrationZones
+		queued, err = topology.Queue(t, m)
+	case req.Add != nil:
+		if err := topology.CheckNode(*req.Add); err != nil {
+			return coord.Topology{}, err
+		}
+		if t.Node(req.Add.ID) != nil {
+			return coord.Topology{}, fmt.Errorf("%w: %q is already a member", coord.ErrNodeInUse, req.Add.ID)
+		}
+		m.Kind, m.Node, m.Joining = coord.MigrationAdd, req.Add.ID, req.Add
+		queued, err = topology.Queue(t, m)
+	default:
+		if t.Node(req.Remove) == nil {
+			return coord.Topology{}, fmt.Errorf("%w: %q", coord.ErrNodeNotFound, req.Remove)
+		}
+		m.Kind, m.Node, m.Force, m.AcceptLoss = coord.MigrationRemove, req.Remove, req.How.Force, req.How.AcceptLoss
+		queued, err = r.queueRemoval(t, m, factors)
+	}
+	if err != nil {
+		return coord.Topology{}, err
+	}
+	return topology.Begin(&queued, m.ID, time.Time{})
+}
+
+type planning struct {
+	r       *Rebalancer
+	v       *cluster.View
+	factors []int  // replication factors in use, in ascending order
+	lost    string // the node that nothing can be copied from, or ""
+	after   *ring.Ring
+	made    coord.Plan
+	nodes   map[string]*coord.PlanNode
+	moves   map[[2]string]*coord.PlanMove
+	size    map[*cluster.Peer]float64 // bytes per key
+}
+
+func (p *planning) run(ctx context.Context) error {
+	most := p.factors[len(p.factors)-1]
+	p.size = map[*cluster.Peer]float64{}
+	for _, peer := range p.v.Members {
+		if who, err := peer.Describe(ctx); err == nil && who.Keys > 0 {
+			p.size[peer] = float64(who.Bytes) / float64(who.Keys)
+		}
+	}
+	ranges := ring.Ranges(p.v.Ring, most, p.after, most)
+	stretches := make([]cluster.ReplicaRange, len(ranges))
+	for i := range ranges {
+		stretches[i] = cluster.ReplicaRange{Span: ranges[i].Span, Replicas: cluster.Pick(p.v.Members, ranges[i].Old)}
+	}
+	for i, answered := range p.v.Checksums(ctx, stretches, "", nil) {
+		if err := p.weigh(ctx, &ranges[i], stretches[i].Replicas, answered); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// weigh adds the keys that a range holds and moves.
+func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster.Peer, answered map[*cluster.Peer]coord.SpanChecksums) error {
+	old, next := p.v.Ring.Nodes(), p.after.Nodes()
+	for _, n := range r.Old {
+		p.nodes[old[n].ID].ShareBefore += r.Share() / float64(len(r.Old))
+	}
+	for _, n := range r.New {
+		p.nodes[next[n].ID].ShareAfter += r.Share() / float64(len(r.New))
+	}
+	for _, keyspace := range cluster.KeyspacesOf(answered) {
+		tenant, err := p.r.cluster.TenantOf(ctx, p.v, keyspace)
+		if err != nil {
+			return err
+		}
+		if tenant == nil {
+			continue
+		}
+		rf := tenant.ReplicationFactor
+		keys, _ := cluster.CompareChecksums(answered, replicas, keyspace)
+		before := r.Old[:min(rf, len(r.Old))]
+		var size float64
+		for _, n := range before {
+			p.nodes[old[n].ID].KeysBefore += keys
+			size = max(size, p.size[p.v.Members[n]])
+		}
+		for _, n := range r.New[:min(rf, len(r.New))] {
+			id := next[n].ID
+			p.nodes[id].KeysAfter += keys
+			if slices.ContainsFunc(before, func(n uint32) bool { return old[n].ID == id }) {
+				continue
+			}
+			m := p.move(p.source(old, before), id)
+			m.Keys += keys
+			m.Bytes += int64(size * float64(keys))
+		}
+	}
+	// Ranges without keys also change their owners.
+	moves := map[*coord.PlanMove]bool{}
+	for _, rf := range p.factors {
+		before := r.Old[:min(rf, len(r.Old))]
+		for _, n := range r.New[:min(rf, len(r.New))] {
+			id := next[n].ID
+			if !slices.ContainsFunc(before, func(n uint32) bool { return old[n].ID == id }) {
+				moves[p.move(p.source(old, before), id)] = true
+			}
+		}
+	}
+	for m := range moves {
+		m.Ranges++
+	}
+	if len(moves) > 0 || len(r.Old) != len(r.New) {
+		p.made.Ranges++
+	}
+	return nil
+}
+
+// source returns the node that a range's keys are copied from: the first that
+// is not lost.
+func (p *planning) source(nodes []ring.Node, at []uint32) string {
+	for _, n := range at {
+		if nodes[n].ID != p.lost {
+			return nodes[n].ID
+		}
+	}
+	return nodes[at[0]].ID
+}
+
+func (p *planning) move(from, to string) *coord.PlanMove {
+	k := [2]string{from, to}
+	if p.moves[k] == nil {
+		p.moves[k] = &coord.PlanMove{From: from, To: to}
+	}
+	return p.moves[k]
+}
+
+func (p *planning) plan() coord.Plan {
+	for _, m := range p.moves {
+		p.made.Moves = append(p.made.Moves, *m)
+		p.made.Keys += m.Keys
+		p.made.Bytes += m.Bytes
+	}
+	slices.SortFunc(p.made.Moves, func(a, b coord.PlanMove) int {
+		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
+	})
+	for _, n := range p.nodes {
+		p.made.Nodes = append(p.made.Nodes, *n)
+	}
+	slices.SortFunc(p.made.Nodes, func(a, b coord.PlanNode) int { return cmp.Compare(a.ID, b.ID) })
+	return p.made
+}

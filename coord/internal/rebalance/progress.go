@@ -1,0 +1,126 @@
+package rebalance
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+func CheckpointName(m *coord.Migration) string {
+	if mutant.Planted == mutant.SharedCheckpoint {
+		return "migration"
+	}
+	return fmt.Sprintf("migration/%s/%d", m.ID, m.Joint)
+}
+
+// loadProgress reads a migration's checkpoint. The name of the checkpoint
+// contains the epoch, because the progress of one change says nothing about
+// another.
+func (r *Rebalancer) loadProgress(ctx context.Context, m *coord.Migration) (p coord.MigrationProgress, err error) {
+	saved, err := r.metadata.Checkpoint(ctx, CheckpointName(m))
+	if err != nil || saved == nil {
+		return p, err
+	}
+	if err := json.Unmarshal(saved, &p); err != nil {
+		return coord.MigrationProgress{}, fmt.Errorf("read checkpoint of migration %s: %w: %w", m.ID, coord.ErrCorrupt, err)
+	}
+	return p, nil
+}
+
+func (r *Rebalancer) saveProgress(ctx context.Context, m *coord.Migration, p *coord.MigrationProgress) error {
+	saved, err := json.Marshal(p)
+	if err != nil {
+		return fmt.Errorf("save checkpoint of migration %s: %w", m.ID, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return r.metadata.SaveCheckpoint(ctx, CheckpointName(m), saved)
+}
+
+// CancelMigration cancels a migration. It fails with ErrMigrationNotFound, or
+// with ErrMigrationConflict if the migration has ended or cannot be cancelled.
+func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {
+	err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		step.Next, err = topology.Cancel(t, id, r.cluster.Wall().UTC())
+		return step, err
+	})
+	if err != nil {
+		return err
+	}
+	r.cluster.PublishTopology(ctx, r.cluster.View())
+	r.notify()
+	return nil
+}
+
+// RunningMigration returns the migration in progress. Its progress is known
+// only to the coordinator that does the housekeeping. Ok is false if there is
+// none.
+func (r *Rebalancer) RunningMigration() (m coord.MigrationState, ok bool) {
+	v := r.cluster.View()
+	if v.Migration == nil {
+		return coord.MigrationState{}, false
+	}
+	m.Migration = *v.Migration
+	if p := r.copied.Load(); p != nil && p.id == m.ID {
+		m.MigrationProgress = p.MigrationProgress
+	}
+	m.Total = max(m.Total, m.Keys)
+	return m, true
+}
+
+// Migration returns a migration with its progress, or ErrMigrationNotFound.
+func (r *Rebalancer) Migration(ctx context.Context, id string) (coord.MigrationState, error) {
+	t, err := r.metadata.Topology(ctx)
+	if err != nil {
+		return coord.MigrationState{}, err
+	}
+	m := t.Migration(id)
+	if m == nil {
+		return coord.MigrationState{}, fmt.Errorf("%w: %q", coord.ErrMigrationNotFound, id)
+	}
+	return r.stateOf(ctx, m)
+}
+
+// Migrations lists the migrations that are waiting or in progress, and the
+// last that ended, oldest first.
+func (r *Rebalancer) Migrations(ctx context.Context) ([]coord.MigrationState, error) {
+	t, err := r.metadata.Topology(ctx)
+	if err != nil {
+		return nil, err
+	}
+	states := make([]coord.MigrationState, len(t.Migrations))
+	for i := range t.Migrations {
+		if states[i], err = r.stateOf(ctx, &t.Migrations[i]); err != nil {
+			return nil, err
+		}
+	}
+	return states, nil
+}
+
+func (r *Rebalancer) stateOf(ctx context.Context, m *coord.Migration) (coord.MigrationState, error) {
+	p, err := r.loadProgress(ctx, m)
+	if err != nil {
+		return coord.MigrationState{}, err
+	}
+	s := coord.MigrationState{Migration: *m, MigrationProgress: p}
+	s.Total = max(s.Total, s.Keys)
+	s.Waiting = r.waiting(m.ID)
+	switch m.Status {
+	case coord.MigrationCompleted:
+		s.Part, s.Total = 1, s.Keys
+		s.Ends = m.EndedAt
+	case coord.MigrationFailed, coord.MigrationCancelled:
+		s.Ends = m.EndedAt
+	case coord.MigrationInProgress:
+		if elapsed := r.cluster.Wall().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 {
+			s.Ends = m.StartedAt.Add(time.Duration(float64(elapsed) / s.Part))
+		}
+	}
+	return s, nil
+}

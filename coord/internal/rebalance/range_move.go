@@ -1,0 +1,139 @@
+package rebalance
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// RangeMove is a span of tokens whose replicas are changed by a topology change.
+type RangeMove struct {
+	ring.Span
+	old, new []*cluster.Peer // for the greatest replication factor in use, in the ring's order
+}
+
+// RangeMoves lists what the topology change in progress moves, in order. Factors
+// are the replication factors in use, in ascending order.
+func RangeMoves(v *cluster.View, factors []int) []RangeMove {
+	m := v.Migration
+	if m == nil || len(factors) == 0 || len(v.Members) == 0 {
+		return nil
+	}
+	next, members := v.Next, v.NextMembers
+	if next == nil {
+		next, members = v.Ring, v.Members
+	}
+	if len(members) == 0 {
+		return nil
+	}
+	most := factors[len(factors)-1]
+	from, to := most, most
+	if m.Kind == coord.MigrationResize {
+		from, to = m.From, m.To
+	}
+	var moved []RangeMove
+	for _, r := range ring.Ranges(v.Ring, from, next, to) {
+		s := RangeMove{r.Span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
+		if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, topology.LostNode(m)) }) {
+			moved = append(moved, s)
+		}
+	}
+	return moved
+}
+
+// moves reports whether the keys of a tenant with rf replicas move.
+func (s *RangeMove) moves(rf int, lost string) bool {
+	old, new := cluster.First(s.old, rf), cluster.First(s.new, rf)
+	if len(old) != len(new) {
+		return true
+	}
+	for _, p := range old {
+		if p.Node.ID == lost || !cluster.Contains(new, p) {
+			return true
+		}
+	}
+	return false
+}
+
+// Asked returns all nodes that may hold data of the span.
+func (s *RangeMove) Asked(m *coord.Migration) []*cluster.Peer {
+	var all []*cluster.Peer
+	for _, p := range append(slices.Clone(s.old), s.new...) {
+		if !cluster.Contains(all, p) && (p.Node.ID != topology.LostNode(m) || cluster.Contains(s.new, p)) {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// Fenced returns an error unless every quorum of the old replicas includes a
+// node that answered a scan at the change's epoch. These nodes refuse older
+// epochs from then on. So the answers contain everything that was acknowledged
+// at an older epoch, and nothing more can be acknowledged there. Factors are
+// the replication factors in use.
+func (s *RangeMove) Fenced(m *coord.Migration, factors []int, answered func(*cluster.Peer) bool) error {
+	if m.Kind == coord.MigrationResize {
+		factors = []int{m.From}
+	}
+	if mutant.Planted == mutant.NoFence {
+		return nil
+	}
+	for _, rf := range factors {
+		old, have, left := cluster.First(s.old, rf), 0, 0
+		for _, p := range old {
+			if p.Node.ID != topology.LostNode(m) {
+				left++
+			}
+		}
+		need := protocol.Fence(len(old), rf)
+		if m.AcceptLoss {
+			need = min(need, 1)
+		}
+		if m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Older == 0 {
+			need = min(need, left) // what had no other replica is lost already
+		}
+		if mutant.Planted == mutant.CopyFromOne {
+			need = 1
+		}
+		for _, p := range old {
+			if p.Node.ID != topology.LostNode(m) && answered(p) {
+				have++
+			}
+		}
+		if have < need {
+			return fmt.Errorf("%w: %d of %d required replicas answered the scan, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(old))
+		}
+	}
+	return nil
+}
+
+func nodeNames(peers []*cluster.Peer) []string {
+	names := make([]string, len(peers))
+	for i, p := range peers {
+		names[i] = p.Node.ID
+	}
+	return names
+}
+
+// share returns the share of all tokens that the spans contain, up to a
+// position.
+func share(shifts []RangeMove, upTo *coord.Position) (part float64) {
+	for i := range shifts {
+		s := shifts[i].Span
+		if upTo != nil {
+			if cmp.Compare(upTo.Token, s.First) <= 0 {
+				break
+			}
+			s.Last = min(s.Last, upTo.Token)
+		}
+		part += s.Share()
+	}
+	return part
+}

@@ -1,0 +1,29 @@
+package rebalance
+
+import (
+	"context"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// ApplyZones starts to spread the replicas of all keys over the recorded zones
+// of the storage nodes. The returned migration has no id if placement uses these
+// zones already.
+func (r *Rebalancer) ApplyZones(ctx context.Context) (begun coord.Migration, err error) {
+	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		begun = coord.Migration{}
+		if !topology.ZonesPending(t) {
+			return step, cluster.ErrUnchanged
+		}
+		begun = r.newMigration(coord.MigrationZones, "")
+		step.Next, err = topology.Queue(t, begun)
+		return step, err
+	})
+	if err != nil {
+		return coord.Migration{}, err
+	}
+	r.notify()
+	return begun, nil
+}

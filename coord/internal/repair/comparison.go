@@ -1,0 +1,143 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"golang.org/x/time/rate"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// comparison is one comparison of replicas in one view.
+type comparison struct {
+	r        *Repairer
+	v        *cluster.View
+	keyspace string // empty: all tenants
+	progress *coord.RepairProgress
+	silent   map[*cluster.Peer]bool // replicas that did not answer everything
+	throttle *rate.Limiter
+}
+
+func newComparison(r *Repairer, v *cluster.View, progress *coord.RepairProgress) *comparison {
+	return &comparison{r: r, v: v, progress: progress, silent: map[*cluster.Peer]bool{}}
+}
+
+// compare finds the stretches whose replicas differ, and repairs them.
+func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) error {
+	for i, answered := range p.v.Checksums(ctx, batch, p.keyspace, p.silent) {
+		s := &batch[i]
+		p.progress.Compared++
+		p.r.compared.Add(1)
+		if len(answered) < len(s.Replicas) {
+			p.progress.Skipped++
+			p.r.skipped.Add(1)
+		}
+		for _, keyspace := range cluster.KeyspacesOf(answered) {
+			tenant, err := p.r.cluster.TenantOf(ctx, p.v, keyspace)
+			if err != nil {
+				return err
+			}
+			if tenant == nil {
+				continue // it was deleted, and its keys are being removed
+			}
+			replicas := cluster.First(s.Replicas, tenant.ReplicationFactor)
+			if keys, equal := cluster.CompareChecksums(answered, replicas, keyspace); !equal {
+				p.progress.Differed++
+				p.r.differed.Add(1)
+				if err := p.narrow(ctx, cluster.ReplicaRange{Span: s.Span, Replicas: replicas}, tenant, keys); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// narrow narrows down where replicas differ, and repairs the differences.
+func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, keys int64) error {
+	if keys <= leafKeys || s.Last-s.First < splitInto {
+		// Writes that were in flight during the first comparison have arrived
+		// by now.
+		for _, answered := range p.v.Checksums(ctx, []cluster.ReplicaRange{s}, t.Keyspace, p.silent) {
+			if _, equal := cluster.CompareChecksums(answered, s.Replicas, t.Keyspace); equal && len(answered) == len(s.Replicas) {
+				return nil
+			}
+		}
+		return p.reconcile(ctx, s, t)
+	}
+	parts := make([]cluster.ReplicaRange, 0, splitInto)
+	step := (s.Last-s.First)/splitInto + 1
+	for at := s.First; ; at += step {
+		last := min(at+step-1, s.Last)
+		if last < at { // it has wrapped around
+			last = s.Last
+		}
+		parts = append(parts, cluster.ReplicaRange{Span: ring.Span{First: at, Last: last}, Replicas: s.Replicas})
+		if last == s.Last {
+			break
+		}
+	}
+	for i, answered := range p.v.Checksums(ctx, parts, t.Keyspace, p.silent) {
+		if keys, equal := cluster.CompareChecksums(answered, s.Replicas, t.Keyspace); !equal {
+			if err := p.narrow(ctx, parts[i], t, keys); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// reconcile lists what the replicas hold of a tenant in a span. It writes the
+// newest version of each key to the replicas that lack it.
+func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
+	for after := (*coord.Position)(nil); ; {
+		req := coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: cluster.ScanPage}
+		answers, failure := cluster.ScanAll(ctx, s.Replicas, req)
+		for _, replica := range s.Replicas {
+			if !slices.ContainsFunc(answers, func(a cluster.ScanResponse) bool { return a.Peer == replica }) {
+				p.silent[replica] = true
+			}
+		}
+		if len(answers) < 2 {
+			p.progress.Skipped++
+			p.r.skipped.Add(1)
+			return ctx.Err()
+		}
+		stale := (*coord.StaleRingError)(nil)
+		if errors.As(failure, &stale) {
+			return failure
+		}
+		found, next := cluster.MergeScans(answers)
+		var keys []kv.Key
+		for i := range found {
+			if k := &found[i]; len(k.Holders) < len(answers) {
+				keys = append(keys, kv.Key{Tenant: t, Name: k.Key})
+			}
+		}
+		for len(keys) > 0 {
+			n := min(repairWindow, len(keys))
+			bytes, err := p.r.kv.ReadKeys(protocol.ModeRepair, p.v, keys[:n])
+			if err != nil {
+				return fmt.Errorf("repair keys of tenant %q: %w", t.ID, err)
+			}
+			p.progress.Keys += int64(n)
+			p.progress.Bytes += bytes
+			p.r.repaired.Add(int64(n))
+			p.r.bytes.Add(bytes)
+			if err := cluster.Spend(ctx, p.throttle, bytes); err != nil {
+				return err
+			}
+			keys = keys[n:]
+		}
+		if after = next; after == nil {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// dirtySpan returns the tokens of an owed range.
+func dirtySpan(r uint16) ring.Span {
+	const width = 64 - coord.RangeBits
+	firstToken := ring.Token(r) << width
+	return ring.Span{First: firstToken, Last: firstToken | (1<<width - 1)}
+}
+
+// repairDirty compares the ranges that are owed to nodes, and removes the marks of
+// those that were compared with the node itself.
+func (r *Repairer) repairDirty(ctx context.Context) error {
+	if r.cluster.View().Migration != nil {
+		return nil
+	}
+	var failures error
+	for _, d := range r.options.Handoff.Backlogs() {
+		if d.DirtyRanges == 0 {
+			continue
+		}
+		if err := r.repairNode(ctx, d.Node); err != nil {
+			failures = errors.Join(failures, fmt.Errorf("node %s: %w", d.Node, err))
+		}
+	}
+	return failures
+}
+
+func (r *Repairer) repairNode(ctx context.Context, node string) error {
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	owed, err := r.options.Hints.DirtyRanges(bounded, node)
+	cancel()
+	if err != nil || len(owed) == 0 {
+		return err
+	}
+	slices.Sort(owed)
+	for len(owed) > 0 {
+		// Adjacent ranges are compared together.
+		n := 1
+		for n < min(len(owed), dirtyBatch) && owed[n] == owed[n-1]+1 {
+			n++
+		}
+		v := r.cluster.View()
+		if p := v.Peers[node]; p != nil { // a node that is gone is owed nothing
+			if p.Unavailable() != nil || v.Migration != nil {
+				return nil
+			}
+			span := ring.Span{First: dirtySpan(owed[0]).First, Last: dirtySpan(owed[n-1]).Last}
+			var progress coord.RepairProgress
+			silent, err := r.round(ctx, coord.RepairRequest{Span: span}, 0, &progress, func() {})
+			switch {
+			case err != nil:
+				return err
+			case p.Unavailable() != nil:
+				return nil
+			case silent[p]:
+				return fmt.Errorf("%w: it did not return all checksums or keys", coord.ErrReplicaUnavailable)
+			}
+		}
+		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+		err := r.options.Hints.MarkClean(bounded, node, owed[:n])
+		cancel()
+		if err != nil {
+			return err
+		}
+		owed = owed[n:]
+	}
+	return nil
+}
+
+// dirtyBatch is the greatest number of owed ranges that are compared
+// together.
+const dirtyBatch = 256

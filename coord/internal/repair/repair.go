@@ -1,0 +1,163 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/handoff"
+	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Options configures a Repairer.
+type Options struct {
+	Metadata coord.Metadata
+	// Hints stores the dirty ranges. It may be nil if Handoff has no store.
+	Hints   coord.Hints
+	Handoff *handoff.Handoff
+
+	RepairInterval time.Duration // for one comparison of all replicas
+	CopyRate       int64         // bytes per second
+}
+
+// Repairer compares replicas and repairs their differences. It is safe for
+// concurrent use.
+type Repairer struct {
+	options Options
+	cluster *cluster.Cluster
+	kv      *kv.Executor
+
+	compared atomic.Int64
+	differed atomic.Int64
+	skipped  atomic.Int64
+	repaired atomic.Int64
+	bytes    atomic.Int64
+	rounds   atomic.Int64
+}
+
+// New returns a Repairer that repairs keys through x.
+func New(c *cluster.Cluster, x *kv.Executor, options Options) *Repairer {
+	return &Repairer{options: options, cluster: c, kv: x}
+}
+
+// Stats returns the totals since the start.
+func (r *Repairer) Stats() coord.RepairStats {
+	return coord.RepairStats{
+		Compared: r.compared.Load(), Differed: r.differed.Load(), Skipped: r.skipped.Load(),
+		Repaired: r.repaired.Load(), Bytes: r.bytes.Load(), Rounds: r.rounds.Load(),
+	}
+}
+
+const (
+	// leafKeys is the greatest number of keys in a span that is listed. A
+	// larger one is split.
+	leafKeys = 512
+	// splitInto is the number of parts that a span is split into.
+	splitInto    = 16
+	repairWindow = 32
+)
+
+// Run compares all replicas continuously until ctx ends.
+func (r *Repairer) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		r.cluster.Report(ctx, "repair ranges that are owed", r.repairDirty(ctx))
+		began := time.Now()
+		var progress coord.RepairProgress
+		_, err := r.round(ctx, coord.RepairRequest{Span: ring.Everything()}, r.options.RepairInterval, &progress, func() {})
+		switch {
+		case ctx.Err() != nil:
+			return
+		case errors.Is(err, coord.ErrMigrationConflict): // the topology has changed; the next round uses the new one
+		case err != nil:
+			r.cluster.Report(ctx, "compare replicas", err)
+		default:
+			r.rounds.Add(1)
+		}
+		// A few ranges are compared quickly.
+		r.rest(ctx, r.options.RepairInterval-time.Since(began))
+	}
+}
+
+// rest waits, and compares owed ranges in the meantime.
+func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
+	deadline := time.Now().Add(max(wait, 100*time.Millisecond))
+	for time.Now().Before(deadline) {
+		timer := time.NewTimer(min(time.Until(deadline), 5*time.Second))
+		select {
+		case <-ctx.Done():
+			timer.Stop()
+			return
+		case <-timer.C:
+		}
+		r.cluster.Report(ctx, "repair ranges that are owed", r.repairDirty(ctx))
+	}
+}
+
+// Repair compares replicas now, as fast as possible. It reports progress from
+// time to time, and once at the end. It fails with ErrMigrationConflict while
+// the topology changes.
+func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, tell func(coord.RepairProgress)) error {
+	if req.Tenant != "" {
+		if _, err := r.cluster.CachedTenant(ctx, req.Tenant, 0); err != nil {
+			return err
+		}
+	}
+	var progress coord.RepairProgress
+	_, err := r.round(ctx, req, 0, &progress, func() { tell(progress) })
+	tell(progress)
+	return err
+}
+
+// round compares the replicas of a span once, in about the given time. It
+// returns the replicas that did not answer everything, and so may still
+// differ.
+func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, tell func()) (silent map[*cluster.Peer]bool, err error) {
+	v := r.cluster.View()
+	if v.Migration != nil {
+		if in > 0 {
+			return nil, nil // the copy takes precedence, and also compares
+		}
+		return nil, fmt.Errorf("%w: migration %s is in progress and compares what it moves; repair again when it has ended", coord.ErrMigrationConflict, v.Migration.ID)
+	}
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	factors, err := r.options.Metadata.ReplicationFactors(bounded)
+	cancel()
+	if err != nil || len(factors) == 0 {
+		return nil, err
+	}
+	all := v.ReplicaRanges(req.Span, factors[len(factors)-1])
+	progress.Spans = int64(len(all))
+	pass := newComparison(r, v, progress)
+	pass.throttle = cluster.NewThrottle(r.options.CopyRate)
+	if req.Tenant != "" {
+		t, err := r.cluster.CachedTenant(ctx, req.Tenant, v.Topology.TenantsEpoch)
+		if err != nil {
+			return nil, err
+		}
+		pass.keyspace = t.Keyspace
+	}
+	began := time.Now()
+	for done := 0; done < len(all); {
+		batch := all[done:min(done+cluster.ChecksumBatch, len(all))]
+		if err := pass.compare(ctx, batch); err != nil {
+			return nil, err
+		}
+		done += len(batch)
+		tell()
+		if ahead := time.Duration(float64(in)*float64(done)/float64(len(all))) - time.Since(began); in > 0 && done < len(all) {
+			r.rest(ctx, ahead)
+		}
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if r.cluster.View().Topology.Epoch != v.Topology.Epoch {
+			return nil, fmt.Errorf("%w: the topology has changed", coord.ErrMigrationConflict)
+		}
+	}
+	return pass.silent, nil
+}

@@ -1,0 +1,236 @@
+package sim
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// sim is one simulated cluster with its clients. Several coordinators and
+// replicas of the real engine run in one event loop, driven by one seed.
+type sim struct {
+	world
+	dice
+	seed  uint64
+	swarm swarm
+	keys  []*simEntry
+
+	nodes          []*simReplica
+	coordinators   []*simCoordinator
+	records        simIdempotency
+	storeDownUntil protocol.Instant
+	hints          []*simHint // in the metadata store
+	metadata       simMetadata
+	epochs         []*simEpoch       // by epoch
+	placement      cluster.Placement // scratch
+	agreed         int64             // greatest number that a replica has stored for its promises
+	replacements   int               // data directories in addition to those at the start
+	migrations     int
+	entries        map[coord.Position]*simEntry
+	byPosition     []*simEntry
+	holder         *simCoordinator // who holds the lease
+	clients        []*simClient
+	watches        []*simWatch
+	position       uint64 // the greatest in the change logs
+	idle           int    // clients that have stopped
+	healed         bool
+
+	asked    int   // attempts that clients have made
+	attempts int   // attempts that have reached a coordinator
+	tick     int64 // orders calls and returns of requests
+	requests []*simRequest
+
+	figures   simFigures
+	violation *violation
+	predicate string    // if set, only this predicate is checked
+	trace     *simTrace // nil: not traced
+
+	freeCalls    []*simCall
+	freeAttempts []*simAttempt
+}
+
+// simFigures contains the figures of a run.
+type simFigures struct {
+	operations   int64 // attempts made by clients
+	succeeded    int64
+	checked      int64 // requests in histories
+	unknown      int64 // histories that porcupine could not decide in time
+	events       int64
+	faults       faultCounts
+	steps        int64 // steps of topology changes
+	collected    int64 // versions that replicas have dropped
+	expiredHints int64
+	unfinished   int64 // proposals and hints that were left to the comparison of replicas
+	edits        int64 // that were answered
+}
+
+func (f *simFigures) add(x *simFigures) {
+	f.operations += x.operations
+	f.succeeded += x.succeeded
+	f.checked += x.checked
+	f.unknown += x.unknown
+	f.events += x.events
+	f.faults.add(&x.faults)
+	f.steps += x.steps
+	f.collected += x.collected
+	f.expiredHints += x.expiredHints
+	f.unfinished += x.unfinished
+	f.edits += x.edits
+}
+
+// newSim creates the cluster of a seed. Direct, if not nil, changes the
+// configuration that the seed has drawn.
+func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
+	s := &sim{world: *newWorld(), dice: newDice(seed), seed: seed}
+	s.swarm = newSwarm(s.dice, operations)
+	s.swarm.edits = s.pick(0, 0, 0.3, 0.7)
+	s.swarm.leases = s.swarm.edits > 0 && seed%3 == 0
+	if seed%4 == 0 {
+		s.swarm.watches = 2
+	}
+	if seed%5 == 0 {
+		s.swarm.zones = 3
+	}
+	if direct != nil {
+		s.swarm.leases, s.swarm.watches, s.swarm.zones = false, 0, 0
+		direct(&s.swarm, s.dice)
+	}
+	w := &s.swarm
+	s.records = simIdempotency{&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime}
+	s.metadata.checkpoints = map[string]coord.MigrationProgress{}
+	t := coord.Topology{Version: 1, Epoch: 1}
+	for i := range w.nodes {
+		id := "n" + strconv.Itoa(i+1)
+		t.Nodes = append(t.Nodes, coord.StorageNode{ID: id, UUID: id, Host: id, VirtualNodes: simVirtualNodes, Status: coord.NodeActive})
+		s.addNode(id, id)
+	}
+	for i, rf := range w.tenants {
+		id := "t" + strconv.Itoa(i)
+		s.metadata.tenants = append(s.metadata.tenants, coord.Tenant{ID: id, Keyspace: id, ReplicationFactor: rf, Since: 1})
+	}
+	s.metadata.topology = t
+	s.epochs = make([]*simEpoch, 1)
+	s.newEpoch()
+	s.entries = make(map[coord.Position]*simEntry, w.keys)
+	for i := range w.keys {
+		tenant := i % len(w.tenants)
+		k := &simEntry{
+			index: i, tenant: s.metadata.tenants[tenant].ID, tenantIndex: tenant,
+			key:     "k" + strconv.Itoa(i/len(w.tenants)), // tenants use the same keys
+			records: map[identity]*record{}, changes: map[coord.ChangeID]*simChange{}, editors: map[*protocol.UpdateRequest]*simRequest{}, owned: make([]bool, maxSimNodes),
+		}
+		k.name = k.tenant + "/" + k.key
+		k.token = ring.KeyToken(k.tenant, k.key)
+		if i == 0 && w.leases {
+			k.leased, k.holds = true, make([]simHold, w.clients)
+		}
+		s.keys = append(s.keys, k)
+		s.entries[k.position()] = k
+	}
+	s.sortKeys()
+	for i := range w.coordinators {
+		c := &simCoordinator{s: s, id: "c" + strconv.Itoa(i+1), index: i, clock: s.newClock(), wrong: s.around(w.wrong)}
+		c.clock.skew += c.wrong
+		c.start()
+		s.coordinators = append(s.coordinators, c)
+	}
+	for i := range w.clients {
+		c := &simClient{s: s, id: i}
+		s.clients = append(s.clients, c)
+		c.next(nil)
+	}
+	s.startWatches()
+	s.replayHints()
+	s.operate()
+	s.keepHouse()
+	s.collect()
+	s.lookAfterDisks()
+	for k := firstTimedFault; k < faultKinds; k++ {
+		s.haunt(k)
+	}
+	return s
+}
+
+const (
+	simVirtualNodes = 4
+	// maxSimNodes is the greatest number of data directories in a run.
+	maxSimNodes = 16
+)
+
+// addNode creates a storage node with an empty data directory.
+func (s *sim) addNode(id, uuid string) *simReplica {
+	n := &simReplica{
+		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys), dropped: make([]int64, s.swarm.keys), logs: map[string]*simLog{}, clock: s.newClock(),
+	}
+	n.rate = n.clock.drift
+	s.nodes = append(s.nodes, n)
+	for _, c := range s.coordinators {
+		c.connect()
+	}
+	n.start()
+	return n
+}
+
+func (k *simEntry) position() coord.Position {
+	return coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
+}
+
+func (s *sim) newClock() simClock {
+	c := simClock{skew: s.around(s.swarm.skew)}
+	if s.swarm.drift > 0 {
+		c.drift = s.Int64N(2*s.swarm.drift+1) - s.swarm.drift
+	}
+	return c
+}
+
+func (s *sim) newRequest(k *simEntry, c *simClient) *simRequest {
+	r := &simRequest{s: s, id: len(s.requests) + 1, client: c, key: k}
+	s.requests = append(s.requests, r)
+	return r
+}
+
+// maxSimEvents is far more than any run needs. A run that exceeds it is in an
+// endless loop.
+const maxSimEvents = 5_000_000
+
+// run runs the seed until its end, or until the first violation.
+func (s *sim) run() {
+	for s.violation == nil && s.idle < len(s.clients) {
+		if !s.step() {
+			s.violate(nil, "engine", "nothing is left to happen, but %d clients wait", len(s.clients)-s.idle)
+		}
+		if s.figures.events++; s.figures.events > maxSimEvents {
+			s.violate(nil, "engine", "the run does not end")
+		}
+	}
+	s.figures.operations = int64(s.asked)
+	if s.violation == nil {
+		s.converge()
+	}
+	if s.violation == nil {
+		s.checkHistories()
+	}
+}
+
+// invalid returns why a run without a violation is no evidence, or "". This is
+// so if too little has succeeded, or if planned faults did not happen.
+func (s *sim) invalid() string {
+	f := &s.figures
+	if f.succeeded < f.operations/4 {
+		return fmt.Sprintf("%d of %d operations succeeded", f.succeeded, f.operations)
+	}
+	kinds := int64(0)
+	for _, on := range s.swarm.on {
+		if on {
+			kinds++
+		}
+	}
+	if total := f.faults.total(); total < 4*kinds {
+		return fmt.Sprintf("%d faults of %d kinds", total, kinds)
+	}
+	return ""
+}

@@ -1,0 +1,534 @@
+package sim
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// simCoordinator is a coordinator process. It uses the engine's issuer, state
+// machines and placement. The simulator replaces Coordinator and operation.
+type simCoordinator struct {
+	s           *sim
+	id          string
+	index       int
+	incarnation uint64
+	process     uint32 // counts processes, whatever the incarnation is
+	clock       simClock
+	wrong       time.Duration // by which its clock is wrong even without faults
+	up          bool
+	pausedUntil protocol.Instant
+	cutStore    protocol.Instant // the store cannot be reached until then
+
+	issuer    *protocol.HLC
+	hedges    *protocol.HedgeBudget
+	queue     kv.Queue
+	turns     []*simTurn      // without an answer
+	peers     []*cluster.Peer // by node
+	links     []*simLink      // by node
+	view      *cluster.View
+	tenants   []coord.Tenant // as last read
+	parked    []*simRequest  // waiting for a tenant or a newer ring
+	waiting   []simWait
+	following bool // it is loading a newer ring
+	deaf      bool // metadata does not notify it of changes
+	leader    *simLeader
+	running   []*simAttempt
+	pending   []*simHint // not stored yet
+	flushing  bool
+	greatest  int64   // greatest reading of its clock in this incarnation
+	issued    []int64 // greatest timestamp issued in this incarnation, by simEntry.index
+}
+
+// start begins a new process. It has only its id and what metadata stores.
+func (c *simCoordinator) start() {
+	s := c.s
+	c.process++
+	if mutant.Planted != mutant.SameIncarnation || c.incarnation == 0 {
+		c.incarnation++
+	}
+	c.up = true
+	c.greatest = 0
+	c.issuer = protocol.NewHLC(coord.Writer{ID: c.id, Incarnation: c.incarnation}, c.wall, coord.DefaultMaxClockOffset)
+	c.hedges = protocol.NewHedgeBudget(protocol.MaxHedges)
+	c.queue = kv.Queue{}
+	c.pending, c.flushing = nil, false
+	c.issued = make([]int64, len(s.keys))
+	c.links, c.peers = nil, nil
+	c.connect()
+	c.waiting, c.following = nil, false
+	c.deaf = s.chance(s.swarm.deaf)
+	// A process starts once metadata has answered.
+	c.view = nil
+	c.reshape(s.metadata.topology)
+	c.tenants = slices.Clone(s.metadata.tenants)
+	for i := range c.tenants {
+		c.tenants[i].AsOf = s.metadata.topology.Epoch
+	}
+	c.leader = &simLeader{c: c, process: c.process}
+}
+
+// wall returns the corrected clock, as Coordinator.wall does.
+func (c *simCoordinator) wall() time.Time {
+	var walls []int64
+	now := c.s.now
+	for _, p := range c.view.Members {
+		if l := p.Replica.(*simLink); l.Unavailable() == nil {
+			walls = append(walls, l.wall+int64(now))
+		}
+	}
+	low, high := cluster.Middle(walls, len(c.view.Members))
+	ns := cluster.CorrectClock(c.clock.read(now), low, high)
+	c.greatest = max(c.greatest, ns)
+	return time.Unix(0, ns)
+}
+
+// renew acquires a new incarnation when the wall clock has jumped back, as
+// identityKeeper does.
+func (c *simCoordinator) renew() {
+	if mutant.Planted != mutant.SameIncarnation {
+		c.incarnation++
+	}
+	c.issuer.Reincarnate(coord.Writer{ID: c.id, Incarnation: c.incarnation})
+	c.greatest = 0
+	clear(c.issued)
+}
+
+// simRenewal is metadata's answer to a coordinator that needs a new
+// incarnation.
+type simRenewal struct {
+	c       *simCoordinator
+	process uint32
+}
+
+func (r *simRenewal) happen() {
+	if r.c.up && r.c.process == r.process {
+		r.c.renew()
+	}
+}
+
+func (c *simCoordinator) crash() {
+	c.up = false
+	for _, r := range c.parked {
+		r.cutOff()
+	}
+	c.parked = nil
+	turns := c.turns
+	c.turns = nil
+	for _, t := range turns {
+		t.turn.Callback = func(coord.UpdateResult, error) {}
+		t.turn.Leave(errSimLost)
+		t.request.cutOff()
+	}
+	for _, a := range slices.Clone(c.running) {
+		op, wasLeft := a.op, a.left || a.answered
+		a.recycle()
+		if !wasLeft {
+			op.cutOff()
+		}
+	}
+}
+
+// simAttempt is one request to one coordinator. It drives the state machine,
+// as operation does in the engine.
+type simAttempt struct {
+	s      *sim
+	c      *simCoordinator
+	gen    uint32
+	serial int
+	index  int // in c.running
+	op     *simRequest
+	group  *effect
+
+	key          *simEntry
+	level        coord.Level
+	reading      bool
+	machine      protocol.Machine // write, read or edit
+	write        protocol.Write
+	read         protocol.Read
+	edit         *protocol.Update // nil for a write or read
+	fx           protocol.Effects
+	wakeAt       protocol.Instant
+	deadline     protocol.Instant
+	targets      [protocol.MaxTargets]protocol.Target
+	peers        [protocol.MaxTargets]*cluster.Peer
+	heard        [protocol.MaxTargets]cluster.NodeClock
+	round        uint32 // counts the rings that it was tried with
+	slots        uint16
+	open         [simSlots / 64]uint64 // unanswered calls, by slot
+	unanswered   int
+	keyedRequest coord.IdempotentRequest
+	step         uint32 // counts store steps
+	awaited      uint32 // the store step that the state machine waits for, or 0
+	answered     bool
+	left         bool // its client has left
+
+	// The following fields are only for the checks.
+	floor   coord.Head // the key's floor when the attempt started
+	seen    int64      // greatest timestamp that it received before it issued a version
+	known   coord.Head // the write's version when it was last checked
+	sent    coord.Head // the version that was sent first
+	record  *record    // of known
+	records []*record
+}
+
+// simSlots is the greatest number of calls of an attempt.
+const simSlots = 512
+
+// begin starts an attempt at op on c, which must be up. It also returns the
+// attempt's generation, because the attempt may already have ended.
+func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simAttempt, uint32) {
+	var a *simAttempt
+	if last := len(s.freeAttempts) - 1; last >= 0 {
+		a = s.freeAttempts[last]
+		s.freeAttempts = s.freeAttempts[:last]
+	} else {
+		a = &simAttempt{s: s}
+	}
+	s.attempts++
+	a.c, a.op, a.key, a.level = c, op, op.key, level
+	a.serial = s.attempts
+	a.index = len(c.running)
+	c.running = append(c.running, a)
+	a.reading = op.kind == requestGet
+	switch {
+	case op.kind >= requestCreate:
+		a.edit = new(protocol.Update)
+		a.machine = a.edit
+	case a.reading:
+		a.machine = &a.read
+	default:
+		a.machine = &a.write
+	}
+	a.wakeAt = protocol.Never
+	a.floor = op.key.floor
+	a.deadline = s.now.Add(s.swarm.timeout)
+	c.hedges.Earn()
+	if op.view != nil {
+		a.place(op.view, &op.tenant)
+	} else {
+		a.place(c.view, &c.tenants[op.key.tenantIndex])
+	}
+	if s.traced(a.key) {
+		s.note(a.key, "attempt %d on %s at %s, epoch %d: %s", a.serial, c.id, level, a.subject().Epoch, op)
+	}
+	env := protocol.Environment{HLC: c.issuer, Hedges: c.hedges, Deadline: a.deadline}
+	var attempt coord.AttemptID
+	binary.BigEndian.PutUint64(attempt[:], uint64(a.serial))
+	idempotencyKey := op.idempotencyKey
+	switch {
+	case a.edit != nil:
+		idempotencyKey = op.turns[0].Request.IdempotencyKey
+		a.edit.Prepare(env, op.turns, attempt)
+	case a.reading:
+		await := s.swarm.awaitRepair || s.healed || op.errand != protocol.ModeRead
+		a.read.Prepare(env, c.wall(), protocol.ReadOptions{Mode: op.errand, AwaitRepair: await, Transfer: op.transfer})
+	default:
+		req := coord.WriteRequest{Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey}
+		a.write.Prepare(env, &req, op.print, attempt)
+		if a.group = op.group; idempotencyKey == "" {
+			a.group = new(effect)
+		}
+	}
+	if idempotencyKey != "" {
+		a.keyedRequest = coord.IdempotentRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: idempotencyKey}
+	}
+	a.machine.Start(s.now, &a.fx)
+	gen := a.gen
+	a.carryOut()
+	return a, gen
+}
+
+// place chooses and ranks the replicas as operation.place does.
+func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
+	s, k := a.s, a.key
+	var down [protocol.MaxTargets]error
+	p := &s.placement
+	v.Place(p, t.Keyspace, k.token, t.ReplicationFactor)
+	peers := append(a.peers[:0], p.Peers()...)
+	cluster.Rank(peers, s.now, a.level, down[:])
+	if s.swarm.shuffle {
+		up := 0
+		for up < len(peers) && down[up] == nil {
+			up++
+		}
+		s.Shuffle(up, func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
+	}
+	sub := a.subject()
+	*sub = protocol.ReplicaPlan{
+		Keyspace: k.tenant, Key: k.key, Token: k.token,
+		Epoch: v.Topology.Epoch, Level: a.level, RF: t.ReplicationFactor, Targets: a.targets[:len(peers)],
+		Sets: p.Sets(peers),
+	}
+	sub.WaitUntil(a.deadline)
+	sub.HedgeAfter = cluster.HedgeAfter(peers, coord.Majority(sub.RF))
+	if a.reading {
+		sub.HedgeAfter = cluster.HedgeAfter(peers, protocol.Needed(sub.Level, sub.RF))
+	}
+	for i, p := range peers {
+		sub.Targets[i] = protocol.Target{Node: p.Node.UUID, Down: down[i]}
+		a.heard[i] = p.NodeClock()
+	}
+}
+
+// carryOut carries out the effects of the last event, as operation.carryOut
+// does.
+func (a *simAttempt) carryOut() {
+	s := a.s
+	fx := &a.fx
+	if fx.Respond && a.machine.Snapshot().ProposerFailed {
+		s.figures.unfinished++
+	}
+	a.key.newest = max(a.key.newest, a.machine.Snapshot().Ballot.Timestamp)
+	if !a.reading && a.edit == nil {
+		s.noteVersion(a)
+	}
+	if fx.Missed != 0 {
+		a.noteMissed(fx)
+	}
+	if fx.Respond {
+		if a.answered {
+			s.violate(a.key, "engine", "attempt %d answered twice", a.serial)
+		}
+		a.answered = true
+		a.finished()
+	}
+	at := a.machine.WakeAt()
+	if at < a.wakeAt {
+		a.wakeAt = at
+		s.plan(at, &simTimer{a, a.gen})
+	}
+	if fx.Store != protocol.NoStep {
+		a.takeStep(fx.Store)
+	}
+	select {
+	case <-a.c.issuer.Stuck:
+		s.plan(s.now.Add(s.upTo(20*time.Millisecond)), &simRenewal{a.c, a.c.process})
+	default:
+	}
+	for _, send := range fx.Sends[:fx.N] {
+		a.send(send, fx.Hold)
+	}
+	fx.Reset()
+	if a.answered && a.unanswered == 0 && a.awaited == 0 {
+		a.recycle()
+	}
+}
+
+func (a *simAttempt) send(send protocol.Send, hold time.Duration) {
+	s := a.s
+	p := a.peers[send.Target]
+	n := p.Replica.(*simLink).n
+	call := s.newCall(&simCall{
+		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process, n: n, key: a.key,
+		epoch: a.subject().Epoch, generation: p.Disk.Generation(), heard: a.heard[send.Target],
+		kind: send.Kind, intent: send.Intent, hold: hold, phase: send.Phase, target: send.Target,
+		learn: send.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
+	})
+	if a.slots == simSlots-1 {
+		s.violate(a.key, "engine", "attempt %d makes too many calls", a.serial)
+		return
+	}
+	a.open[a.slots/64] |= 1 << (a.slots % 64)
+	a.slots++
+	a.unanswered++
+	if send.Kind == coord.CallApply || send.Kind == coord.CallPrepare || send.Kind == coord.CallRelease {
+		call.version = *a.machine.Outgoing(send.Phase)
+	}
+	if send.Kind == coord.CallApply {
+		call.record = s.sending(a, send.Phase, &call.version, n)
+	}
+	p.Sending(s.now)
+	if s.traced(a.key) {
+		s.note(a.key, "sent: %s", call)
+	}
+	call.depart()
+}
+
+// finish processes the answer to a call.
+func (c *simCoordinator) finish(call *simCall) {
+	s := c.s
+	if c.process != call.process || !c.up {
+		s.freeCall(call)
+		return
+	}
+	if c.pausedUntil > s.now {
+		s.plan(c.pausedUntil, call)
+		return
+	}
+	if call.told.Incarnation == call.n.incarnation { // answers of an earlier incarnation came over another connection
+		c.links[call.n.index].hear(call.told)
+	}
+	if call.then != nil {
+		if !call.copy {
+			call.then(call)
+		}
+		s.freeCall(call)
+		return
+	}
+	a := call.attempt
+	if bit := uint64(1) << (call.slot % 64); a.gen != call.gen || a.open[call.slot/64]&bit == 0 {
+		s.freeCall(call)
+		return
+	} else {
+		a.open[call.slot/64] &^= bit
+	}
+	a.unanswered--
+	if call.err != nil && !s.healed && s.chance(0.2) && !errors.Is(call.err, coord.ErrReplicaRejected) {
+		c.links[call.n.index].downUntil = s.now.Add(s.spread(2*time.Millisecond, 300*time.Millisecond))
+	}
+	c.peers[call.n.index].Responded(s.now, time.Duration(s.now-call.sentAt), call.learn, call.err)
+	if s.traced(a.key) {
+		if call.err != nil {
+			s.note(a.key, "failed: %s: %v", call, call.err)
+		} else {
+			s.note(a.key, "answered: %s: holds %s", call, s.name(&call.held.Head))
+		}
+	}
+	newer := protocol.NewerEpoch(call.err)
+	switch {
+	case !a.subject().Counts(call.round, a.round):
+	case newer != 0 && !a.isAnswered():
+		a.outdate(newer)
+	default:
+		if call.phase == protocol.PhaseClocks && !a.machine.Snapshot().ClocksKnown && call.err == nil {
+			a.seen = max(a.seen, call.held.Timestamp)
+		}
+		if call.phase == protocol.PhasePrepare {
+			a.heard[call.target] = a.peers[call.target].NodeClock()
+		}
+		a.machine.Reply(call.phase, int(call.target), protocol.Response{Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.floor, Err: call.err, Sent: call.version.Ballot()}, s.now, &a.fx)
+	}
+	s.freeCall(call)
+	a.carryOut()
+}
+
+// finished passes the result to the simulator and the client.
+func (a *simAttempt) finished() {
+	if a.edit != nil {
+		a.left = true
+		a.finishedEdit()
+		return
+	}
+	if a.op.done != nil {
+		a.left = true
+		if a.op.transfer != nil {
+			a.s.checkAnswer(a)
+		}
+		a.op.done(a.err())
+		return
+	}
+	a.s.checkAnswer(a)
+	if a.left {
+		return
+	}
+	a.left = true
+	if a.s.strikes(faultAnswerLost) && !a.s.healed {
+		a.op.cutOff()
+		return
+	}
+	a.op.attemptEnded(a)
+}
+
+// abandon simulates a client that leaves before the answer.
+func (a *simAttempt) abandon() {
+	s := a.s
+	if a.answered || a.left || a.edit != nil {
+		return
+	}
+	a.left = true
+	if s.traced(a.key) {
+		s.note(a.key, "attempt %d: the client is gone", a.serial)
+	}
+	op := a.op
+	if a.reading || a.c.pausedUntil > s.now {
+		op.cutOff()
+		return
+	}
+	outcome := a.write.Abandon(errSimLost, &a.fx)
+	s.checkOutcome(a, outcome)
+	if outcome == coord.NotApplied {
+		op.attemptFailed(coord.NotApplied, false)
+	} else {
+		op.cutOff()
+	}
+	// The client has left, so nobody receives this answer.
+	if a.fx.Respond {
+		a.fx.Respond, a.answered = false, true
+	}
+	a.carryOut()
+}
+
+func (a *simAttempt) recycle() {
+	c, last := a.c, len(a.c.running)-1
+	c.running[last].index = a.index
+	c.running[a.index] = c.running[last]
+	c.running = c.running[:last]
+	*a = simAttempt{s: a.s, gen: a.gen + 1, records: a.records[:0]}
+	a.s.freeAttempts = append(a.s.freeAttempts, a)
+}
+
+// simTimer wakes an attempt.
+type simTimer struct {
+	a   *simAttempt
+	gen uint32
+}
+
+func (t *simTimer) happen() {
+	a := t.a
+	if a.gen != t.gen {
+		return
+	}
+	s := a.s
+	if a.c.pausedUntil > s.now {
+		s.plan(a.c.pausedUntil, t)
+		return
+	}
+	a.wakeAt = protocol.Never
+	if sub := a.subject(); sub.Waiting() {
+		cluster.Revisit(a.peers[:len(sub.Targets)], sub.Targets, a.heard[:])
+	}
+	a.machine.Wake(s.now, &a.fx)
+	a.carryOut()
+}
+
+// simEntry is a key, with everything that is known about it.
+type simEntry struct {
+	index       int
+	tenant      string
+	key         string
+	name        string // tenant/key
+	token       ring.Token
+	tenantIndex int
+	places      []*simPlaces // by epoch
+	owned       []bool       // by node: whether it was ever a replica
+
+	records   map[identity]*record
+	changes   map[coord.ChangeID]*simChange
+	editors   map[*protocol.UpdateRequest]*simRequest
+	shown     coord.ChangeID // the newest that a client of an edit has seen
+	newest    int64          // greatest timestamp of any version
+	floor     coord.Head     // a quorum holds at least this, because a client was told so
+	collected *record        // the greatest version that was collected
+	last      *simChange     // the last change that was collected
+	leased    bool           // only leases use the key
+	holds     []simHold      // by client, if leased
+}
+
+// err returns the error of a read or write that has responded.
+func (a *simAttempt) err() (err error) {
+	if a.reading {
+		_, err = a.read.Response()
+	} else {
+		_, err = a.write.Response()
+	}
+	return err
+}

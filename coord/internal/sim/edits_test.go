@@ -1,0 +1,277 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// simChange is one change of a key that was sent to replicas. Several of them may have been
+// proposed together, as one version.
+type simChange struct {
+	record  *record     // the first version that contained it
+	request *simRequest // nil for a deletion of nothing, which only settles a ballot
+	saw     *simChange  // an edit: whose value its function was given; nil: none
+}
+
+// simSeen is the answer of a simulated edit.
+type simSeen struct {
+	found   coord.State
+	changed bool
+	lease   coord.LeaseAnswer
+}
+
+// edit is the EditFunc of a request.
+func (r *simRequest) edit(found coord.State, now time.Time) (coord.Mutation, any) {
+	update := coord.Mutation{Kind: coord.MutationSet, Value: r.value}
+	if r.ttl != 0 {
+		update.Expires = now.Add(r.ttl).UnixNano()
+	}
+	refuses := false
+	switch r.kind {
+	case requestLease, requestRelease:
+		return r.lease(found, now)
+	case requestCreate:
+		refuses = found.Exists
+	case requestReplace:
+		refuses = found.Change != r.expected
+	case requestRemove:
+		refuses = !found.Exists
+		update = coord.Mutation{Kind: coord.MutationDelete}
+	}
+	if refuses {
+		return coord.Mutation{}, simSeen{found: found}
+	}
+	return update, simSeen{found: found, changed: true}
+}
+
+// encodeSeen and decodeSeen convert the answer of a simulated edit, without the value.
+func encodeSeen(answer any) []byte {
+	seen := answer.(simSeen)
+	return fmt.Appendf(nil, "%t %t %d %d %d", seen.changed, seen.found.Exists, seen.found.Change.Timestamp, seen.found.Change.Writer, seen.found.Change.Part)
+}
+
+func decodeSeen(b []byte) (any, error) {
+	var seen simSeen
+	_, err := fmt.Sscan(string(b), &seen.changed, &seen.found.Exists, &seen.found.Change.Timestamp, &seen.found.Change.Writer, &seen.found.Change.Part)
+	return seen, err
+}
+
+// prepareEdit makes a request a conditional one.
+func (c *simClient) prepareEdit(r *simRequest) {
+	s := c.s
+	r.kind = requestCreate + requestKind(s.IntN(4))
+	r.expected = r.key.shown
+	r.level = coord.Quorum
+	if s.chance(0.1) && s.swarm.levels[coord.All] > 0 {
+		r.level = coord.All
+	}
+	if r.kind != requestRemove {
+		r.value = append(strconv.AppendInt(append(r.value, '#'), int64(r.id), 10), "="+r.key.name...)
+		if s.swarm.ttls > 0 && s.chance(s.swarm.ttls) {
+			r.ttl = s.spread(10*time.Millisecond, 2*s.swarm.hintLifetime)
+		}
+	}
+	if s.chance(s.swarm.keyed) {
+		r.idempotencyKey = "k" + strconv.Itoa(r.id)
+		r.group = &effect{since: s.now}
+		r.print = coord.Fingerprint{byte(r.id), byte(r.id >> 8), 1}
+		if len(c.recent) < 8 {
+			c.recent = append(c.recent, r)
+		}
+	}
+}
+
+// beginEdit adds a request to the queue of its key, as StartEdit does.
+func (c *simCoordinator) beginEdit(r *simRequest) {
+	s, process := c.s, c.process
+	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.edit, Level: r.level, NeedsValue: r.id%2 == 0 || r.key.leased,
+		IdempotencyKey: r.idempotencyKey, Fingerprint: r.print, Encode: encodeSeen, Decode: decodeSeen}}
+	t.Callback = func(result coord.UpdateResult, err error) {
+		c.turns = slices.DeleteFunc(c.turns, func(other *simTurn) bool { return other.turn == t })
+		r.editEnded(result, err)
+	}
+	c.turns = append(c.turns, &simTurn{t, r})
+	r.key.editors[t] = r
+	s.after(s.swarm.timeout, func() {
+		if c.process == process && c.up {
+			t.Leave(coord.ErrDeadlineExceeded)
+		}
+	})
+	first, err := c.queue.Join(t)
+	switch {
+	case err != nil:
+		t.Leave(err)
+	case first:
+		c.runEdit(r.key, []*protocol.UpdateRequest{t})
+	}
+}
+
+// simTurn is a turn that has no answer yet.
+type simTurn struct {
+	turn    *protocol.UpdateRequest
+	request *simRequest
+}
+
+// runEdit starts an operation for turns, as startEdit does.
+func (c *simCoordinator) runEdit(k *simEntry, turns []*protocol.UpdateRequest) {
+	if !c.ready(k) {
+		c.load(k.tenantIndex, func(err error) {
+			if err == nil {
+				c.runEdit(k, turns)
+				return
+			}
+			for _, t := range turns {
+				t.Leave(err)
+			}
+			c.nextEdit(k)
+		})
+		return
+	}
+	level := coord.Quorum
+	for _, t := range turns {
+		level = max(level, t.Request.Level)
+	}
+	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestCreate, level: level, turns: turns}, level)
+}
+
+// requestOf returns the request of a turn.
+func (a *simAttempt) requestOf(t *protocol.UpdateRequest) *simRequest {
+	return a.key.editors[t]
+}
+
+// finishedEdit passes the results to the clients, and starts the next edit of the key.
+func (a *simAttempt) finishedEdit() {
+	s, c, k, e := a.s, a.c, a.key, a.edit
+	turns, results, err := e.Response()
+	state := e.Snapshot()
+	result := &state.Version.Head
+	if s.traced(k) {
+		s.note(k, "attempt %d answers: %s, %v", a.serial, s.name(result), err)
+	}
+	if err == nil && state.Ballot != (coord.Ballot{}) { // otherwise the answer is in the idempotency record
+		if compareIdentity(result, &a.floor) < 0 && !k.wasCollected(&a.floor) {
+			s.violate(k, "P3/P4/P10", "attempt %d ends with %s, but before it began a client knew of %s", a.serial, s.name(result), s.name(&a.floor))
+		}
+		if result.Exists() {
+			s.raiseFloor(k, result)
+		}
+	}
+	for i, t := range turns {
+		if err != nil {
+			t.End(coord.UpdateResult{}, err)
+		} else {
+			t.End(results[i], nil)
+		}
+	}
+	c.nextEdit(k)
+}
+
+func (c *simCoordinator) nextEdit(k *simEntry) {
+	process := c.process
+	if next := c.queue.Next(k.tenant, k.key); len(next) > 0 {
+		c.s.after(0, func() {
+			if c.up && c.process == process {
+				c.runEdit(k, next)
+			}
+		})
+	}
+}
+
+// editEnded processes the answer to a conditional request.
+func (r *simRequest) editEnded(result coord.UpdateResult, err error) {
+	s, k := r.s, r.key
+	if err != nil {
+		failure := (*coord.WriteError)(nil)
+		if !errors.As(err, &failure) {
+			s.violate(k, "engine", "a failed edit has no outcome: %v", err)
+			return
+		}
+		r.err = err
+		if failure.Outcome == coord.NotApplied && r.idempotencyKey == "" {
+			r.forbidden = true
+			for id, change := range k.changes {
+				if change.request == r && change.record.applied {
+					s.violate(k, "outcome", "request #%d is not applied, but a replica has stored %s", r.id, id)
+				}
+			}
+		}
+		r.attemptFailed(failure.Outcome, errors.Is(err, coord.ErrIdempotencyConflict))
+		return
+	}
+	s.figures.succeeded++
+	s.figures.edits++
+	seen := result.Response.(simSeen)
+	if result.Change != (coord.ChangeID{}) {
+		k.shown = result.Change
+	}
+	if r.answered && (r.changed != seen.changed || r.based != k.origin(seen.found.Change)) {
+		s.violate(k, "P8", "request #%d gets another answer than before", r.id)
+	}
+	r.answered, r.changed = true, seen.changed
+	if r.based = k.origin(seen.found.Change); r.based != nil && r.based.request != nil {
+		if want := r.based.request.value; seen.found.Exists && !k.leased && len(seen.found.Value) > 0 && string(seen.found.Value) != string(want) {
+			s.violate(k, "P9", "request #%d found %q, but request #%d wrote %q", r.id, seen.found.Value, r.based.request.id, want)
+		}
+	}
+	if seen.changed {
+		if change := k.changes[result.Change]; change == nil || change.request != r {
+			s.violate(k, "P8", "request #%d is told that it made the change %s, which is not its own", r.id, result.Change)
+		}
+	}
+	if k.leased {
+		r.checkLease(&seen, result.Change)
+	}
+	r.attemptOK()
+}
+
+// origin returns what is known about a change. It is nil if the key never had a value.
+func (k *simEntry) origin(id coord.ChangeID) *simChange {
+	if id == (coord.ChangeID{}) {
+		return k.last
+	}
+	return k.changes[id]
+}
+
+// proposed registers a version that a conditional operation sends for the first time.
+func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
+	k, id := a.key, v.Change()
+	r := &record{version: *v, attempt: a.serial}
+	k.records[identityOf(&v.Head)] = r
+	k.newest = max(k.newest, v.Timestamp)
+	if s.traced(k) {
+		s.note(k, "attempt %d proposes %s, change %s", a.serial, s.name(&v.Head), id)
+	}
+	if state := a.machine.Snapshot(); state.Proposed != nil {
+		for i, t := range state.Proposed {
+			result := &state.Results[i]
+			if seen, ok := result.Response.(simSeen); ok && seen.changed {
+				request := a.requestOf(t)
+				if request.forbidden {
+					s.violate(k, "outcome", "attempt %d proposes the change of request #%d, which is not applied", a.serial, request.id)
+				}
+				k.changes[result.Change] = &simChange{record: r, request: request, saw: k.origin(seen.found.Change)}
+			}
+		}
+	}
+	change := k.changes[id]
+	switch {
+	case change != nil:
+		r.request, r.group = change.request, change.record.group
+		if r != change.record {
+			r.origin = change.record
+			if first := &change.record.version; first.Tombstone != v.Tombstone || first.Expires != v.Expires || string(first.Value) != string(v.Value) {
+				s.violate(k, "P2", "attempt %d proposes the change %s with %s, but it was made with %s", a.serial, id, describeContent(v), describeContent(first))
+			}
+		}
+	case id == (coord.ChangeID{}) && v.Tombstone:
+	default:
+		s.violate(k, "P9", "attempt %d proposes the change %s, which nobody has made", a.serial, id)
+	}
+	return r
+}

@@ -1,0 +1,302 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// simMetadata is the metadata store. It contains the topology, which is
+// replaced by compare-and-set, the tenants and the checkpoints.
+type simMetadata struct {
+	topology    coord.Topology
+	tenants     []coord.Tenant // by simEntry.tenant
+	checkpoints map[string]coord.MigrationProgress
+	downUntil   protocol.Instant
+}
+
+// simEpoch is the simulator's own knowledge of an epoch, computed without the
+// engine.
+type simEpoch struct {
+	ring, next *ring.Ring
+	change     *coord.Migration
+	factors    []int         // of tenants, before the change in progress
+	seats      []*simReplica // by the ring's index
+	nextSeats  []*simReplica
+}
+
+// simPlaces contains a key's replicas at an epoch: those before the change in
+// progress, except a lost one, and those after it if the change moves the key.
+type simPlaces struct {
+	old, new []*simReplica
+	rf       [2]int
+	of       int // number of replicas before the change, including a lost one
+	lost     bool
+	loose    bool
+}
+
+// setTopology does what Metadata.SetTopology does.
+func (s *sim) setTopology(step coord.TopologyStep) error {
+	m := &s.metadata
+	if step.Next.Version != m.topology.Version+1 {
+		return fmt.Errorf("%w: version %d is outdated", coord.ErrMigrationConflict, step.Next.Version)
+	}
+	for _, t := range m.tenants {
+		if t.ReplicationFactor < step.LeastReplicas {
+			return fmt.Errorf("%w: a tenant has fewer replicas", coord.ErrMigrationConflict)
+		}
+	}
+	m.topology = step.Next
+	if step.Resize != nil {
+		t := &m.tenants[s.tenantIndex(step.Resize.Tenant)]
+		t.ReplicationFactor, t.Since = step.Resize.ReplicationFactor, step.Next.Epoch
+	}
+	if int(m.topology.Epoch) == len(s.epochs) {
+		s.newEpoch()
+	}
+	if s.trace != nil {
+		s.noteFault("topology %s", describeTopology(&m.topology))
+	}
+	for _, c := range s.coordinators {
+		c.hearOfTopology()
+	}
+	return nil
+}
+
+func (s *sim) newEpoch() {
+	t := &s.metadata.topology
+	r, err := t.Ring()
+	if err != nil {
+		panic(err) // a bug of the simulator
+	}
+	next, err := t.NextRing()
+	if err != nil {
+		panic(err)
+	}
+	e := &simEpoch{ring: r, next: next}
+	if change := t.Current(); change != nil {
+		m := *change
+		e.change = &m
+	}
+	for i := range s.metadata.tenants {
+		e.factors = append(e.factors, s.metadata.tenants[i].ReplicationFactor)
+	}
+	seats := func(r *ring.Ring) (seats []*simReplica) {
+		for _, n := range r.Nodes() {
+			seats = append(seats, s.nodeOf(t.Node(n.ID)))
+		}
+		return seats
+	}
+	e.seats = seats(r)
+	if next == nil {
+		next = r
+	}
+	e.nextSeats = seats(next)
+	s.epochs = append(s.epochs, e)
+}
+
+// nodeOf returns the replica with the node's data directory.
+func (s *sim) nodeOf(n *coord.StorageNode) *simReplica {
+	for _, r := range s.nodes {
+		if r.id == n.ID && r.uuid == n.UUID {
+			return r
+		}
+	}
+	panic("no replica " + n.ID + " with " + n.UUID)
+}
+
+func (s *sim) tenantIndex(id string) int {
+	return slices.IndexFunc(s.metadata.tenants, func(t coord.Tenant) bool { return t.ID == id })
+}
+
+// replicasAt returns a key's replicas at an epoch.
+func (s *sim) replicasAt(k *simEntry, epoch uint64) *simPlaces {
+	for len(k.places) < len(s.epochs) {
+		k.places = append(k.places, nil)
+	}
+	if p := k.places[epoch]; p != nil {
+		return p
+	}
+	e := s.epochs[epoch]
+	p := &simPlaces{}
+	k.places[epoch] = p
+	rf := e.factors[k.tenantIndex]
+	p.rf = [2]int{rf, rf}
+	for _, n := range e.ring.Replicas(nil, k.token, rf) {
+		p.old = append(p.old, e.seats[n])
+	}
+	p.of = len(p.old)
+	if m := e.change; m != nil && (m.Kind != coord.MigrationResize || m.Tenant == k.tenant) {
+		if m.Kind == coord.MigrationResize {
+			p.rf[1] = m.To
+		}
+		next := e.next
+		if next == nil {
+			next = e.ring
+		}
+		for _, n := range next.Replicas(nil, k.token, p.rf[1]) {
+			p.new = append(p.new, e.nextSeats[n])
+		}
+		lost := ""
+		if m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force {
+			lost = m.Node
+		}
+		p.old = slices.DeleteFunc(p.old, func(n *simReplica) bool {
+			p.lost = p.lost || n.id == lost
+			return n.id == lost
+		})
+		p.loose = p.lost && m.AcceptLoss
+		if !p.lost && p.rf[0] == p.rf[1] && sameReplicas(p.old, p.new) {
+			p.new = nil
+		}
+	}
+	for _, n := range slices.Concat(p.old, p.new) {
+		k.owned[n.index] = true
+	}
+	return p
+}
+
+func sameReplicas(x, y []*simReplica) bool {
+	for _, n := range x {
+		if !slices.Contains(y, n) {
+			return false
+		}
+	}
+	return len(x) == len(y)
+}
+
+// has reports whether n is one of the replicas.
+func (p *simPlaces) has(n *simReplica) bool {
+	return slices.Contains(p.old, n) || slices.Contains(p.new, n)
+}
+
+// needs returns how many old and how many new replicas a level needs.
+func (p *simPlaces) needs(level coord.Level) (old, new int) {
+	old, new = simNeed(level, p.rf[0]), simNeed(level, p.rf[1])
+	if p.lost {
+		// One of these holds everything that a majority of all replicas held.
+		old = p.of - p.rf[0]/2
+		switch {
+		case level == coord.One:
+			old = 1
+		case level == coord.All:
+			old = len(p.old)
+		case p.loose:
+			old = 1
+		}
+	}
+	if p.new == nil || level == coord.One {
+		new = 0
+	}
+	return old, new
+}
+
+// natural returns a key's replicas in the current topology.
+func (s *sim) natural(k *simEntry) *simPlaces { return s.replicasAt(k, s.metadata.topology.Epoch) }
+
+func describeTopology(t *coord.Topology) string {
+	text := fmt.Sprintf("version %d epoch %d:", t.Version, t.Epoch)
+	for _, n := range t.Nodes {
+		text += " " + n.UUID
+		if n.Status != coord.NodeActive {
+			text += "(" + string(n.Status) + ")"
+		}
+		if n.Unswept != 0 {
+			text += "*"
+		}
+	}
+	for i := range t.Migrations {
+		if m := &t.Migrations[i]; m.EndedAt.IsZero() {
+			text += fmt.Sprintf(", %s %s %s%s %s", m.ID, m.Kind, m.Node, m.Tenant, m.Status)
+			if m.Force {
+				text += " by force"
+			}
+			if m.Kind == coord.MigrationResize {
+				text += fmt.Sprintf(" %d to %d", m.From, m.To)
+			}
+		}
+	}
+	return text
+}
+
+var errSimMetadata = fmt.Errorf("%w: it failed", coord.ErrMetadataUnavailable)
+
+// ask makes a coordinator take a step on the metadata store. Do runs there.
+// Then receives the result some time later. If the answer is lost, the step
+// may still have been taken. A process that has ended receives nothing.
+func (c *simCoordinator) ask(do func() error, then func(error)) {
+	s, process := c.s, c.process
+	var back func(error)
+	back = func(err error) {
+		switch {
+		case c.process != process || !c.up:
+		case c.pausedUntil > s.now:
+			s.at(c.pausedUntil, func() { back(err) })
+		default:
+			then(err)
+		}
+	}
+	s.after(s.metadataTransit(), func() {
+		if c.cutStore > s.now || s.metadata.downUntil > s.now {
+			s.after(s.upTo(50*time.Millisecond), func() { back(errSimMetadata) })
+			return
+		}
+		err := do()
+		if s.strikes(faultStoreLoss) {
+			err = errSimMetadata
+		}
+		s.after(s.metadataTransit(), func() { back(err) })
+	})
+}
+
+func (s *sim) metadataTransit() time.Duration {
+	if s.strikes(faultStoreDelay) {
+		return s.spread(20*time.Millisecond, time.Second)
+	}
+	return s.swarm.latency[0] + s.upTo(s.swarm.latency[1])
+}
+
+// change does what Coordinator.change does: it reads the topology, decides on
+// a step and takes it. If another coordinator was faster, it tries again.
+func (c *simCoordinator) change(decide func(*coord.Topology) (coord.TopologyStep, error), then func(error)) {
+	attempt := 0
+	var try func()
+	try = func() {
+		var t coord.Topology
+		c.ask(func() error { t = c.s.metadata.topology; return nil }, func(err error) {
+			if err != nil {
+				then(err)
+				return
+			}
+			step, err := decide(&t)
+			if errors.Is(err, cluster.ErrUnchanged) {
+				c.reshape(t)
+				then(nil)
+				return
+			}
+			if err != nil {
+				then(err)
+				return
+			}
+			c.ask(func() error { return c.s.setTopology(step) }, func(err error) {
+				switch {
+				case errors.Is(err, coord.ErrMigrationConflict) && attempt < cluster.ChangeAttempts:
+					attempt++
+					try()
+				case err != nil:
+					then(err)
+				default:
+					c.reshape(step.Next)
+					then(nil)
+				}
+			})
+		})
+	}
+	try()
+}

@@ -1,0 +1,448 @@
+//go:build mutant
+
+package sim
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// plantedBug is a bug that the simulator must find. Direct names how to direct a
+// run at a bug that random runs rarely meet.
+type plantedBug struct {
+	bug    mutant.Bug
+	what   string
+	direct string // a key of directions; "" for random runs
+}
+
+var plantedBugs = []plantedBug{
+	{mutant.WallClock, "a timestamp is the wall clock, whatever was seen", ""},
+	{mutant.ProcessClock, "a timestamp far ahead raises the process clock", ""},
+	{mutant.SharedTimestamp, "the issuer forgets what it has issued", ""},
+	{mutant.SameIncarnation, "the incarnation is not counted up at a start", ""},
+	{mutant.CounterIdentity, "a version's identity is its writer's counter", "restarts"},
+	{mutant.TombstoneAbsent, "a tombstone counts as absent when versions are compared", ""},
+	{mutant.BlindApply, "a replica stores without comparing", ""},
+	{mutant.EarlyAck, "a replica acknowledges before it is durable", ""},
+	{mutant.DroppedTombstone, "a replica drops the value instead of keeping a tombstone", ""},
+	{mutant.ClocksAtOne, "a quorum write reads its clock from one replica", ""},
+	{mutant.LiveMajority, "a majority of the replicas that are up is enough", ""},
+	{mutant.HintAcks, "a hint counts as an acknowledgement", ""},
+	{mutant.RefusedHinted, "a write that was refused leaves hints", ""},
+	{mutant.NewIdentity, "a version that was refused is sent again with a new timestamp", ""},
+	{mutant.FailedNotApplied, "every failed write says that it is not applied", ""},
+	{mutant.GoneNotApplied, "a write whose client has gone says that it is not applied", ""},
+	{mutant.FirstAnswer, "a read trusts its first answer", ""},
+	{mutant.ReadAtOne, "a quorum read asks one replica", ""},
+	{mutant.AnswerBeforeWriteBack, "a read answers before its write-back", ""},
+	{mutant.NoWriteBack, "a read writes nothing back", ""},
+	{mutant.RepairRestamped, "a repair gives the version a new timestamp", ""},
+	{mutant.RepairAsWrite, "a repair may be refused for its timestamp", "brokenClocks"},
+	{mutant.MintAfterSend, "the version is minted after the fan-out", ""},
+	{mutant.NoMint, "nothing is minted: a record is reserved, then done", ""},
+	{mutant.RetryMintsAgain, "a retry issues a version of its own", ""},
+	{mutant.LostMintSent, "a version whose reservation had ended is sent all the same", ""},
+	{mutant.MintByAnyone, "a mint does not ask whose the reservation is", "lateMints"},
+	{mutant.NoFingerprint, "the fingerprint is ignored", ""},
+	{mutant.OldSideOnly, "in a change, a majority of the old replicas is enough", ""},
+	{mutant.NewSideOnly, "in a change, a majority of the new replicas is enough", ""},
+	{mutant.ReadOldSide, "in a change, a read trusts the old replicas", "changes"},
+	{mutant.WriteBackOldSide, "in a change, a write-back goes to the old replicas", "resizes"},
+	{mutant.MixedEpochs, "a phase adds up answers of two rings", ""},
+	{mutant.LowEpochs, "a node accepts lower epochs than it knows", "changes"},
+	{mutant.NoFence, "a copy does not wait for a fence of the old replicas", "changes"},
+	{mutant.CopyFromOne, "a copy is made from one replica", "changes"},
+	{mutant.SharedCheckpoint, "a checkpoint is taken for that of another change", "changes"},
+	{mutant.JoinUnswept, "a node joins a range with what it held there before", "returns"},
+	{mutant.SurvivorsTooFew, "fewer survivors than a fence answer for a lost node", "losses"},
+	{mutant.ReplacementVotes, "a replacement votes before it is rebuilt", "losses"},
+	{mutant.CollectAtMajority, "a tombstone is collected that a majority holds", "collections"},
+	{mutant.NoMessageBound, "a node takes messages of any age", "collections"},
+	{mutant.FloorIgnored, "what was collected from around a key does not raise its next version", "laggards"},
+	{mutant.FloorsLeft, "what was collected from a range is not known where it moves", "laggards"},
+	{mutant.AnyBallot, "a replica promises lower ballots than it has promised", "edits"},
+	{mutant.PlainPasses, "plain writes ignore promises", "edits"},
+	{mutant.AckGreater, "a replica acknowledges a proposal below the version that it holds", "edits"},
+	{mutant.BallotBelowHeld, "a ballot may be below the version that a replica holds", "edits"},
+	{mutant.BallotBelowFloor, "a ballot may be below what was collected", "editedCollections"},
+	{mutant.PrepareFromDisk, "a prepare does not see a version that is being synced", "edits"},
+	{mutant.PromiseInMemory, "a replica forgets its promises when it restarts", "editedRestarts"},
+	{mutant.RepairDecides, "a repair spreads versions that are not committed", "edits"},
+	{mutant.RefusesUnsettled, "a condition is refused because of a version that is not committed", "edits"},
+	{mutant.RefusesBare, "a refusal leaves an earlier proposal alive", "editedExpiry"},
+	{mutant.ForgetsAttempts, "a lost proposal is not looked for", "edits"},
+	{mutant.WritesAgain, "an outbid write is not looked for", "edits"},
+	{mutant.Guesses, "an attempt that the history cannot show counts as lost", "edits"},
+	{mutant.LateComers, "a request that was answered takes effect", "edits"},
+	{mutant.OneName, "changes that were proposed together have one version", "editedTogether"},
+	{mutant.LoserStays, "a read leaves a version that has lost", "editedLosers"},
+	{mutant.SameToken, "two holders of a lease get the same fencing token", "leases"},
+	{mutant.LeaseByWall, "a lease ends by the coordinator's clock", "leases"},
+	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
+	{mutant.OlderDiskVotes, "a node votes with an older copy of its disk", "copies"},
+	{mutant.TokenAhead, "a watch's token is ahead of what was sent", "watches"},
+	{mutant.ProposalUnreported, "a storage node does not report proposals", "watchedEdits"},
+	{mutant.GapsIgnored, "a watch goes on without the log of a node that has left", "watchedChanges"},
+	{mutant.StaleFactor, "a tenant's replication factor is taken from an outdated cache", "changes"},
+}
+
+// directions change the configuration that a seed has drawn, so that a run
+// meets situations that are rare in random ones.
+var directions = map[string]func(*swarm, dice){
+	"":                  nil,
+	"brokenClocks":      brokenClocks,
+	"changes":           changes,
+	"collections":       collections,
+	"laggards":          laggards,
+	"lateMints":         lateMints,
+	"edits":             edits,
+	"editedChanges":     editedChanges,
+	"editedCollections": editedCollections,
+	"editedExpiry":      editedExpiry,
+	"editedLosers":      editedLosers,
+	"editedRestarts":    editedRestarts,
+	"editedTogether":    editedTogether,
+	"copies":            copies,
+	"watches":           watches,
+	"watchedChanges":    watchedChanges,
+	"watchedEdits":      watchedEdits,
+	"leases":            leases,
+	"losses":            losses,
+	"resizes":           resizes,
+	"restarts":          restarts,
+	"returns":           returns,
+}
+
+// edits makes most operations conditional, on few keys, while messages are lost and delayed.
+func edits(w *swarm, d dice) {
+	w.edits, w.keys, w.tenants = d.pick(0.5, 0.8), 2, []int{3}
+	w.keyed, w.churn, w.collect = 0, 0, 0
+	w.levels = [4]float64{coord.Quorum: 1}
+	w.coordinators, w.clients = 3, 6
+	w.on[faultLoss], w.chance[faultLoss] = true, d.pick(0.01, 0.05, 0.1)
+	w.on[faultDelay], w.chance[faultDelay] = true, 0.05
+	w.timeout = d.spread(100*time.Millisecond, time.Second)
+	w.sync[1] = d.spread(20*time.Microsecond, 20*time.Millisecond)
+}
+
+// leases makes clients compete for a lease through coordinators whose clocks disagree.
+func leases(w *swarm, d dice) {
+	edits(w, d)
+	w.leases, w.keys, w.skew = true, 1, 2*time.Second
+}
+
+// editedChanges changes the ring while conditional and plain writes compete.
+func editedChanges(w *swarm, d dice) {
+	changes(w, d)
+	w.edits, w.keys = 0.5, 4
+	w.on[faultDelay], w.chance[faultDelay] = true, 0.1
+}
+
+// editedCollections collects deletions while conditional operations create the keys again.
+func editedCollections(w *swarm, d dice) {
+	laggards(w, d)
+	w.edits, w.deletes = 0.7, 0.3
+}
+
+// editedExpiry lets values expire between the attempts of an operation.
+func editedExpiry(w *swarm, d dice) {
+	edits(w, d)
+	w.ttls = 0.7
+	w.hintLifetime = 200 * time.Millisecond
+}
+
+// editedLosers leaves plain writes on a minority, after edits that changed nothing have outbid
+// them elsewhere. Few operations follow on each key that would replace them.
+func editedLosers(w *swarm, d dice) {
+	edits(w, d)
+	w.edits, w.reads, w.keys = 0.5, 0.1, 48
+	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 30*time.Millisecond
+	w.on[faultDelay], w.chance[faultDelay] = true, 0.3
+}
+
+// editedRestarts restarts storage nodes in quick succession.
+func editedRestarts(w *swarm, d dice) {
+	edits(w, d)
+	w.on[faultNodeCrash], w.every[faultNodeCrash] = true, 20*time.Millisecond
+	w.brutal = true
+}
+
+// watches lets clients watch while coordinators die and messages are lost.
+func watches(w *swarm, d dice) {
+	w.watches = 4
+	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
+	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 100*time.Millisecond
+	w.levels = [4]float64{coord.Quorum: 1}
+}
+
+// watchedEdits makes most changes conditional, so that storage nodes get them as proposals.
+func watchedEdits(w *swarm, d dice) {
+	edits(w, d)
+	w.watches = 4
+}
+
+// watchedChanges makes nodes leave that alone have reported some of the changes.
+func watchedChanges(w *swarm, d dice) {
+	changes(w, d)
+	w.watches, w.tenants, w.keys, w.churn = 4, []int{1}, 12, 20*time.Millisecond
+	w.changes = [operatorActions]float64{actAdd: 1, actRemove: 1}
+}
+
+// editedTogether makes all clients change one key through one coordinator.
+func editedTogether(w *swarm, d dice) {
+	edits(w, d)
+	w.coordinators, w.keys = 1, 1
+}
+
+// brokenClocks keeps versions that are far ahead on a minority: clocks jump,
+// and coordinators die with hints in memory.
+func brokenClocks(w *swarm, d dice) {
+	for _, k := range []faultKind{faultNodeClock, faultCoordinatorClock, faultCoordinatorCrash} {
+		w.on[k], w.every[k] = true, 100*time.Millisecond
+	}
+	w.on[faultMetadataOutage], w.every[faultMetadataOutage] = true, 200*time.Millisecond
+	w.levels = [4]float64{coord.One: 0.3, coord.Quorum: 1}
+	w.tenants = []int{3}
+}
+
+// changes makes topology changes slow, so that operations meet them half done.
+// Messages are lost and coordinators learn late.
+func changes(w *swarm, d dice) {
+	w.enableChurn(d)
+	w.churn = d.spread(50*time.Millisecond, 200*time.Millisecond)
+	w.changes = [operatorActions]float64{actAdd: 1, actRemove: 1, actResize: 1, actCancel: 0.3}
+	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
+	w.on[faultPartition], w.every[faultPartition] = true, 100*time.Millisecond
+	w.on[faultCoordinatorPause], w.every[faultCoordinatorPause] = true, 300*time.Millisecond
+	w.timeout = d.spread(50*time.Millisecond, 200*time.Millisecond)
+	w.levels = [4]float64{coord.Quorum: 1}
+	w.tenants, w.keys, w.keyed = []int{3}, 2, 0
+	w.deaf = d.pick(0, 0.3)
+}
+
+// collections collects tombstones while messages, hints and restarted nodes
+// may still bring back older versions.
+func collections(w *swarm, d dice) {
+	w.enableCollection(d)
+	w.churn = 0
+	w.keys, w.tenants, w.keyed, w.drift = 3, []int{3}, 0, 0
+	w.levels = [4]float64{coord.Quorum: 1}
+	w.on[faultLateDuplicate], w.chance[faultLateDuplicate] = true, 0.05
+	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
+	w.skew = 2 * time.Second
+}
+
+// copies brings older copies of disks back, while tombstones are collected.
+func copies(w *swarm, d dice) {
+	collections(w, d)
+	w.on[faultOlderDisk], w.every[faultOlderDisk] = true, 50*time.Millisecond
+}
+
+// resizes changes replication factors in quick succession, so that old and new
+// replicas have little in common. Messages are lost, nodes refuse writes, and
+// coordinators die with hints in memory, so that unfinished work stays
+// unfinished.
+func resizes(w *swarm, d dice) {
+	w.on, w.chance, w.every = [faultKinds]bool{}, [faultKinds]float64{}, [faultKinds]time.Duration{}
+	w.on[faultLoss], w.chance[faultLoss] = true, 0.15
+	w.on[faultDuplicate], w.chance[faultDuplicate] = true, 0.05
+	w.on[faultDiskFull], w.every[faultDiskFull] = true, 300*time.Millisecond
+	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 200*time.Millisecond
+	w.enableChurn(d)
+	w.churn = 40 * time.Millisecond
+	w.changes = [operatorActions]float64{actResize: 1}
+	w.queue, w.deaf, w.gossip = 2, 0, 5*time.Millisecond
+	w.timeout = d.spread(50*time.Millisecond, 100*time.Millisecond)
+	w.levels = [4]float64{coord.Quorum: 1}
+	w.tenants, w.keys, w.keyed, w.reads = []int{1}, 2, 0, 0.6
+	w.nodes = max(w.nodes, 5)
+	w.shuffle = true
+}
+
+// returns makes nodes leave, and come back after their keys were deleted and
+// collected elsewhere.
+func returns(w *swarm, d dice) {
+	w.enableChurn(d)
+	w.enableCollection(d)
+	w.timeout = 50 * time.Millisecond
+	w.messageLifetime = 100 * time.Millisecond
+	w.hintLifetime = 150 * time.Millisecond
+	w.recordLifetime = 200 * time.Millisecond
+	w.grace = 400 * time.Millisecond
+	w.collect, w.ttls, w.drift = 30*time.Millisecond, 0, 0
+	w.churn = d.spread(100*time.Millisecond, 400*time.Millisecond)
+	w.changes = [operatorActions]float64{actAdd: 1, actRemove: 1}
+	w.queue, w.deaf = 1, 0
+	w.think = 300 * time.Millisecond
+	w.clients = 4
+	w.tenants, w.keys, w.keyed, w.reads, w.deletes = []int{3}, 12, 0, 0.3, 0.5
+	w.levels = [4]float64{coord.Quorum: 1}
+}
+
+// laggards makes coordinators issue timestamps below those of versions that
+// were collected long ago, while ranges move between nodes.
+func laggards(w *swarm, d dice) {
+	returns(w, d)
+	w.on, w.chance, w.every = [faultKinds]bool{}, [faultKinds]float64{}, [faultKinds]time.Duration{}
+	// A restarted coordinator has not seen the timestamps of others.
+	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 100*time.Millisecond
+	w.skew, w.coordinators, w.leaders = 4*time.Second, 4, 2
+	w.churn, w.collect, w.keys = 50*time.Millisecond, 5*time.Millisecond, 24
+}
+
+// losses makes nodes die for good while other replicas of their keys miss
+// writes.
+func losses(w *swarm, d dice) {
+	changes(w, d)
+	w.changes = [operatorActions]float64{actLose: 1, actAdd: 0.3}
+}
+
+// restarts makes coordinators forget which versions they have issued, without
+// seeing them again.
+func restarts(w *swarm, d dice) {
+	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 50*time.Millisecond
+	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
+	w.levels = [4]float64{coord.One: 1, coord.Quorum: 1}
+}
+
+// lateMints delays mints until their reservation has ended, and makes clients
+// reuse idempotency keys that they believe to be free.
+func lateMints(w *swarm, d dice) {
+	w.on[faultStoreDelay], w.chance[faultStoreDelay] = true, 0.3
+	w.on[faultStoreDuplicate], w.chance[faultStoreDuplicate] = true, 0.3
+	w.keyed, w.reuse, w.retry, w.replay, w.reads = 1, 0.5, 0.2, 0, 0
+	w.timeout = 3 * time.Second
+	w.think = 500 * time.Millisecond
+}
+
+var simBug = flag.String("sim.bug", "", "plant only the bugs whose description contains this")
+
+// mutantSeeds is the greatest number of seeds that it may take to find a
+// planted bug.
+const mutantSeeds = 5000
+
+// TestHistoriesFindBugs shows that the clients' histories are evidence by
+// themselves. Porcupine finds these bugs with all other predicates switched
+// off.
+func TestHistoriesFindBugs(t *testing.T) {
+	defer func() { mutant.Planted = mutant.None }()
+	for _, p := range plantedBugs {
+		switch p.bug {
+		case mutant.WallClock, mutant.ClocksAtOne, mutant.BlindApply, mutant.FirstAnswer, mutant.ReadAtOne, mutant.NoWriteBack, mutant.NoMint:
+		default:
+			continue
+		}
+		mutant.Planted = p.bug
+		for seed := uint64(1); ; seed++ {
+			s := newSim(seed, *simOperations, nil)
+			s.predicate = "P5"
+			s.run()
+			if s.violation != nil {
+				t.Logf("%d seeds: %s", seed, p.what)
+				break
+			}
+			if seed == mutantSeeds {
+				t.Errorf("%d seeds do not find: %s", mutantSeeds, p.what)
+				break
+			}
+		}
+	}
+}
+
+// seedsFile has a line for each planted bug: a seed that finds it, a tab, and what the bug is.
+const seedsFile = "../../../testdata/planted_bugs"
+
+var recordSeeds = flag.Bool("sim.record", false, "write the seeds that find planted bugs to "+seedsFile)
+
+// TestPlantedBugs shows that the simulator finds every planted bug, and nothing with the same
+// seed without it. Changes of the engine or the simulator change what a seed does. If the
+// recorded seed no longer finds its bug, the test searches for another one. Bugs that no seed
+// is known to find are searched for only while seeds are recorded, and then fail the test.
+func TestPlantedBugs(t *testing.T) {
+	defer func() { mutant.Planted = mutant.None }()
+	recorded := readSeeds(t)
+	var seeds strings.Builder
+	for _, p := range plantedBugs {
+		if !strings.Contains(p.what, *simBug) {
+			continue
+		}
+		direct, seed := directions[p.direct], recorded[p.what]
+		if seed == 0 && !*recordSeeds {
+			t.Logf("no seed is known to find %q", p.what)
+			continue
+		}
+		mutant.Planted = p.bug
+		if seed == 0 || len(runChunk(seed, seed, direct).failures) == 0 {
+			failure := firstFailure(direct, mutantSeeds)
+			if failure == nil {
+				t.Errorf("%d seeds do not find %q", mutantSeeds, p.what)
+				continue
+			}
+			t.Logf("seed %d finds %q, and no longer seed %d: make mutants records it", failure.seed, p.what, seed)
+			seed = failure.seed
+		}
+		mutant.Planted = mutant.None
+		if c := runChunk(seed, seed, direct); len(c.failures) > 0 {
+			t.Errorf("direction %q, without a bug: %s", p.direct, c.failures[0].report(p.direct))
+			continue
+		}
+		fmt.Fprintf(&seeds, "%d\t%s\n", seed, p.what)
+	}
+	if *recordSeeds && *simBug == "" {
+		if err := os.WriteFile(seedsFile, []byte(seeds.String()), 0o644); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// readSeeds returns the recorded seeds by what the bug is.
+func readSeeds(t *testing.T) map[string]uint64 {
+	t.Helper()
+	text, err := os.ReadFile(seedsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	seeds := map[string]uint64{}
+	for line := range strings.Lines(string(text)) {
+		number, what, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		seed, err := strconv.ParseUint(number, 10, 64)
+		if err != nil {
+			t.Fatalf("%s: want a seed, a tab and a planted bug, got %q", seedsFile, line)
+		}
+		seeds[what] = seed
+	}
+	return seeds
+}
+
+// TestDirections shows that a direction alone, without a planted bug, violates nothing.
+// The flags -sim.seed and -sim.runs choose other seeds.
+func TestDirections(t *testing.T) {
+	for name, direct := range directions {
+		t.Run(name, func(t *testing.T) {
+			for _, failure := range runChunk(cmp.Or(*simSeed, 1), cmp.Or(*simSeed, *simRuns, 100), direct).failures {
+				t.Error(failure.report(name))
+			}
+		})
+	}
+}
+
+// firstFailure returns the first seed that fails, up to a number of seeds, or
+// nil.
+func firstFailure(direct func(*swarm, dice), seeds uint64) *simFailure {
+	const group = 20
+	for from := uint64(1); from <= seeds; from += group {
+		if c := runChunk(from, min(from+group-1, seeds), direct); len(c.failures) > 0 {
+			return &c.failures[0]
+		}
+	}
+	return nil
+}

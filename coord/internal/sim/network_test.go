@@ -1,0 +1,233 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+type callStage uint8
+
+const (
+	callArrives callStage = iota // at the node
+	callSyncs
+	callReturns // to the coordinator
+)
+
+// simCall is one copy of a call on a replica, on its way there or back. At any
+// time, at most one event refers to it.
+type simCall struct {
+	s       *sim
+	attempt *simAttempt // nil: then receives the answer instead
+	then    func(*simCall)
+	gen     uint32 // generation of attempt, which is reused
+	round   uint32 // of the attempt: the number of its ring
+	serial  int    // of the attempt, for traces
+	slot    uint16 // number of the call in its attempt; only its first answer counts
+	c       *simCoordinator
+	process uint32 // of c
+	n       *simReplica
+	stage   callStage
+	copy    bool // a duplicate that the caller does not know about
+	copied  bool // there are several copies of the call
+	learn   bool
+
+	kind       coord.CallKind
+	hold       time.Duration
+	valued     bool
+	age        time.Duration
+	settled    bool // the replica has decided on it
+	admitted   bool // the replica decided before it synced
+	intent     coord.Intent
+	phase      protocol.Phase
+	target     uint8
+	sentAt     protocol.Instant
+	deadline   protocol.Instant
+	key        *simEntry
+	epoch      uint64
+	generation uint64            // known of the disk of the disk of n
+	heard      cluster.NodeClock // by n, before version was decided on
+	version    coord.Version
+	record     *record // of version
+	held       coord.Version
+	told       cluster.NodeClock // by n, with the answer
+	floor      int64
+	err        error
+}
+
+// newCall takes a call from the free list, as a copy of like.
+func (s *sim) newCall(like *simCall) *simCall {
+	var call *simCall
+	if last := len(s.freeCalls) - 1; last >= 0 {
+		call = s.freeCalls[last]
+		s.freeCalls = s.freeCalls[:last]
+	} else {
+		call = new(simCall)
+	}
+	*call = *like
+	return call
+}
+
+func (s *sim) freeCall(call *simCall) {
+	*call = simCall{}
+	s.freeCalls = append(s.freeCalls, call)
+}
+
+func (call *simCall) happen() {
+	switch call.stage {
+	case callArrives:
+		call.n.arrive(call)
+	case callSyncs:
+		call.n.commit(call)
+	case callReturns:
+		call.c.finish(call)
+	}
+}
+
+// depart sends a call to its node. It may be lost.
+func (call *simCall) depart() {
+	s := call.s
+	if s.strikes(faultRefusal) {
+		call.err = errSimBusy
+		call.stage = callReturns
+		s.plan(s.now, call)
+		return
+	}
+	if s.strikes(faultDuplicate) {
+		call.duplicate(s.transit())
+	}
+	if s.strikes(faultLateDuplicate) {
+		call.duplicate(s.spread(100*time.Millisecond, 3*time.Minute))
+	}
+	if call.c.links[call.n.index].cutOut > s.now || s.strikes(faultLoss) {
+		call.lose()
+		return
+	}
+	if s.strikes(faultReset) {
+		call.duplicate(s.transit()) // it still arrives
+		call.err = errSimReset
+		call.stage = callReturns
+		s.plan(s.now.Add(s.transit()), call)
+		return
+	}
+	s.plan(s.now.Add(s.transit()), call)
+}
+
+// duplicate makes another copy arrive after a delay.
+func (call *simCall) duplicate(delay time.Duration) {
+	call.copied = true
+	twin := call.s.newCall(call)
+	twin.copy = true
+	call.s.plan(call.s.now.Add(delay), twin)
+}
+
+// answer sends the answer back.
+func (call *simCall) answer() {
+	s := call.s
+	call.stage = callReturns
+	call.told = cluster.NodeClock{Incarnation: call.n.incarnation, Clock: call.n.elapsed()}
+	if stale := (*coord.StaleRingError)(nil); call.copied && call.err != nil && errors.Is(call.err, coord.ErrReplicaRejected) && !errors.As(call.err, &stale) {
+		// A refusal promises that the call never takes effect. Nobody can
+		// promise this for a duplicated call.
+		call.err = errSimReset
+	}
+	if call.c.links[call.n.index].cutBack > s.now || s.strikes(faultLoss) {
+		call.lose()
+		return
+	}
+	s.plan(s.now.Add(s.transit()), call)
+}
+
+// lose makes the call fail at its caller, who learns about it late.
+func (call *simCall) lose() {
+	s := call.s
+	if call.copy {
+		s.freeCall(call)
+		return
+	}
+	if s.traced(call.key) {
+		s.note(call.key, "lost: %s", call)
+	}
+	call.stage = callReturns
+	call.err = errSimLost
+	s.plan(max(call.deadline, s.now), call)
+}
+
+// transit returns how long a message travels.
+func (s *sim) transit() time.Duration {
+	if s.strikes(faultDelay) {
+		return s.spread(10*time.Millisecond, 2*time.Second)
+	}
+	return s.swarm.latency[0] + s.upTo(s.swarm.latency[1])
+}
+
+// simLink is the connection of a coordinator to a node.
+type simLink struct {
+	coord.Replica // only Unavailable is ever called
+	s             *sim
+	n             *simReplica
+	downUntil     protocol.Instant // the coordinator knows that the node is down
+	cutOut        protocol.Instant // requests are lost until then
+	cutBack       protocol.Instant // answers are lost until then
+	heard         cluster.NodeClock
+	heardAt       protocol.Instant
+	wall          int64 // the node's wall clock when it was heard, at instant 0
+}
+
+// Heartbeat returns the latest known reading of the node's own clock.
+func (l *simLink) Heartbeat() coord.Heartbeat {
+	l.listen()
+	return coord.Heartbeat{Incarnation: l.heard.Incarnation, Clock: l.heard.Clock}
+}
+
+// hear records a reading of the node's own clock.
+func (l *simLink) hear(h cluster.NodeClock) {
+	if h.Incarnation > l.heard.Incarnation || h.Incarnation == l.heard.Incarnation && h.Clock > l.heard.Clock {
+		l.heard, l.heardAt = h, l.s.now
+		if h.Incarnation == l.n.incarnation {
+			// Here answers can be delayed for longer than the lifetime of a
+			// message. A real connection gives up on a silent node long before
+			// that.
+			l.heardAt = l.s.now.Add(h.Clock - l.n.elapsed())
+			l.wall = l.n.clock.read(l.s.now) - int64(l.s.now)
+		}
+	}
+}
+
+// listen receives the clock of a node that was idle for a while.
+func (l *simLink) listen() {
+	now := l.s.now
+	if l.heard.Incarnation != 0 && time.Duration(now-l.heardAt) < l.s.swarm.messageLifetime/4 {
+		return
+	}
+	if n := l.n; n.up && n.pausedUntil <= now && l.cutOut <= now && l.cutBack <= now {
+		l.hear(cluster.NodeClock{Incarnation: n.incarnation, Clock: n.elapsed()})
+	}
+}
+
+func (l *simLink) Unavailable() error {
+	l.listen()
+	if l.downUntil > l.s.now || l.heard.Incarnation == 0 {
+		return errSimLinkDown
+	}
+	return nil
+}
+
+func (call *simCall) String() string {
+	what := call.kind.String()
+	if call.attempt != nil {
+		what = call.phase.String() + " " + what
+	}
+	if call.kind == coord.CallApply || call.kind == coord.CallDrop {
+		what += " " + call.s.name(&call.version.Head)
+	}
+	what += fmt.Sprintf(" at epoch %d", call.epoch)
+	if call.attempt != nil {
+		what += fmt.Sprintf(" of attempt %d", call.serial)
+	}
+	return fmt.Sprintf("%s, %s and %s", what, call.c.id, call.n.uuid)
+}

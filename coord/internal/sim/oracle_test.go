@@ -1,0 +1,378 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// These are the predicates P1 to P11, checked with full knowledge at the
+// moment at which each can be broken. None of them uses the engine's own
+// comparisons.
+
+// identity identifies a version.
+type identity struct {
+	timestamp   int64
+	writer      string
+	incarnation uint64
+}
+
+func identityOf(h *coord.Head) identity {
+	return identity{h.Timestamp, h.Writer.ID, h.Writer.Incarnation}
+}
+
+func compareIdentity(g, h *coord.Head) int {
+	return cmp.Or(cmp.Compare(g.Timestamp, h.Timestamp), cmp.Compare(g.Writer.ID, h.Writer.ID),
+		cmp.Compare(g.Writer.Incarnation, h.Writer.Incarnation))
+}
+
+// record is a version that was issued.
+type record struct {
+	version   coord.Version
+	request   *simRequest
+	group     *effect
+	attempt   int
+	applied   bool    // by at least one replica
+	forbidden bool    // a client was told that it is not applied
+	origin    *record // the first version with the same change; nil: this one
+}
+
+// first returns the first version that made the same change.
+func (r *record) first() *record {
+	if r.origin != nil {
+		return r.origin
+	}
+	return r
+}
+
+// effect is the effect of one request with an idempotency key, or of one
+// attempt without.
+type effect struct {
+	since    protocol.Instant // when the request was first made
+	applied  *record          // the version that replicas received
+	answered *record          // the version that clients were told
+	mixed    bool             // the idempotency key was used for different requests
+}
+
+// violation is a predicate that did not hold.
+type violation struct {
+	predicate string
+	key       *simEntry
+	what      string
+	at        protocol.Instant
+}
+
+func (v *violation) Error() string {
+	where := ""
+	if v.key != nil {
+		where = ", key " + v.key.name
+	}
+	return fmt.Sprintf("%s is violated at %v%s: %s", v.predicate, time.Duration(v.at), where, v.what)
+}
+
+func (s *sim) violate(k *simEntry, predicate, format string, args ...any) {
+	if s.violation != nil || s.predicate != "" && predicate != s.predicate {
+		return
+	}
+	s.violation = &violation{predicate, k, fmt.Sprintf(format, args...), s.now}
+	if s.trace != nil {
+		s.note(k, "VIOLATION of %s: %s", predicate, s.violation.what)
+	}
+}
+
+// noteVersion checks the version of a write after each of its events.
+func (s *sim) noteVersion(a *simAttempt) {
+	w := a.write.Snapshot()
+	h := &w.Version.Head
+	if !h.Exists() || compareIdentity(h, &a.known) == 0 {
+		return
+	}
+	a.known = *h
+	a.record = a.key.records[identityOf(h)]
+	if w.Duplicate {
+		switch {
+		case a.record == nil:
+			s.violate(a.key, "P2", "attempt %d follows a record to %s, which nobody issued", a.serial, s.name(h))
+		case a.record.group != a.group:
+			s.violate(a.key, "P8", "attempt %d follows a record to %s of another request", a.serial, s.name(h))
+		}
+		return
+	}
+	s.checkIssued(a)
+}
+
+func (s *sim) checkIssued(a *simAttempt) {
+	k, c, h := a.key, a.c, &a.write.Snapshot().Version.Head
+	if s.traced(k) {
+		s.note(k, "attempt %d issued %s %s", a.serial, s.name(h), h.Clock)
+	}
+	if r := a.record; r != nil {
+		s.violate(k, "P2", "attempt %d issued %s, as attempt %d had", a.serial, s.name(h), r.attempt)
+		return
+	}
+	r := &record{version: *a.write.Snapshot().Version, request: a.op, group: a.group, attempt: a.serial}
+	a.record = r
+	a.records = append(a.records, r)
+	k.records[identityOf(h)] = r
+	k.changes[h.Change()] = &simChange{record: r, request: a.op}
+
+	if h.Timestamp <= a.seen {
+		s.violate(k, "P1", "attempt %d issued %s though it had seen %s", a.serial, s.name(h), s.when(a.seen))
+	}
+	if last := c.issued[k.index]; h.Timestamp <= last {
+		s.violate(k, "P1", "%s issued %s after %s for the same key", c.id, s.name(h), s.when(last))
+	}
+	c.issued[k.index] = h.Timestamp
+	// A timestamp from a broken clock may raise only the next timestamp of its
+	// own key, unless the clock of a replica agreed with it.
+	if h.Timestamp > c.greatest+int64(coord.DefaultMaxClockOffset+time.Second) && h.Timestamp > max(k.newest, s.agreed)+1 {
+		s.violate(k, "trap 11", "attempt %d issued %s, far above both the clock of %s (at most %s) and the key's versions (at most %s)",
+			a.serial, s.name(h), c.id, s.when(c.greatest), s.when(k.newest))
+	}
+	k.newest = max(k.newest, h.Timestamp)
+	if compareIdentity(h, &a.floor) > 0 {
+		return
+	}
+	if a.level == coord.One {
+		a.op.late = true
+	} else {
+		s.violate(k, "P3", "attempt %d at %s issued %s, but before it began a quorum held %s", a.serial, a.level, s.name(h), s.name(&a.floor))
+	}
+}
+
+// sending checks a version before it is sent, and returns its record.
+func (s *sim) sending(a *simAttempt, p protocol.Phase, v *coord.Version, n *simReplica) *record {
+	k, r := a.key, a.record
+	if a.reading || a.edit != nil || r == nil || compareIdentity(&r.version.Head, &v.Head) != 0 {
+		r = k.records[identityOf(&v.Head)]
+	}
+	if r == nil && p == protocol.PhasePropose {
+		r = s.proposed(a, v)
+	}
+	switch {
+	case r == nil:
+		s.violate(k, "P9", "attempt %d sends %s to %s, which nobody issued for this key", a.serial, s.name(&v.Head), n.id)
+		return &record{version: *v}
+	case !sameContent(&r.version, v):
+		s.violate(k, "P2", "attempt %d sends %s to %s with %s, but it was issued with %s",
+			a.serial, s.name(&v.Head), n.id, describeContent(v), describeContent(&r.version))
+	case !s.replicasAt(k, a.subject().Epoch).has(n) && mutant.Planted == mutant.None:
+		s.violate(k, "P11", "attempt %d sends %s to %s, which is no replica of the key", a.serial, s.name(&v.Head), n.uuid)
+	}
+	if p == protocol.PhaseSend {
+		if !a.sent.Exists() {
+			a.sent = v.Head
+		} else if compareIdentity(&a.sent, &v.Head) != 0 {
+			s.violate(k, "trap 26", "attempt %d sends %s after it has sent %s", a.serial, s.name(&v.Head), s.name(&a.sent))
+		}
+	}
+	return r
+}
+
+func sameContent(v, w *coord.Version) bool {
+	return v.Tombstone == w.Tombstone && v.Expires == w.Expires && bytes.Equal(v.Value, w.Value) && slices.Equal(v.Clock, w.Clock)
+}
+
+func describeContent(v *coord.Version) string {
+	if v.Tombstone {
+		return fmt.Sprintf("a tombstone %s", v.Clock)
+	}
+	return fmt.Sprintf("%q %s", v.Value, v.Clock)
+}
+
+// storing is called before a replica replaces what it holds.
+func (s *sim) storing(n *simReplica, k *simEntry, held *simHeld, v coord.Version, r *record) {
+	switch {
+	case compareIdentity(&v.Head, &held.version.Head) <= 0:
+		s.violate(k, "P6", "%s replaces %s by %s", n.id, s.name(&held.version.Head), s.name(&v.Head))
+	case k.collected != nil && compareIdentity(&v.Head, &k.collected.version.Head) < 0 && s.natural(k).has(n):
+		s.violate(k, "P6/P10", "%s stores %s, which %s had replaced before it was collected", n.uuid, s.name(&v.Head), s.name(&k.collected.version.Head))
+	case r.first().forbidden:
+		s.violate(k, "outcome", "%s stores %s, of which the client was told that it is not applied", n.id, s.name(&v.Head))
+	case r.group != nil && r.group.applied != nil && r.group.applied != r.first():
+		s.violate(k, "P8", "%s stores %s of a request that took effect as %s already", n.id, s.name(&v.Head), s.name(&r.group.applied.version.Head))
+	}
+	r.applied, r.first().applied = true, true
+	if r.group != nil {
+		r.group.applied = r.first()
+	}
+}
+
+// checkAnswer checks the result of an attempt.
+func (s *sim) checkAnswer(a *simAttempt) {
+	k := a.key
+	if a.reading {
+		s.checkRead(a)
+		return
+	}
+	result, err := a.write.Response()
+	if s.traced(k) {
+		s.note(k, "attempt %d answers: %v", a.serial, cmp.Or(err, errors.New("ok")))
+	}
+	if err != nil {
+		failure := (*coord.WriteError)(nil)
+		if errors.As(err, &failure) {
+			s.checkOutcome(a, failure.Outcome)
+			if errors.Is(failure, coord.ErrIdempotencyConflict) && !a.group.mixed {
+				s.violate(k, "P8", "attempt %d found a conflict, but the key was used for one request only", a.serial)
+			}
+		}
+		return
+	}
+	s.figures.succeeded++
+	r := a.record
+	if r == nil {
+		s.violate(k, "P2", "attempt %d answers with no version", a.serial)
+		return
+	}
+	v := &r.version
+	if v.Tombstone != (a.op.kind == requestDelete) || !bytes.Equal(v.Value, a.op.value) {
+		s.violate(k, "P8", "attempt %d succeeds as %s, which has %s instead of %q", a.serial, s.name(&v.Head), describeContent(v), a.op.value)
+	}
+	s.checkHeld(a, &v.Head)
+	if first := a.group.answered; first != nil && first != r || !slices.Equal(result.Clock, v.Clock) {
+		s.violate(k, "P8", "attempt %d answers %s with %s, but the first answer was another", a.serial, s.name(&v.Head), result.Clock)
+	}
+	a.group.answered = r
+	if a.level != coord.One {
+		s.raiseFloor(k, &v.Head)
+	}
+}
+
+// checkHeld checks P7: as many distinct replicas as the level requires, before
+// and after the change in progress, hold at least the acknowledged version, or
+// held it until they were allowed to drop it.
+func (s *sim) checkHeld(a *simAttempt, h *coord.Head) {
+	k := a.key
+	epoch := a.subject().Epoch
+	if epoch == 0 { // only the idempotency record says that it was done
+		return
+	}
+	places := s.replicasAt(k, epoch)
+	count := func(nodes []*simReplica) (n int) {
+		for _, r := range nodes {
+			if compareIdentity(&r.data[k.index].version.Head, h) >= 0 || r.dropped[k.index] >= h.Timestamp {
+				n++
+			}
+		}
+		return n
+	}
+	old, next := count(places.old), count(places.new)
+	needOld, needNext := places.needs(a.level)
+	if a.write.Snapshot().FromRecord {
+		return // an earlier attempt may have been acknowledged at another epoch
+	}
+	if old < needOld || next < needNext {
+		s.violate(k, "P7", "attempt %d succeeds at %s, epoch %d, with %s, which %d of %d replicas hold, of which it takes %d, and %d of %d after the change, of which it takes %d",
+			a.serial, a.level, epoch, s.name(h), old, len(places.old), needOld, next, len(places.new), needNext)
+	}
+}
+
+// dropping is called before a replica drops what it holds. It may drop what it
+// does not own, and what all replicas have held for long enough.
+func (s *sim) dropping(n *simReplica, k *simEntry, held *simHeld) {
+	places := s.natural(k)
+	if !places.has(n) || s.hasOlder(n) { // an older disk will be cleared
+		return
+	}
+	h := &held.version.Head
+	if !h.Tombstone && h.Expires == 0 {
+		s.violate(k, "P6", "%s drops %s, which it owns", n.uuid, s.name(h))
+		return
+	}
+	for _, r := range places.old {
+		if compareIdentity(&r.data[k.index].version.Head, h) < 0 && r.floor(k) < h.Timestamp && !s.hasOlder(r) {
+			s.violate(k, "P6", "%s drops %s, of which %s has never heard", n.uuid, s.name(h), r.uuid)
+		}
+	}
+	if k.collected == nil || compareIdentity(h, &k.collected.version.Head) > 0 {
+		k.collected = held.record
+		if change := k.changes[held.version.Change()]; change != nil {
+			k.last = change
+		}
+	}
+	s.figures.collected++
+}
+
+// wasCollected reports whether all replicas may have dropped a version, or one
+// that replaced it.
+func (k *simEntry) wasCollected(h *coord.Head) bool {
+	return k.collected != nil && compareIdentity(h, &k.collected.version.Head) <= 0
+}
+
+// simNeed returns how many replicas a level needs, computed without the
+// engine.
+func simNeed(level coord.Level, rf int) int {
+	switch level {
+	case coord.One:
+		return 1
+	case coord.All:
+		return rf
+	}
+	return rf/2 + 1
+}
+
+// checkOutcome checks the outcome that the engine reports for a failed write.
+func (s *sim) checkOutcome(a *simAttempt, outcome coord.Outcome) {
+	if outcome != coord.NotApplied {
+		return
+	}
+	for _, r := range a.records {
+		if r.applied {
+			s.violate(a.key, "outcome", "attempt %d says it is not applied, but a replica has stored %s", a.serial, s.name(&r.version.Head))
+		}
+		r.forbidden = true
+	}
+}
+
+func (s *sim) checkRead(a *simAttempt) {
+	k, r := a.key, a.read.Snapshot()
+	result, err := a.read.Response()
+	best := &r.Version.Head
+	if s.traced(k) {
+		s.note(k, "attempt %d answers: %s, %v", a.serial, s.name(best), err)
+	}
+	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
+		return
+	}
+	s.figures.succeeded++
+	if best.Exists() {
+		a.record = k.records[identityOf(best)]
+		switch {
+		case a.record == nil:
+			s.violate(k, "P9", "attempt %d answers with %s, which nobody wrote to this key", a.serial, s.name(best))
+		case best.Tombstone != a.record.version.Tombstone, (err == nil) == (best.Tombstone || best.Expires != 0 && r.Wall.UnixNano() >= best.Expires),
+			err == nil && !bytes.Equal(result.Value, a.record.version.Value):
+			s.violate(k, "P9", "attempt %d answers %q, %v for %s, which was written with %s",
+				a.serial, result.Value, err, s.name(best), describeContent(&a.record.version))
+		}
+	} else if err == nil {
+		s.violate(k, "P9", "attempt %d answers %q for a key that does not exist", a.serial, result.Value)
+	}
+	if a.level == coord.One {
+		return
+	}
+	if !best.Exists() && k.collected != nil {
+		a.record = k.collected // it saw that nothing is left of it
+		if k.wasCollected(&a.floor) {
+			return
+		}
+	}
+	if compareIdentity(best, &a.floor) < 0 {
+		s.violate(k, "P3/P4/P10", "attempt %d at %s read %s, but before it began a client knew of %s", a.serial, a.level, s.name(best), s.name(&a.floor))
+	}
+	s.raiseFloor(k, best)
+}
+
+func (s *sim) raiseFloor(k *simEntry, h *coord.Head) {
+	if compareIdentity(h, &k.floor) > 0 {
+		k.floor = *h
+	}
+}

@@ -1,0 +1,343 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/rebalance"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// simClock is an incorrect wall clock.
+type simClock struct {
+	skew  time.Duration
+	drift int64 // parts per million
+}
+
+func (c *simClock) read(now protocol.Instant) int64 {
+	return worldEpoch.UnixNano() + int64(now) + int64(c.skew) + int64(now)/1_000_000*c.drift
+}
+
+// simReplica is a storage node. It applies Admit to its durable data. A crash
+// loses nothing that was acknowledged. Versions that were being synced may or
+// may not survive.
+type simReplica struct {
+	s           *sim
+	id          string
+	uuid        string
+	index       int
+	clock       simClock
+	data        []simHeld           // by simEntry.index; durable
+	floors      rebalance.MarkTable // its floors; durable
+	promises    *coord.Promises
+	promised    int64              // all ballots that were promised before the current epoch are below it; durable
+	dropped     []int64            // greatest timestamps that it dropped for any reason
+	epoch       uint64             // the highest it knows; durable
+	told        *coord.Topology    // the newest topology that it received; durable
+	generation  uint64             // of its disk; durable
+	changed     bool               // something has changed on its disk since the generation was raised
+	logs        map[string]*simLog // change logs by tenant; durable
+	copy        *simDisk           // an older copy of its disk, or nil
+	cleared     *simReplica        // what is left of it after its disk was cleared
+	incarnation uint64             // its incarnation
+	rate        int64              // of its own clock: too fast by this many parts per million
+	startedAt   protocol.Instant
+	up          bool
+	dead        bool // for good
+	pausedUntil protocol.Instant
+	fullUntil   protocol.Instant
+	syncing     []*simCall
+}
+
+// simHeld is what a replica holds for a key, with the simulator's knowledge
+// about it.
+type simHeld struct {
+	version coord.Version
+	record  *record
+	since   time.Duration // by the node's own clock
+	changed time.Duration // by the same clock: when it received the newest change
+}
+
+// elapsed returns the node's own clock, which counts from its start and never
+// goes back.
+func (n *simReplica) elapsed() time.Duration {
+	d := time.Duration(n.s.now - n.startedAt)
+	return d + d/1_000_000*time.Duration(n.rate)
+}
+
+// start begins a new incarnation.
+func (n *simReplica) start() {
+	n.up = true
+	n.incarnation++
+	n.startedAt = n.s.now
+	stored := int64(0)
+	if n.promises != nil {
+		stored = n.promises.Stored()
+	}
+	n.promises = coord.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) }, coord.DefaultMaxClockOffset)
+	for _, c := range n.s.coordinators {
+		if n.s.healed || n.s.chance(0.8) { // the coordinator has noticed that the connection broke
+			c.links[n.index].heard = cluster.NodeClock{}
+		}
+	}
+	for i := range n.data {
+		n.data[i].since, n.data[i].changed = 0, 0
+	}
+}
+
+// knows compares the epoch of a call with the node's own, and adopts a higher
+// one. It is part of the call's transaction.
+func (n *simReplica) knows(epoch uint64) error {
+	if epoch < n.epoch && mutant.Planted != mutant.LowEpochs {
+		return &coord.StaleRingError{Epoch: n.epoch}
+	}
+	n.changed = n.changed || epoch > n.epoch
+	if epoch > n.epoch {
+		n.promised = n.promises.Stored()
+	}
+	n.epoch = max(n.epoch, epoch)
+	return nil
+}
+
+// fresh checks the age of a mutation by the node's own clock.
+func (n *simReplica) fresh(call *simCall) error {
+	if call.heard.Incarnation == 0 || mutant.Planted == mutant.NoMessageBound {
+		return nil
+	}
+	switch {
+	case call.heard.Incarnation != n.incarnation:
+		return errSimRestarted
+	case n.elapsed()-call.heard.Clock > n.s.swarm.messageLifetime:
+		return errSimLate
+	}
+	return nil
+}
+
+func (n *simReplica) arrive(call *simCall) {
+	s := n.s
+	switch {
+	case n.pausedUntil > s.now:
+		s.plan(n.pausedUntil, call)
+		return
+	case !n.up:
+		call.err = errSimRefused
+		call.answer()
+		return
+	case n.generation < call.generation:
+		call.err = coord.CheckGeneration(n.generation, call.generation)
+		call.answer()
+		return
+	}
+	held := &n.data[call.key.index].version
+	switch {
+	case call.kind == coord.CallRead || call.kind == coord.CallHead:
+		if call.err = n.knows(call.epoch); call.err == nil {
+			call.held, call.floor = *held, n.promises.LowWaterMark(call.key.place(), n.floor(call.key))
+			if call.kind == coord.CallHead {
+				call.held.Value = nil
+			}
+		}
+		call.answer()
+	case call.kind == coord.CallRelease:
+		n.promises.Release(call.key.place(), call.version.Ballot())
+		call.answer()
+	case n.fullUntil > s.now && call.kind == coord.CallApply:
+		s.strike(faultDiskFull)
+		call.err = coord.ErrDiskFull
+		call.answer()
+	default:
+		if mutant.Planted == mutant.EarlyAck && call.kind == coord.CallApply {
+			ack := s.newCall(call)
+			ack.held = coord.Version{Head: call.version.Head}
+			ack.answer()
+			call.copy = true
+		}
+		if mutant.Planted == mutant.PrepareFromDisk { // the replica decides before it syncs
+			call.admitted = call.version.Ballot().Compare(n.promises.Of(call.key.place())) >= 0
+		}
+		call.stage = callSyncs
+		n.syncing = append(n.syncing, call)
+		s.plan(s.now.Add(s.swarm.sync[0]+s.upTo(s.swarm.sync[1])), call)
+	}
+}
+
+// commit finishes the sync of an apply and acknowledges it.
+func (n *simReplica) commit(call *simCall) {
+	for i, c := range n.syncing {
+		if c == call {
+			n.syncing[i] = n.syncing[len(n.syncing)-1]
+			n.syncing = n.syncing[:len(n.syncing)-1]
+			break
+		}
+	}
+	if call.kind == coord.CallPrepare {
+		n.prepare(call)
+	} else if !call.settled {
+		n.keep(call)
+	}
+	call.answer()
+}
+
+// prepare promises a ballot. It is answered after everything that came before it for the same
+// key.
+func (n *simReplica) prepare(call *simCall) {
+	s, k := n.s, call.key
+	if mutant.Planted != mutant.PrepareFromDisk {
+		for _, earlier := range n.syncing {
+			if earlier.key == k && earlier.kind != coord.CallPrepare && !earlier.settled {
+				n.keep(earlier)
+				earlier.settled = true
+			}
+		}
+	}
+	if call.err = n.knows(call.epoch); call.err == nil {
+		call.err = n.fresh(call)
+	}
+	held := &n.data[k.index].version
+	var cover coord.Cover
+	if call.err == nil {
+		cover, call.err = n.promises.Prepare(k.place(), call.version.Ballot(), call.intent, &held.Head, n.floor(k), n.elapsed(), call.hold)
+	}
+	if s.traced(k) {
+		s.note(k, "%s is asked to promise %s: holds %s, %v", n.id, s.when(call.version.Timestamp), s.name(&held.Head), call.err)
+	}
+	if call.err != nil {
+		return
+	}
+	n.cover(k, cover)
+	call.age = n.elapsed() - n.data[k.index].changed
+	call.held, call.floor, call.valued = *held, n.floor(k), !s.chance(0.1)
+	if !call.valued {
+		call.held.Value = nil
+	}
+}
+
+// cover makes a promise durable.
+func (n *simReplica) cover(k *simEntry, cover coord.Cover) {
+	n.s.agreed = max(n.s.agreed, cover.Stored)
+	if cover.LowWaterMark != 0 {
+		n.raise(coord.RangeOf(k.token), cover.LowWaterMark)
+	}
+}
+
+// promisedAhead reports whether the node has promises that its clock has not reached.
+func (n *simReplica) promisedAhead() bool {
+	return max(n.promises.Stored(), slices.Max(n.floors[:])) > n.clock.read(n.s.now)
+}
+
+// place returns the position of a key in replicas.
+func (k *simEntry) place() *coord.Position {
+	return &coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
+}
+
+// keep stores the version of an apply if Admit allows it.
+func (n *simReplica) keep(call *simCall) {
+	s := n.s
+	held := &n.data[call.key.index]
+	call.err = n.knows(call.epoch)
+	if call.err == nil {
+		call.err = n.fresh(call)
+	}
+	if call.err != nil {
+		if s.traced(call.key) {
+			s.note(call.key, "%s refused %s: %v", n.id, call, call.err)
+		}
+		return
+	}
+	if call.kind == coord.CallDrop {
+		if held.version.Exists() && compareIdentity(&held.version.Head, &call.version.Head) == 0 {
+			if s.traced(call.key) {
+				s.note(call.key, "%s dropped %s", n.uuid, s.name(&held.version.Head))
+			}
+			s.dropping(n, call.key, held)
+			if call.version.Tombstone || call.version.Expires != 0 {
+				n.raise(coord.RangeOf(call.key.token), call.version.Timestamp)
+			}
+			n.dropped[call.key.index] = max(n.dropped[call.key.index], call.version.Timestamp)
+			*held = simHeld{}
+			n.changed = true
+		}
+		call.held = coord.Version{Head: held.version.Head}
+		return
+	}
+	wall, promised := time.Unix(0, n.clock.read(s.now)), n.promises.Of(call.key.place())
+	if call.admitted {
+		promised = coord.Ballot{}
+	}
+	store, err := coord.Admit(&held.version.Head, n.floor(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
+	if err != nil {
+		call.err = err
+		if s.traced(call.key) {
+			s.note(call.key, "%s refused %s from %s: %v", n.id, s.name(&call.version.Head), call.c.id, err)
+		}
+		return
+	}
+	n.cover(call.key, n.promises.Accept(call.key.place(), &call.version.Head, store, n.elapsed()))
+	if store {
+		if s.traced(call.key) {
+			s.note(call.key, "%s stored %s, had %s", n.id, s.name(&call.version.Head), s.name(&held.version.Head))
+		}
+		s.storing(n, call.key, held, call.version, call.record)
+		if held.version.Change() != call.version.Change() {
+			held.changed = n.elapsed()
+		}
+		held.version, held.record, held.since = call.version, call.record, n.elapsed()
+		if call.intent.Reported() {
+			n.report(call.key, &call.version.Head)
+		}
+		n.changed = true
+		if mutant.Planted == mutant.DroppedTombstone && call.version.Tombstone {
+			*held = simHeld{}
+		}
+	}
+	call.held = coord.Version{Head: call.version.Head}
+	if mutant.Planted != mutant.DroppedTombstone {
+		call.held = coord.Version{Head: held.version.Head}
+	}
+}
+
+// floor returns Call.Floor for a key.
+func (n *simReplica) floor(k *simEntry) int64 { return n.floors[coord.RangeOf(k.token)] }
+
+func (n *simReplica) raise(at uint16, timestamp int64) {
+	n.floors[at] = max(n.floors[at], timestamp)
+	n.changed = true
+}
+
+// crash takes the node down. What it was syncing may or may not be durable,
+// and is not acknowledged.
+func (n *simReplica) crash() {
+	s := n.s
+	n.up = false
+	for _, call := range n.syncing {
+		if call.kind != coord.CallPrepare && !call.settled && s.chance(0.5) {
+			n.keep(call)
+		}
+		call.err = errSimReset
+		call.stage = callReturns
+	}
+	n.syncing = n.syncing[:0]
+}
+
+// absent is the error of a call that may be sent again.
+type absent string
+
+func (e absent) Error() string { return string(e) }
+
+func (absent) Unwrap() []error { return []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable} }
+
+var (
+	errSimRefused     = absent("replica unavailable: connection refused")
+	errSimReset       = fmt.Errorf("%w: connection reset", coord.ErrReplicaUnavailable)
+	errSimLost        = fmt.Errorf("%w: deadline exceeded", coord.ErrReplicaUnavailable)
+	errSimRestarted   = absent("the message was sent to another incarnation")
+	errSimLate        = fmt.Errorf("%w: the message is too old", coord.ErrReplicaRejected)
+	errSimBusy        = absent("too many calls wait")
+	errSimLinkDown    = fmt.Errorf("%w: the link is down", coord.ErrReplicaUnavailable)
+	errSimStoreFailed = fmt.Errorf("%w: it failed", coord.ErrIdempotencyUnavailable)
+	errSimStoreLost   = fmt.Errorf("%w: deadline exceeded", coord.ErrIdempotencyUnavailable)
+)

@@ -1,0 +1,208 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// hearOfTopology simulates metadata's notification of a new topology. It may
+// come late or never. Then replicas report the newer ring.
+func (c *simCoordinator) hearOfTopology() {
+	s, process := c.s, c.process
+	if c.deaf && !s.healed || s.chance(0.1) {
+		return
+	}
+	s.after(s.spread(time.Millisecond, s.swarm.gossip), func() {
+		if c.process == process && c.up {
+			c.refresh(nil)
+		}
+	})
+}
+
+// refresh reads the topology from metadata.
+func (c *simCoordinator) refresh(then func(error)) {
+	var t coord.Topology
+	c.ask(func() error { t = c.s.metadata.topology; return nil }, func(err error) {
+		if err == nil {
+			c.reshape(t)
+		}
+		if then != nil {
+			then(err)
+		}
+	})
+}
+
+// reshape replaces the view, as Coordinator.reshape does.
+func (c *simCoordinator) reshape(t coord.Topology) {
+	if c.view != nil && t.Version <= c.view.Topology.Version {
+		return
+	}
+	s := c.s
+	e := s.epochs[t.Epoch]
+	v := &cluster.View{Topology: t, Migration: t.Current(), Ring: e.ring, Next: e.next, Peers: make(map[string]*cluster.Peer, len(t.Nodes))}
+	for i := range t.Nodes {
+		n := &t.Nodes[i]
+		p := c.peers[s.nodeOf(n).index]
+		if c.view == nil || c.view.Peers[n.ID] != p || c.view.Topology.Node(n.ID).Joined != n.Joined {
+			p.Disk = cluster.Disk{} // what is known of it ends when the node leaves
+		}
+		v.Peers[n.ID] = p
+		v.Peers[n.ID].Disk.Know(n.Generation)
+	}
+	v.Members = v.Seats(v.Ring)
+	if v.Next != nil {
+		v.NextMembers = v.Seats(v.Next)
+	}
+	c.view = v
+	c.resumeWaiting()
+}
+
+// connect adds links to new nodes.
+func (c *simCoordinator) connect() {
+	for _, n := range c.s.nodes[len(c.peers):] {
+		l := &simLink{s: c.s, n: n}
+		c.links = append(c.links, l)
+		c.peers = append(c.peers, &cluster.Peer{Node: coord.StorageNode{ID: n.id, UUID: n.uuid}, Replica: l})
+	}
+}
+
+// ready reports whether a tenant may be used in the current view.
+func (c *simCoordinator) ready(k *simEntry) bool {
+	return c.view.Serves(&c.tenants[k.tenantIndex])
+}
+
+// load loads the tenant or a newer view, as awaitTenant does.
+func (c *simCoordinator) load(tenant int, then func(error)) {
+	if t := &c.tenants[tenant]; t.AsOf >= c.view.Topology.TenantsEpoch && t.Since > c.view.Topology.Epoch {
+		c.refresh(then)
+		return
+	}
+	var t coord.Tenant
+	c.ask(func() error {
+		t = c.s.metadata.tenants[tenant]
+		t.AsOf = c.s.metadata.topology.Epoch
+		return nil
+	}, func(err error) {
+		if err == nil && t.AsOf >= c.tenants[tenant].AsOf {
+			c.tenants[tenant] = t
+		}
+		then(err)
+	})
+}
+
+// simWait is an attempt that waits for a newer ring.
+type simWait struct {
+	a     *simAttempt
+	gen   uint32
+	epoch uint64
+}
+
+// outdate stops an attempt until the coordinator knows the ring of an epoch.
+func (a *simAttempt) outdate(epoch uint64) {
+	c := a.c
+	a.subject().Outdated = true
+	c.waiting = append(c.waiting, simWait{a, a.gen, epoch})
+	if a.s.traced(a.key) {
+		a.s.note(a.key, "attempt %d waits for the ring of epoch %d", a.serial, epoch)
+	}
+	c.follow()
+}
+
+// follow loads newer rings while attempts wait for one.
+func (c *simCoordinator) follow() {
+	s := c.s
+	c.waiting = slices.DeleteFunc(c.waiting, func(w simWait) bool { return w.a.gen != w.gen || w.a.answered })
+	if c.following || len(c.waiting) == 0 {
+		return
+	}
+	c.following = true
+	c.refresh(func(err error) {
+		if err != nil {
+			c.askNodesForRing()
+		}
+		c.following = false
+		c.resumeWaiting()
+		if len(c.waiting) > 0 {
+			process := c.process
+			s.after(s.spread(5*time.Millisecond, 100*time.Millisecond), func() {
+				if c.process == process && c.up {
+					c.follow()
+				}
+			})
+		}
+	})
+}
+
+// askNodesForRing takes the newest ring that any reachable node knows.
+func (c *simCoordinator) askNodesForRing() {
+	for i, l := range c.links {
+		n := c.s.nodes[i]
+		if l.Unavailable() == nil && l.cutOut <= c.s.now && l.cutBack <= c.s.now && n.up && n.pausedUntil <= c.s.now && n.told != nil {
+			c.reshape(*n.told)
+		}
+	}
+}
+
+func (c *simCoordinator) resumeWaiting() {
+	for again := true; again; {
+		again = false
+		for i, w := range c.waiting {
+			if w.a.gen == w.gen && w.epoch > c.view.Topology.Epoch {
+				continue
+			}
+			c.waiting = slices.Delete(c.waiting, i, i+1)
+			if w.a.gen == w.gen {
+				w.a.resume()
+			}
+			again = true
+			break
+		}
+	}
+}
+
+// resume continues with a newer ring, as operation.resume does.
+func (a *simAttempt) resume() {
+	s, c := a.s, a.c
+	if a.isAnswered() {
+		return
+	}
+	if s.now >= a.deadline {
+		a.machine.Wake(s.now, &a.fx)
+		a.carryOut()
+		return
+	}
+	if !c.ready(a.key) {
+		gen := a.gen
+		c.load(a.key.tenantIndex, func(err error) {
+			switch {
+			case a.gen != gen || a.isAnswered():
+			case err != nil:
+				a.abort(err)
+			default:
+				a.resume()
+			}
+		})
+		return
+	}
+	a.round++
+	a.place(c.view, &c.tenants[a.key.tenantIndex])
+	if s.traced(a.key) {
+		s.note(a.key, "attempt %d goes on at epoch %d", a.serial, a.subject().Epoch)
+	}
+	a.machine.Restart(s.now, &a.fx)
+	a.carryOut()
+}
+
+// abort does what operation.abort does.
+func (a *simAttempt) abort(err error) {
+	a.machine.Cancel(err, &a.fx)
+	a.carryOut()
+}
+
+func (a *simAttempt) subject() *protocol.ReplicaPlan { return a.machine.Plan() }
+
+func (a *simAttempt) isAnswered() bool { return a.machine.Responded() }

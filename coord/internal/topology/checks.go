@@ -1,0 +1,33 @@
+package topology
+
+import (
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+func CheckNode(n coord.StorageNode) error {
+	switch {
+	case n.ID == "" || len(n.ID) > coord.MaxIDBytes:
+		return fmt.Errorf("%w: node id has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(n.ID), coord.MaxIDBytes)
+	case n.VirtualNodes < 1 || n.VirtualNodes > ring.MaxVirtualNodes:
+		return fmt.Errorf("%w: node %q has %d virtual nodes, want 1 to %d", coord.ErrInvalidRequest, n.ID, n.VirtualNodes, ring.MaxVirtualNodes)
+	}
+	return nil
+}
+
+// CheckDescription compares a node's description of itself with its
+// registration and the other members. Replicas are counted by data directory,
+// so no directory may occur twice or under another id.
+func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDescription) error {
+	if who.ID != n.ID {
+		return fmt.Errorf("%w: the node at %s is %q, not %q", coord.ErrNodeInUse, n.Address(), who.ID, n.ID)
+	}
+	for _, m := range t.Nodes {
+		if m.ID != n.ID && m.UUID == who.UUID {
+			return fmt.Errorf("%w: data directory %s belongs to node %q", coord.ErrNodeInUse, who.UUID, m.ID)
+		}
+	}
+	return nil
+}

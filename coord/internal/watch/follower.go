@@ -1,0 +1,166 @@
+package watch
+
+import (
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// Follower decides which keys a watch must look at, and what it may forget. Like the state
+// machines of operations it does no I/O.
+//
+// Each storage node has a log of the keys that it has stored new versions of. A committed
+// version was stored by a quorum, so it is in most logs of its replicas. The follower reads all
+// logs. For each change it wants a read of the key that finds this version or a greater one:
+// then the client has seen the change, or its successor. What a quorum read returns is
+// committed, and never older than what was returned before.
+type Follower struct {
+	epoch   uint64                   // of the ring whose logs are followed
+	Logs    map[uint64]*followedLog  // by diskKey
+	alone   bool                     // each key has one replica
+	Pending map[string]pendingKey    // keys to look at
+	sent    [2]map[string]coord.Head // versions that were sent last, newest in the first map
+	Token   []byte                   // everything before it was sent
+}
+
+// pendingKey is what is known of a key that a watch must look at.
+type pendingKey struct {
+	Least   coord.Ballot // the version that must be found at least
+	reports int          // logs that contain it
+}
+
+type followedLog struct {
+	At uint64 // the position up to which it was read
+	// leaving is set while a change of the ring removes the node. Done is set once everything that
+	// only this log reports was read: later versions are also on nodes that stay.
+	leaving, done bool
+	// joining is set while a change of the ring adds the node.
+	joining bool
+}
+
+// maxSent limits how many versions a follower remembers in each of two maps. It only saves
+// work, because each change is in the logs of several nodes.
+const maxSent = 512
+
+// diskRole is what a storage node's disk does while the ring changes.
+type diskRole uint8
+
+const (
+	diskStays diskRole = iota + 1
+	diskJoins          // it stores new versions, but no version depends on it yet
+	diskLeaves
+)
+
+// followedRing is what a follower must know about a ring.
+type followedRing struct {
+	epoch  uint64
+	disks  map[uint64]diskRole // by diskKey
+	quorum int                 // the least number of replicas that store a committed version
+}
+
+// Follow continues with the logs of a ring. Ends are the ends of logs that are new to the
+// follower, from nodes that answered. It reports false if changes may have been missed. Then
+// the watch must begin again. It may begin while some nodes do not answer, but begins again when
+// they do.
+func (f *Follower) Follow(r *followedRing, ends map[uint64]coord.ChangesPage) bool {
+	begins := f.Logs == nil
+	if begins {
+		f.Logs = make(map[uint64]*followedLog, len(r.disks))
+	}
+	f.alone = r.quorum == 1
+	for id, l := range f.Logs {
+		role, known := r.disks[id]
+		if l.joining && role != diskJoins && f.alone {
+			return false // a version that it stored before its log was followed can be committed without another
+		}
+		l.joining = role == diskJoins
+		if !known && !l.done && mutant.Planted != mutant.GapsIgnored {
+			return false // it may have reported changes that no other log has
+		}
+		l.leaving = role == diskLeaves
+		l.done = l.done && l.leaving
+		if !known {
+			delete(f.Logs, id)
+		}
+	}
+	absent := 0
+	for id, role := range r.disks {
+		if f.Logs[id] != nil {
+			continue
+		}
+		end, answered := ends[id]
+		switch {
+		case answered && !begins && role != diskJoins && mutant.Planted != mutant.GapsIgnored:
+			return false // what it has reported before may be in no other log after their positions
+		case answered:
+			f.Logs[id] = &followedLog{At: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
+		case role != diskJoins:
+			absent++
+		}
+	}
+	f.epoch = r.epoch
+	return !begins || absent < r.quorum
+}
+
+// Read takes a page of a log into account. Wanted tells which keys the client watches.
+func (f *Follower) Read(id uint64, page *coord.ChangesPage, wanted func(key string) bool) {
+	l := f.Logs[id]
+	for i := range page.Changes {
+		if c := &page.Changes[i]; wanted(c.Key) {
+			f.MarkPending(c.Key, c.Version)
+		}
+	}
+	l.At = page.Next
+	if l.leaving && !page.More && page.Epoch >= f.epoch {
+		l.done = true
+	}
+}
+
+// MarkPending notes that a version of a key, or a greater one, must be sent.
+func (f *Follower) MarkPending(key string, least coord.Ballot) {
+	for _, sent := range f.sent {
+		if head, ok := sent[key]; ok && head.Ballot().Compare(least) >= 0 {
+			return
+		}
+	}
+	if f.Pending == nil {
+		f.Pending = map[string]pendingKey{}
+	}
+	switch before, ok := f.Pending[key]; {
+	case !ok || before.Least.Compare(least) < 0:
+		f.Pending[key] = pendingKey{least, 1}
+	case before.Least == least:
+		f.Pending[key] = pendingKey{least, before.reports + 1}
+	}
+}
+
+// Found reports whether a version must be sent that a read of an owed key has found. Settled is the
+// greatest reported version at the beginning of the read, if all replicas have answered it: what
+// they did not hold then will never be committed. Otherwise it is zero.
+func (f *Follower) Found(key string, version *coord.Head, settled coord.Ballot) (send bool) {
+	owed, ok := f.Pending[key]
+	if !ok {
+		return false
+	}
+	least := owed.Least
+	if settled.Compare(least) >= 0 || version.Ballot().Compare(least) >= 0 {
+		delete(f.Pending, key)
+	}
+	for _, sent := range f.sent {
+		if head, ok := sent[key]; ok && head.Ballot() == version.Ballot() {
+			return false
+		}
+	}
+	if len(f.sent[0]) >= maxSent || f.sent[0] == nil {
+		f.sent[0], f.sent[1] = map[string]coord.Head{}, f.sent[0]
+	}
+	f.sent[0][key] = *version
+	delete(f.sent[1], key)
+	return true
+}
+
+// Settle moves the token if everything that was read has been sent.
+func (f *Follower) Settle(keyspace string) {
+	if len(f.Pending) == 0 || mutant.Planted == mutant.TokenAhead {
+		f.Token = f.appendToken(f.Token[:0], keyspace)
+	}
+}

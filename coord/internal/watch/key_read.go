@@ -1,0 +1,115 @@
+package watch
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// keyRead is a read of a changed key.
+type keyRead struct {
+	feed    *feed
+	key     string
+	began   time.Time
+	least   coord.Ballot // that is to be found
+	wanted  time.Time    // since when
+	sought  coord.Ballot // least at the beginning of the last read
+	tries   int          // that did not find it
+	running bool
+	protocol.Transfer
+	err error
+}
+
+// newest returns the newest known version of a key, and the settled version for follower.found, if this
+// is enough for a follower that wants at least the given version. The read must have begun
+// after a time: a watch may have seen newer versions elsewhere before. Otherwise look makes sure
+// that the key is being read, soon if the wanted version is not known to be committed.
+func (f *feed) newest(key string, least coord.Ballot, committed bool, since time.Time) (found coord.Version, settled coord.Ballot, ok bool) {
+	f.mu.Lock()
+	l := f.reads[key]
+	if l == nil {
+		l = &keyRead{feed: f, key: key}
+		f.reads[key] = l
+	}
+	now := time.Now()
+	if l.running {
+		f.mu.Unlock()
+		return coord.Version{}, coord.Ballot{}, false
+	}
+	if !l.began.IsZero() && l.err == nil && !l.began.Before(since) {
+		if l.Complete {
+			settled = l.sought
+		}
+		if settled.Compare(least) >= 0 || l.Version.Ballot().Compare(least) >= 0 {
+			defer f.mu.Unlock()
+			return l.Version, settled, true
+		}
+	}
+	if l.least.Compare(least) < 0 {
+		l.least, l.tries, l.wanted = least, 0, now
+		if !committed {
+			time.AfterFunc(l.pause(), f.wake)
+		}
+	}
+	if f.reading >= maxReading || !committed && now.Sub(l.wanted) < l.pause() || l.tries > 0 && now.Sub(l.began) < l.pause() {
+		f.mu.Unlock()
+		return coord.Version{}, coord.Ballot{}, false
+	}
+	f.forget(l)
+	f.reading++
+	l.running, l.began, l.sought, l.err, l.Transfer = true, now, l.least, nil, protocol.Transfer{}
+	f.mu.Unlock()
+	l.start()
+	return coord.Version{}, coord.Ballot{}, false
+}
+
+// start begins to read the key. If the first read was not enough, the next one asks all replicas.
+func (l *keyRead) start() {
+	f, kind := l.feed, protocol.ModeRead
+	if l.tries > 0 {
+		kind = protocol.ModeRepair
+	}
+	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, kind, &l.Transfer, l)
+}
+
+// pause returns how long a read waits after the first report of a version, or after a read that has not
+// found it. Usually the other replicas are about to store it.
+func (l *keyRead) pause() time.Duration { return readPause << min(l.tries, 10) }
+
+// Written implements coord.Waiter. It is never called.
+func (l *keyRead) Written(coord.WriteResult, error) {}
+
+// Found implements coord.Waiter.
+func (l *keyRead) Found(_ coord.ReadResult, err error) {
+	f := l.feed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !errors.Is(err, coord.ErrKeyNotFound) {
+		l.err = err
+	}
+	l.running = false
+	l.tries++
+	f.reading--
+	f.finished = append(f.finished, l)
+	f.bytes += len(l.Version.Value)
+	for len(f.finished) > maxReads || f.bytes > maxReadBytes && len(f.finished) > 1 {
+		oldest := f.finished[0]
+		f.forget(oldest)
+		delete(f.reads, oldest.key)
+	}
+	f.wakeAll()
+	if l.err != nil || !l.Complete && l.Version.Ballot().Compare(l.least) < 0 {
+		time.AfterFunc(l.pause(), f.wake)
+	}
+}
+
+// forget removes a look from the finished ones. mu is held.
+func (f *feed) forget(l *keyRead) {
+	if i := slices.Index(f.finished, l); i >= 0 {
+		f.finished = slices.Delete(f.finished, i, i+1)
+		f.bytes -= len(l.Version.Value)
+	}
+}

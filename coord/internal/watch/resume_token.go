@@ -1,0 +1,90 @@
+package watch
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// A resume token contains the position in the log of each storage node:
+//
+//	format (1) | keyspace (8 bytes) | epoch | number of logs | each: disk (8 bytes), position, 1 if done
+//
+// Numbers without a size are varints. Keyspaces and disks are the first bytes of a hash.
+const tokenFormat = 1
+
+// DiskKey identifies a storage node's disk in followers and tokens.
+func DiskKey(uuid string) uint64 {
+	sum := sha256.Sum256([]byte(uuid))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+func (f *Follower) appendToken(dst []byte, keyspace string) []byte {
+	dst = append(dst, tokenFormat)
+	dst = binary.BigEndian.AppendUint64(dst, DiskKey(keyspace))
+	dst = binary.AppendUvarint(dst, f.epoch)
+	logs := f.Logs
+	if f.alone { // see follow
+		logs = maps.Clone(logs)
+		maps.DeleteFunc(logs, func(_ uint64, l *followedLog) bool { return l.joining })
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(logs)))
+	for id, l := range logs {
+		dst = binary.BigEndian.AppendUint64(dst, id)
+		dst = binary.AppendUvarint(dst, l.At)
+		done := byte(0)
+		if l.done {
+			done = 1
+		}
+		dst = append(dst, done)
+	}
+	return dst
+}
+
+var errToken = errors.New("it was not returned by a watch")
+
+// Resume returns a follower that continues after a token, or nil if the token belongs to
+// another keyspace: that of a deleted tenant with the same id.
+func Resume(token []byte, keyspace string) (*Follower, error) {
+	fault := fmt.Errorf("%w: resume token: %w", coord.ErrInvalidRequest, errToken)
+	if len(token) < 9 || token[0] != tokenFormat {
+		return nil, fault
+	}
+	f := &Follower{Logs: map[uint64]*followedLog{}, Token: token}
+	same := binary.BigEndian.Uint64(token[1:]) == DiskKey(keyspace)
+	rest := token[9:]
+	number := func() (value uint64) {
+		value, n := binary.Uvarint(rest)
+		if n <= 0 {
+			rest = nil
+			return 0
+		}
+		rest = rest[n:]
+		return value
+	}
+	f.epoch = number()
+	for logs := number(); logs > 0; logs-- {
+		if len(rest) < 10 {
+			return nil, fault
+		}
+		id := binary.BigEndian.Uint64(rest)
+		rest = rest[8:]
+		at := number()
+		if len(rest) == 0 || at == 0 {
+			return nil, fault
+		}
+		f.Logs[id] = &followedLog{At: at, done: rest[0] == 1}
+		rest = rest[1:]
+	}
+	if len(rest) != 0 {
+		return nil, fault
+	}
+	if !same {
+		return nil, nil
+	}
+	return f, nil
+}

@@ -1,0 +1,311 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+const (
+	// watchIdle is how often a watch sends an update though nothing has changed.
+	watchIdle = 15 * time.Second
+	// watchRetry is how soon a watch looks again for what it could not read.
+	watchRetry = 50 * time.Millisecond
+	// watchComplete is how soon a watch asks again for logs that it could not reach.
+	watchComplete = time.Second
+	// maxPending limits the keys that a watch has to look at. More changes stay in the logs.
+	maxPending = 4096
+	// updateBytes is the size of values from which on an update is sent.
+	updateBytes = 1 << 20
+)
+
+// watch is one client's watch. Its goroutine does everything, so a slow client delays only
+// itself: what it has not received yet is in the logs of the storage nodes.
+type watch struct {
+	hub      *Hub
+	req      coord.WatchRequest
+	send     func(coord.WatchUpdate) error
+	keyspace string
+	began    time.Time // reads from before do not count
+	feed     *feed
+	wake     chan struct{} // capacity 1
+
+	follower   *Follower
+	view       *cluster.View // whose logs are followed
+	quorum     int           // see followedRing
+	incomplete bool          // some of them could not be reached
+	checked    time.Time
+
+	listing bool            // the existing keys are being sent
+	after   *coord.Position // the next of them
+	listed  bool            // there are no more
+	due     bool            // an empty update must be sent, once nothing is missing
+}
+
+// Watch sends the newest state of each key that changes, until ctx ends, send fails, or the tenant
+// is deleted. Each change is sent at least once, usually after a few milliseconds.
+func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+	_, tenant, err := h.cluster.AwaitTenant(ctx, req.Tenant, time.Time{})
+	if err != nil {
+		return err
+	}
+	w := &watch{hub: h, req: req, send: send, keyspace: tenant.Keyspace, began: time.Now(), wake: make(chan struct{}, 1), due: true}
+	if req.Token != nil {
+		if w.follower, err = Resume(req.Token, w.keyspace); err != nil {
+			return err
+		}
+	}
+	if w.follower == nil {
+		w.restart(req.Token == nil && req.FromNow)
+	}
+	w.feed = h.join(w)
+	defer h.leave(w)
+	return w.run(ctx)
+}
+
+// restart begins again, with all existing keys unless the watch is new and does not want them.
+func (w *watch) restart(fromNow bool) {
+	w.follower, w.view = new(Follower), nil
+	w.listing, w.after, w.listed = !fromNow, nil, false
+}
+
+// again restarts a watch that has missed changes. The client cannot know that an unfinished
+// listing begins again. So such a watch ends, and the client begins a new one.
+func (w *watch) again() error {
+	w.hub.resyncs.Add(1)
+	if w.listing {
+		return fmt.Errorf("%w: watch: changes were forgotten before all keys were sent: begin again", coord.ErrReplicaUnavailable)
+	}
+	w.restart(false)
+	return nil
+}
+
+func (w *watch) run(ctx context.Context) error {
+	idle, soon := time.NewTimer(watchIdle), time.NewTimer(0)
+	defer idle.Stop()
+	defer soon.Stop()
+	for {
+		if err := w.step(ctx); err != nil {
+			if ctx.Err() != nil {
+				return cluster.AbandonError(ctx)
+			}
+			return err
+		}
+		switch {
+		case len(w.follower.Pending) > 0 || w.listing:
+			soon.Reset(watchRetry)
+		case w.incomplete:
+			soon.Reset(watchComplete)
+		default:
+			soon.Stop()
+		}
+		select {
+		case <-w.wake:
+		case <-soon.C:
+		case <-idle.C:
+			w.due = true
+			idle.Reset(watchIdle)
+		case <-ctx.Done():
+			return cluster.AbandonError(ctx)
+		}
+	}
+}
+
+// step sends what is new.
+func (w *watch) step(ctx context.Context) error {
+	if w.hub.cluster.Draining() {
+		return coord.ErrShuttingDown
+	}
+	if err := w.follow(ctx); err != nil {
+		return err
+	}
+	switch err := w.read(ctx); {
+	case errors.Is(err, coord.ErrChangesForgotten):
+		if err := w.again(); err != nil {
+			return err
+		}
+		return w.follow(ctx)
+	case err != nil:
+		return err
+	}
+	if err := w.list(ctx); err != nil {
+		return err
+	}
+	return w.update()
+}
+
+// follow makes the follower use the logs of the current ring.
+func (w *watch) follow(ctx context.Context) error {
+	for {
+		v, tenant, err := w.hub.cluster.AwaitTenant(ctx, w.req.Tenant, time.Time{})
+		if err != nil {
+			return err
+		}
+		if tenant.Keyspace != w.keyspace {
+			return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, w.req.Tenant)
+		}
+		if v == w.view && !(w.incomplete && time.Since(w.checked) > watchComplete) {
+			return nil
+		}
+		ring, peers := LogsOf(v, tenant)
+		fresh := make([]*cluster.Peer, 0, len(peers))
+		for id, p := range peers {
+			if w.follower.Logs[id] == nil {
+				fresh = append(fresh, p)
+			}
+		}
+		pages, errs := cluster.AskEach(fresh, func(p *cluster.Peer) (coord.ChangesPage, error) { return p.Changes(ctx, w.keyspace, 0, 0) })
+		ends, newest := map[uint64]coord.ChangesPage{}, v.Topology.Epoch
+		for i, p := range fresh {
+			if errs[i] == nil {
+				ends[DiskKey(p.Node.UUID)] = pages[i]
+				newest = max(newest, pages[i].Epoch)
+			}
+		}
+		if newest > v.Topology.Epoch {
+			if err := w.hub.cluster.LearnRing(ctx, newest); err != nil {
+				return err
+			}
+			continue
+		}
+		continues := w.follower.Logs != nil
+		if !continues {
+			// Earlier reads, of other watches, may lack changes that the logs had reported by now.
+			w.began = time.Now()
+		}
+		if !w.follower.Follow(&ring, ends) {
+			if !continues {
+				return fmt.Errorf("%w: watch: %w", coord.ErrNoQuorum, errors.Join(errs...))
+			}
+			if err := w.again(); err != nil {
+				return err
+			}
+			continue
+		}
+		w.quorum = ring.quorum
+		w.view, w.incomplete, w.checked = v, len(w.follower.Logs) < len(peers), time.Now()
+		w.feed.follow(v, peers)
+		return nil
+	}
+}
+
+// LogsOf returns what a follower must know about the ring, and the nodes whose logs it follows.
+func LogsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster.Peer) {
+	r := followedRing{epoch: v.Topology.Epoch, disks: map[uint64]diskRole{}, quorum: coord.Majority(t.ReplicationFactor)}
+	peers := map[uint64]*cluster.Peer{}
+	add := func(members []*cluster.Peer, role diskRole) {
+		for _, p := range members {
+			id := DiskKey(p.Node.UUID)
+			peers[id] = p
+			if r.disks[id] == 0 {
+				r.disks[id] = role
+			} else { // before and after the change
+				r.disks[id] = diskStays
+			}
+		}
+	}
+	if v.Migration != nil && v.Migration.Kind == coord.MigrationResize && topology.ResizesKeyspace(v.Migration, t.Keyspace) {
+		r.quorum = min(r.quorum, coord.Majority(v.Migration.To))
+	}
+	if v.Next == nil {
+		add(v.Members, diskStays)
+	} else {
+		add(v.Members, diskLeaves)
+		add(v.NextMembers, diskJoins)
+	}
+	if v.Migration != nil && topology.LostNode(v.Migration) != "" {
+		if p := v.Peers[topology.LostNode(v.Migration)]; p != nil && r.disks[DiskKey(p.Node.UUID)] != 0 {
+			r.disks[DiskKey(p.Node.UUID)] = diskJoins // empty, until it is rebuilt
+		}
+	}
+	return r, peers
+}
+
+// read reads the logs as far as they are known, up to a number of changes.
+func (w *watch) read(ctx context.Context) error {
+	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && !coord.IsLeaseKey(key) }
+	for id, l := range w.follower.Logs {
+		for len(w.follower.Pending) < maxPending {
+			page, err := w.feed.read(ctx, id, l.At)
+			if errors.Is(err, coord.ErrChangesForgotten) {
+				return err
+			}
+			if err != nil || page.Next == 0 {
+				break // the node is away, or there is nothing new
+			}
+			w.follower.Read(id, &page, wanted)
+			if !page.More {
+				break
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+// list adds more of the existing keys, if they are wanted.
+func (w *watch) list(ctx context.Context) error {
+	if !w.listing || w.listed || len(w.follower.Pending) > maxPending/2 {
+		return nil
+	}
+	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage})
+	if err != nil {
+		return err
+	}
+	for _, key := range page.Keys {
+		w.follower.MarkPending(key, coord.Ballot{})
+	}
+	w.after, w.listed = page.Next, page.Next == nil
+	return nil
+}
+
+// update sends the keys that were read since the last update.
+func (w *watch) update() error {
+	f := w.follower
+	var keys []coord.KeyVersion
+	size := 0
+	for key, owed := range f.Pending {
+		committed := owed.reports >= w.quorum || owed.Least == coord.Ballot{}
+		found, settled, ok := w.feed.newest(key, owed.Least, committed, w.began)
+		if !ok || !f.Found(key, &found.Head, settled) {
+			continue
+		}
+		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
+		if size += len(key) + len(found.Value); size >= updateBytes {
+			if err := w.emit(keys); err != nil {
+				return err
+			}
+			keys, size = nil, 0
+		}
+	}
+	f.Settle(w.keyspace)
+	if w.listing && w.listed && len(f.Pending) == 0 {
+		if err := w.emit(keys); err != nil { // even without keys, so that the client forgets those that it knew
+			return err
+		}
+		keys, w.listing, w.due = nil, false, true
+	}
+	if len(keys) > 0 {
+		if err := w.emit(keys); err != nil {
+			return err
+		}
+	}
+	if !w.due || len(f.Pending) > 0 || !w.feed.current(f.Logs, w.quorum) {
+		return nil
+	}
+	w.due = false
+	return w.emit(nil)
+}
+
+func (w *watch) emit(keys []coord.KeyVersion) error {
+	u := coord.WatchUpdate{Keys: keys, Now: w.hub.cluster.Wall(), Resync: w.listing}
+	if !w.listing {
+		u.Token = append([]byte{}, w.follower.Token...)
+	}
+	return w.send(u)
+}
