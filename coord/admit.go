@@ -7,7 +7,7 @@ import (
 )
 
 // DefaultMaxClockOffset is how far ahead of a replica's clock a new version's
-// timestamp may be. A greater offset is treated as the sign of a broken clock.
+// timestamp may be. A higher offset is treated as the sign of a broken clock.
 const DefaultMaxClockOffset = time.Minute
 
 // justAbove is how far a new version may always be above what a replica holds
@@ -21,17 +21,17 @@ const justAbove = time.Second
 // calls it in the transaction that reads what it holds and writes what it
 // keeps.
 //
-// Only a version greater than held is stored. Unless the version is known to be
-// committed (IntentRepair), the replica refuses it with an *OutbidError if its ballot is
+// Only a version higher than held is stored. Unless the version is known to be
+// committed (IntentRepair), the replica rejects it with an *PreemptedError if its ballot is
 // below promised (see Promises) or below that of a conditional version which it holds.
-// The floor counts as a promise, because it contains those of the range's former replicas.
+// The low-water mark counts as a promise, because it contains those of the range's former replicas.
 // Far ahead of the clock it also covers the replica's own, so there the promised ballot passes.
 //
 // A new write (IntentWrite) whose timestamp is more than maxOffset ahead of wall, the
-// replica's own time, fails with ErrReplicaRefused, unless it is just above held or floor
-// (see Call.Floor). The timestamps of other versions have passed this check before, or
+// replica's own time, fails with ErrReplicaRejected, unless it is just above held or the low-water mark
+// (see Call.LowWaterMark). The timestamps of other versions have passed this check before, or
 // follow one that has.
-func Admit(held *Head, floor int64, promised Ballot, incoming *Head, intent Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
+func Admit(held *Head, mark int64, promised Ballot, incoming *Head, intent Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
 	if mutant.Planted == mutant.BlindApply || mutant.Planted == mutant.TombstoneAbsent && held.Tombstone {
 		return true, nil
 	}
@@ -43,9 +43,9 @@ func Admit(held *Head, floor int64, promised Ballot, incoming *Head, intent Inte
 		if held.conditional() && held.Ballot().Compare(promised) > 0 {
 			promised = held.Ballot()
 		}
-		own := incoming.Ballot() == promised && floor > wall.Add(maxOffset).UnixNano()
-		if floor >= promised.Timestamp && !own && mutant.Planted != mutant.BallotBelowFloor {
-			promised = Ballot{floor, lastWriter}
+		own := incoming.Ballot() == promised && mark > wall.Add(maxOffset).UnixNano()
+		if mark >= promised.Timestamp && !own && mutant.Planted != mutant.BallotBelowFloor {
+			promised = Ballot{mark, lastWriter}
 		}
 		if incoming.Ballot().Compare(promised) < 0 {
 			return false, &PreemptedError{Above: promised.Timestamp}
@@ -55,7 +55,7 @@ func Admit(held *Head, floor int64, promised Ballot, incoming *Head, intent Inte
 		return false, nil
 	}
 	if intent == IntentWrite {
-		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, floor, promised.Timestamp), wall, maxOffset); err != nil {
+		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, mark, promised.Timestamp), wall, maxOffset); err != nil {
 			return false, err
 		}
 	}

@@ -28,7 +28,7 @@ type BackupMark struct {
 	At    time.Time // by the cluster's clock
 	Epoch uint64    // of the ring
 	// Nodes says when each member had last stored something, by the UUID of its
-	// disk. Members that did not answer are missing.
+	// disk. Members that did not respond are missing.
 	Nodes map[string]Moment
 }
 
@@ -49,6 +49,6 @@ type ExportPage struct {
 // ImportResult counts the versions of an import.
 type ImportResult struct {
 	Written int64 // versions that at least one replica lacked
-	Kept    int64 // versions that replicas already held, or had replaced by a greater one
-	Newer   int64 // of Kept: versions that a greater one had replaced
+	Kept    int64 // versions that replicas already held, or had replaced by a higher one
+	Newer   int64 // of Kept: versions that a higher one had replaced
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// MaxClockEntries is the greatest number of entries in a vector clock. When a
+// MaxClockEntries is the maximum number of entries in a vector clock. When a
 // clock grows beyond it, the entries with the oldest updates are dropped. This
 // loses only the reason why a version replaced another. It never changes which
 // one wins, because versions are ordered by timestamp.

@@ -3,7 +3,7 @@
 // stores.
 //
 // A Version is a value or a deletion of a key. Versions of a key are totally
-// ordered by Head.Compare, and every replica keeps the greatest one that it was
+// ordered by Head.Compare, and every replica keeps the highest one that it was
 // given. The stores are Replica (one storage node), Metadata (tenants, members,
 // identities), Idempotency (requests that must take effect once) and Hints
 // (versions that replicas have missed). Package conformance tests each of them.

@@ -32,15 +32,15 @@ var (
 	// ErrNodeIDTaken means that another running process holds the node id.
 	ErrNodeIDTaken = errors.New("node id is in use")
 
-	// ErrReplicaUnavailable means that the replica did not answer. The call
+	// ErrReplicaUnavailable means that the replica did not respond. The call
 	// may or may not have taken effect.
 	ErrReplicaUnavailable = errors.New("replica unavailable")
 	// ErrReplicaRejected means that the replica, or the connection to it,
 	// rejected the call. The call has had no effect and will have none. If the
 	// error also wraps ErrReplicaUnavailable, the same call may be sent again.
 	ErrReplicaRejected = errors.New("replica refused")
-	// ErrDiskFull is a refusal for lack of disk space. It wraps
-	// ErrReplicaRefused.
+	// ErrDiskFull is a rejection for lack of disk space. It wraps
+	// ErrReplicaRejected.
 	ErrDiskFull = fmt.Errorf("%w: disk full", ErrReplicaRejected)
 )
 
@@ -81,7 +81,7 @@ type ReplicaError struct {
 	Err  error
 }
 
-// QuorumError reports which phase of an operation got too few answers, and
+// QuorumError reports which phase of an operation got too few responses, and
 // why. It wraps ErrNoQuorum.
 type QuorumError struct {
 	Phase string // what was attempted: "read", "read clocks for write", "write", ...
@@ -92,7 +92,7 @@ type QuorumError struct {
 	// is their number.
 	Unasked bool
 	// Side is set while a topology change moves the key. It names the replica
-	// set that gave too few answers: the one "before" or the one "after" the
+	// set that gave too few responses: the one "before" or the one "after" the
 	// change.
 	Side     string
 	Replicas []ReplicaError
@@ -118,8 +118,8 @@ func (e *QuorumError) Error() string {
 
 func (e *QuorumError) Unwrap() error { return ErrNoQuorum }
 
-// StaleRingError is how a replica refuses a call whose epoch is lower than its
-// own. It wraps ErrReplicaRefused.
+// StaleRingError is how a replica rejects a call whose epoch is lower than its
+// own. It wraps ErrReplicaRejected.
 type StaleRingError struct {
 	Epoch uint64 // the replica's own
 }
@@ -128,14 +128,14 @@ func (e *StaleRingError) Error() string {
 	return fmt.Sprintf("%v: the ring is outdated, the replica knows epoch %d", ErrReplicaRejected, e.Epoch)
 }
 
-// Unwrap returns ErrReplicaRefused.
+// Unwrap returns ErrReplicaRejected.
 func (e *StaleRingError) Unwrap() error { return ErrReplicaRejected }
 
-// OlderDiskError is how a replica refuses every call if its disk is an older
-// copy of the one that it had. It wraps ErrReplicaRefused.
+// OlderDiskError is how a replica rejects every call if its disk is an older
+// copy of the one that it had. It wraps ErrReplicaRejected.
 type OlderDiskError struct {
 	Generation uint64 // of the disk
-	Known      uint64 // the greatest that is known of it
+	Known      uint64 // the highest that is known of it
 }
 
 // CheckGeneration returns an *OlderDiskError if a disk has a lower generation
@@ -152,5 +152,5 @@ func (e *OlderDiskError) Error() string {
 		ErrReplicaRejected, e.Generation, e.Known)
 }
 
-// Unwrap returns ErrReplicaRefused.
+// Unwrap returns ErrReplicaRejected.
 func (e *OlderDiskError) Unwrap() error { return ErrReplicaRejected }

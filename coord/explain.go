@@ -11,7 +11,7 @@ type Standing uint8
 
 // Standings, from the first to be asked to the last. A Far replica is healthy, but in
 // another zone than the coordinator. A replica that is Behind is owed versions. This
-// matters only at level one, where a single answer decides.
+// matters only at level one, where a single response decides.
 const (
 	Preferred Standing = iota
 	Far
@@ -33,14 +33,14 @@ type ExplainedReplica struct {
 	Unavailable error // the reason if Standing is Down
 	Latency     time.Duration
 	P95         time.Duration // of recent reads, like Latency; 0 if there were none
-	Outstanding int           // calls that it has not answered yet
+	Outstanding int           // calls that it has not responded to yet
 	Debt        HintBacklog
 }
 
 // ExplainedLevel is what a consistency level requires of a key's replicas.
 type ExplainedLevel struct {
 	Level Level
-	Need  int // replicas that must answer
+	Need  int // replicas that must respond
 	Met   bool
 }
 
@@ -60,9 +60,9 @@ type Explanation struct {
 type Copy struct {
 	Node    string
 	Version Version       // the zero Version if it holds none
-	Err     error         // why it did not answer; Version is then meaningless
-	Took    time.Duration // until it answered
-	// Relation is how the version's clock relates to that of the greatest
+	Err     error         // why it did not respond; Version is then meaningless
+	Took    time.Duration // until it responded
+	// Relation is how the version's clock relates to that of the highest
 	// version: Equal, Before (outdated) or Concurrent (a conflict).
 	Relation Relation
 	Greatest bool // a read would return this version

@@ -23,7 +23,7 @@ func (b Ballot) Compare(x Ballot) int {
 // Ballot returns the identity of a version.
 func (h *Head) Ballot() Ballot { return Ballot{h.Timestamp, h.Writer} }
 
-// MaxUpdates is the greatest number of changes in a History.
+// MaxUpdates is the maximum number of changes in a History.
 const MaxUpdates = 8
 
 // History is what a conditional version records about the changes before it. It
@@ -33,7 +33,7 @@ type History struct {
 	// Plain is the newest plain write. It is zero if there was none.
 	Plain Ballot
 	// Updates are the conditional changes since then, newest first, at most
-	// MaxEdits. If there are none, the version is that plain write, proposed
+	// MaxUpdates. If there are none, the version is that plain write, proposed
 	// again under another ballot.
 	Updates []UpdateID
 	// Part is the number of the newest change among those that were proposed
@@ -94,7 +94,7 @@ func (h *Head) Repeated() *History {
 // Origin returns the timestamp of the ballot under which the content of h took effect, or 0
 // if the key was never written. It orders the changes of a key, which Timestamp and Change do
 // not: the first rises whenever the same content is proposed again, and the second stays
-// when an outbid plain write takes effect later.
+// when a preempted plain write takes effect later.
 func (h *Head) Origin() int64 {
 	plain, _ := h.plain()
 	origin := max(plain.Timestamp, h.Change().Timestamp)
@@ -113,12 +113,12 @@ const (
 	// FateApplied means that the attempt took effect.
 	FateApplied
 	// FateLost means that the attempt has not taken effect. It can still do so
-	// until a version with a greater ballot is committed.
+	// until a version with a higher ballot is committed.
 	FateLost
 )
 
 // Fate returns what h shows about an attempt to store a version. A quorum must have
-// promised a greater ballot than the attempt's before it returned h.
+// promised a higher ballot than the attempt's before it returned h.
 func (h *Head) Fate(attempt *Head) Fate {
 	plain, edits := h.plain()
 	base, own := attempt.plain()

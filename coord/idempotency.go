@@ -43,18 +43,18 @@ const (
 type IdempotencyRecord struct {
 	State       RecordState
 	Fingerprint Fingerprint
-	Attempt     AttemptID // who reserved it, and later who minted it
-	Version     Head      // the decided version, from RecordMinted on
-	Response    []byte    // of a conditional operation, from RecordMinted on
+	Attempt     AttemptID // who reserved it, and later who assigned its version
+	Version     Head      // the decided version, from RecordAssigned on
+	Response    []byte    // of a conditional operation, from RecordAssigned on
 	Level       Level     // for RecordDone
 }
 
-// MaxResponseBytes limits IdempotencyRecord.Answer.
+// MaxResponseBytes limits IdempotencyRecord.Response.
 const MaxResponseBytes = 8 << 10
 
 // Idempotency stores idempotency records for all coordinators. Each method is
 // one atomic step on one record. Methods are safe for concurrent use and
-// return when their context ends. They fail only if the store did not answer,
+// return when their context ends. They fail only if the store did not respond,
 // with ErrIdempotencyUnavailable. The step may then have taken effect.
 type Idempotency interface {
 	// Reserve creates a record in state RecordReserved that expires after
@@ -62,23 +62,24 @@ type Idempotency interface {
 	// owns it if and only if its Attempt is the caller's.
 	Reserve(ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, lease time.Duration) (IdempotencyRecord, error)
 	// AssignVersion decides the version of the record that attempt has reserved, and its
-	// answer, which has at most MaxAnswerBytes. The record is then kept for the store's TTL. Repeating the same mint changes
-	// nothing. It returns the current record, or the zero IdempotencyRecord if there is
-	// none. The mint has succeeded if and only if the record belongs to
-	// attempt and is no longer RecordReserved.
+	// response, which has at most MaxResponseBytes. The record is then kept for the
+	// store's TTL. Repeating the same assignment changes nothing. It returns the current
+	// record, or the zero IdempotencyRecord if there is none. The assignment has
+	// succeeded if and only if the record belongs to attempt and is no longer
+	// RecordReserved.
 	AssignVersion(ctx context.Context, key IdempotentRequest, attempt AttemptID, version Head, answer []byte) (IdempotencyRecord, error)
-	// Complete records that the minted version (same timestamp and writer) has
+	// Complete records that the assigned version (same timestamp and writer) has
 	// met level. It does nothing if there is no such record, or if the record
 	// has a higher level. The TTL does not change.
 	Complete(ctx context.Context, key IdempotentRequest, version Head, level Level) error
 	// Release ends a reservation of attempt early. It does nothing if there is
 	// none.
 	Release(ctx context.Context, key IdempotentRequest, attempt AttemptID) error
-	// Retract removes a record that attempt has minted with a version, because the
+	// Retract removes a record that attempt has assigned a version to, because the
 	// version can never take effect. It does nothing if there is none, or if it is
 	// RecordDone.
 	Retract(ctx context.Context, key IdempotentRequest, attempt AttemptID, version Head) error
-	// Ping checks whether the store answers.
+	// Ping checks whether the store responds.
 	Ping(ctx context.Context) error
 	Close() error
 }

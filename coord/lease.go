@@ -11,7 +11,7 @@ import (
 // backup contains them.
 const leasePrefix = "\x01lease\x02"
 
-// MaxLeaseNameBytes is the greatest size of a lease's name.
+// MaxLeaseNameBytes is the maximum size of a lease's name.
 const MaxLeaseNameBytes = MaxKeyBytes - len(leasePrefix)
 
 // LeaseKey returns the key under which a lease is stored.
@@ -20,13 +20,13 @@ func LeaseKey(name string) string { return leasePrefix + name }
 // IsLeaseKey reports whether a key belongs to a lease.
 func IsLeaseKey(key string) bool { return strings.HasPrefix(key, leasePrefix) }
 
-// LeaseAnswer is the answer of the EditFuncs of leases.
+// LeaseAnswer is the response of the UpdateFuncs of leases.
 type LeaseAnswer struct {
 	// Token is the fencing token of the lease that was acquired. Zero stands for the
 	// timestamp of the change.
 	Token int64
 	// Left is how long another holder has the lease at most, unless it renews it. If it is
-	// positive, the operation was refused.
+	// positive, the operation was rejected.
 	Left   time.Duration
 	Holder string // the other holder
 	Err    error  // the stored lease cannot be read
@@ -51,7 +51,7 @@ func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
 	}
 }
 
-// ReleaseLease returns the function that ends the lease with a fencing token. It is refused
+// ReleaseLease returns the function that ends the lease with a fencing token. It is rejected
 // if another holder has got the lease since.
 func ReleaseLease(token int64) UpdateFunc {
 	return func(found State, _ time.Time) (Mutation, any) {

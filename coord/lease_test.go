@@ -8,7 +8,7 @@ import (
 // leases is a key that only leases use.
 type leases struct{ state State }
 
-// run runs an EditFunc some time after the last change. It returns the fencing token of a
+// run runs an UpdateFunc some time after the last change. It returns the fencing token of a
 // lease that was acquired.
 func (l *leases) run(edit UpdateFunc, after time.Duration) (token int64, answer LeaseAnswer) {
 	l.state.Age += after

@@ -2,7 +2,7 @@ package coord
 
 import "fmt"
 
-// Level is a consistency level: how many replicas must answer before an
+// Level is a consistency level: how many replicas must respond before an
 // operation does.
 type Level uint8
 

@@ -35,7 +35,7 @@ type MetadataEvent struct {
 // those of the caller.
 type Watcher interface {
 	// Watch calls changed for every change within a second, one at a time,
-	// until ctx ends. If the store does not answer, Watch retries, and reports
+	// until ctx ends. If the store does not respond, Watch retries, and reports
 	// Lost once it is back.
 	Watch(ctx context.Context, changed func(MetadataEvent))
 }
@@ -48,7 +48,7 @@ type TopologyStep struct {
 	// have before the step. No tenant with a smaller one can be created at the
 	// same time. 0 means no condition.
 	LeastReplicas int
-	// MostReplicas is the greatest replication factor that any tenant may
+	// MostReplicas is the highest replication factor that any tenant may
 	// have. 0 means no condition.
 	MostReplicas int
 	// Resize gives a tenant another replication factor, unless it is nil. The
@@ -58,7 +58,7 @@ type TopologyStep struct {
 	Resize *Resize
 }
 
-// CheckReplicas returns ErrMigrationConflict if the smallest or the greatest
+// CheckReplicas returns ErrMigrationConflict if the smallest or the highest
 // replication factor of all tenants breaks the step's conditions. Both are 0
 // if there are no tenants.
 func (s *TopologyStep) CheckReplicas(fewest, most int) error {
@@ -81,12 +81,12 @@ type Resize struct {
 	ReplicationFactor int
 }
 
-// MaxCheckpoint is the greatest size of a checkpoint in bytes.
+// MaxCheckpoint is the maximum size of a checkpoint in bytes.
 const MaxCheckpoint = 64 << 10
 
 // Metadata stores what coordinators share: tenants, storage nodes, identities
 // and leases. Methods are safe for concurrent use and return when their
-// context ends. They wrap ErrMetadataUnavailable if the store did not answer.
+// context ends. They wrap ErrMetadataUnavailable if the store did not respond.
 type Metadata interface {
 	// AcquireIdentity takes nodeID for this process and increments its
 	// incarnation, which starts at 1. If another running process holds the id,
@@ -107,12 +107,12 @@ type Metadata interface {
 	// DeletedKeyspaces lists the tenant's keyspace from then on.
 	DeleteTenant(ctx context.Context, id string) error
 	// DeletedKeyspaces lists the keyspaces of deleted tenants whose keys have not
-	// been removed yet. It returns at most limit of those greater than after,
+	// been removed yet. It returns at most limit of those higher than after,
 	// in byte order.
 	DeletedKeyspaces(ctx context.Context, after string, limit int) ([]string, error)
 	// ForgetKeyspace removes a keyspace from that list, if it is there.
 	ForgetKeyspace(ctx context.Context, keyspace string) error
-	// Tenants lists at most limit tenants whose ids are greater than after, in
+	// Tenants lists at most limit tenants whose ids are higher than after, in
 	// byte order of their ids.
 	Tenants(ctx context.Context, after string, limit int) ([]Tenant, error)
 	// ReplicationFactors lists the distinct replication factors of all tenants
@@ -122,13 +122,13 @@ type Metadata interface {
 	// Topology returns a consistent snapshot. It is the zero Topology before
 	// the first SetTopology.
 	Topology(ctx context.Context) (Topology, error)
-	// NewerTopology returns the topology if its version is greater than the given
+	// NewerTopology returns the topology if its version is higher than the given
 	// one. It is cheaper than Topology otherwise.
 	NewerTopology(ctx context.Context, version uint64) (t Topology, newer bool, err error)
 	// SetTopology takes a step in one transaction. It fails with
 	// ErrMigrationConflict if the current version is not step.Next.Version -
 	// 1, or if a condition of the step does not hold. If the store did not
-	// answer, the step may have taken effect.
+	// respond, the step may have taken effect.
 	SetTopology(ctx context.Context, step TopologyStep) error
 
 	// Checkpoint returns the data that was last saved under a name, or nil.
@@ -151,7 +151,7 @@ type Metadata interface {
 	// Coordinators lists the recorded coordinators, ordered by node id.
 	Coordinators(ctx context.Context) ([]RunningCoordinator, error)
 
-	// Ping checks whether the store answers.
+	// Ping checks whether the store responds.
 	Ping(ctx context.Context) error
 	Close() error
 }

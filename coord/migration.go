@@ -62,7 +62,7 @@ type Migration struct {
 	// replace a node's own.
 	Joining *StorageNode `json:"joining,omitempty"`
 	// Older is set if the node's disk is an older copy that must be cleared
-	// first. It is the greatest known generation of the disk.
+	// first. It is the highest known generation of the disk.
 	Older uint64 `json:"older,omitempty"`
 	// Force removes a node that is lost. The other nodes rebuild what it held.
 	Force bool `json:"force,omitempty"`
@@ -84,9 +84,9 @@ type MigrationProgress struct {
 	Bytes int64 `json:"bytes"` // of values that were copied
 	// Part is the finished share of the tokens that move, from 0 to 1.
 	Part float64 `json:"part"`
-	// Floors is true once the new replicas know the floors of the old ones
-	// (see Call.Floor).
-	Floors bool `json:"floors,omitempty"`
+	// MarksMoved is true once the new replicas know the low-water marks of the old ones
+	// (see Call.LowWaterMark).
+	MarksMoved bool `json:"floors,omitempty"`
 	// After is the position after which the copy continues.
 	After *Position `json:"after,omitempty"`
 	// Waiting is what the migration waits for, if it does.

@@ -48,7 +48,7 @@ type StorageNode struct {
 	// Unswept is the epoch since which the node may hold keys that it does not
 	// own, or 0. The node receives no range until it has dropped them.
 	Unswept uint64 `json:"unswept,omitempty"`
-	// Generation is the greatest known generation of its disk. A disk with a
+	// Generation is the highest known generation of its disk. A disk with a
 	// lower one is an older copy, and has no vote.
 	Generation uint64 `json:"generation,omitempty"`
 }

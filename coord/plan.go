@@ -37,7 +37,7 @@ type PlanMove struct {
 }
 
 // PlanNode is what a node holds before and after the change. Shares are from 0
-// to 1, and refer to all replicas of tenants with the greatest replication
+// to 1, and refer to all replicas of tenants with the highest replication
 // factor.
 type PlanNode struct {
 	ID                      string

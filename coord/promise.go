@@ -11,13 +11,13 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// PreemptedError is how a replica refuses a ballot that is too low. It wraps
-// ErrReplicaRefused.
+// PreemptedError is how a replica rejects a ballot that is too low. It wraps
+// ErrReplicaRejected.
 type PreemptedError struct {
 	// Above is the timestamp that the next ballot must exceed.
 	Above int64
 	// Busy means that another operation is about to propose a version. The
-	// refusal then says nothing about the ballot.
+	// rejection then says nothing about the ballot.
 	Busy bool
 }
 
@@ -28,7 +28,7 @@ func (e *PreemptedError) Error() string {
 	return fmt.Sprintf("%v: a later operation has changed the key or is about to", ErrReplicaRejected)
 }
 
-// Unwrap returns ErrReplicaRefused.
+// Unwrap returns ErrReplicaRejected.
 func (e *PreemptedError) Unwrap() error { return ErrReplicaRejected }
 
 const (
@@ -36,24 +36,24 @@ const (
 	// least, unless there are more than maxPromises.
 	promiseMemory = 10 * time.Second
 	maxPromises   = 1 << 16
-	// promiseLead is how much more than the greatest promise a replica stores, so
+	// promiseLead is how much more than the highest promise a replica stores, so
 	// that it seldom has to store the number again.
 	promiseLead = time.Second
 )
 
-// Promises are the ballots that a replica has promised: it refuses lower ones for the
+// Promises are the ballots that a replica has promised: it rejects lower ones for the
 // same key. They are kept in memory. The replica stores one number that is above all
 // of them, and after a restart all keys count as promised up to it.
 //
 // A ballot far ahead of the clock must not move all keys into the future. The replica
-// stores it as the floor of the key's range instead.
+// stores it as the low-water mark of the key's range instead.
 //
 // The methods are safe for concurrent use.
 type Promises struct {
 	wall      func() time.Time
 	maxOffset time.Duration
 
-	// rest is the greatest timestamp that was promised for a key without a promise
+	// rest is the highest timestamp that was promised for a key without a promise
 	// of its own: before the start, or long ago.
 	rest atomic.Int64
 	size atomic.Int64
@@ -67,13 +67,13 @@ type Promises struct {
 type promise struct {
 	ballot    Ballot
 	busyUntil time.Duration
-	floored   bool // the floor of its range covers it
+	marked    bool // the low-water mark of its range covers it
 }
 
-// Cover is what a replica must store before it answers, so that a promise survives a restart.
+// Cover is what a replica must store before it responds, so that a promise survives a restart.
 type Cover struct {
 	Stored       int64 // the new number for NewPromises, or 0
-	LowWaterMark int64 // what the floor of the key's range must be at least, or 0
+	LowWaterMark int64 // what the low-water mark of the key's range must be at least, or 0
 }
 
 // NewPromises returns the promises of a replica that starts. Stored is the number that
@@ -87,7 +87,7 @@ func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *
 	return p
 }
 
-// lastWriter is greater than every writer.
+// lastWriter is higher than every writer.
 var lastWriter = Writer{"\xff", math.MaxUint64}
 
 // Of returns the ballot that is promised for a key.
@@ -108,13 +108,14 @@ func (p *Promises) general() Ballot {
 	return Ballot{}
 }
 
-// LowWaterMark returns Call.Floor for a key whose range has a floor. A promise far ahead of the clock
-// is left out unless the range is, too: the other replicas may be a quorum without it.
-func (p *Promises) LowWaterMark(key *Position, floor int64) int64 {
-	if promised := p.Of(key).Timestamp; promised > floor && (!p.farAhead(promised) || p.farAhead(floor)) {
+// LowWaterMark returns Call.LowWaterMark for a key whose range has a low-water mark. A
+// promise far ahead of the clock is left out unless the range is, too: the other replicas
+// may be a quorum without it.
+func (p *Promises) LowWaterMark(key *Position, mark int64) int64 {
+	if promised := p.Of(key).Timestamp; promised > mark && (!p.farAhead(promised) || p.farAhead(mark)) {
 		return promised
 	}
-	return floor
+	return mark
 }
 
 func (p *Promises) farAhead(timestamp int64) bool {
@@ -132,16 +133,16 @@ func (p *Promises) find(key *Position) promise {
 	return promise{ballot: p.general()}
 }
 
-// Prepare promises to refuse every lower ballot for a key, or returns an error that
-// wraps ErrReplicaRefused. Held is the version that the replica holds, and floor its
-// floor for the key. A ballot far ahead of the clock needs IntentPropose, unless it is just
-// above these. Other ballots, even of the same writer, are refused as busy for the
-// time of hold: a proposal that is outbid may end in doubt. Now is the replica's own clock.
-func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, floor int64, now, hold time.Duration) (Cover, error) {
+// Prepare promises to reject every lower ballot for a key, or returns an error that
+// wraps ErrReplicaRejected. Held is the version that the replica holds, and mark its
+// low-water mark for the key. A ballot far ahead of the clock needs IntentPropose, unless it is just
+// above these. Other ballots, even of the same writer, are rejected as busy for the
+// time of hold: a proposal that is preempted may end in doubt. Now is the replica's own clock.
+func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, mark int64, now, hold time.Duration) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.find(key)
-	above := max(known.ballot.Timestamp, floor, held.Timestamp)
+	above := max(known.ballot.Timestamp, mark, held.Timestamp)
 	if mutant.Planted == mutant.BallotBelowFloor {
 		above = max(known.ballot.Timestamp, held.Timestamp)
 	}
@@ -150,7 +151,7 @@ func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, f
 	case known.busyUntil > now && order != 0:
 		return Cover{}, &PreemptedError{Above: above, Busy: true}
 	case order < 0 && mutant.Planted != mutant.AnyBallot,
-		b.Timestamp <= floor && mutant.Planted != mutant.BallotBelowFloor,
+		b.Timestamp <= mark && mutant.Planted != mutant.BallotBelowFloor,
 		b.Compare(held.Ballot()) <= 0 && mutant.Planted != mutant.BallotBelowHeld:
 		return Cover{}, &PreemptedError{Above: above}
 	}
@@ -196,14 +197,14 @@ func (p *Promises) Release(key *Position, b Ballot) {
 func (p *Promises) keep(key *Position, made promise, now time.Duration) (cover Cover) {
 	switch timestamp := made.ballot.Timestamp; {
 	case p.farAhead(timestamp):
-		made.floored, cover.LowWaterMark = true, timestamp
+		made.marked, cover.LowWaterMark = true, timestamp
 	case timestamp > p.stored:
 		p.stored = timestamp + int64(promiseLead)
 		cover.Stored = p.stored
 	}
 	if now-p.turned > promiseMemory || len(p.recent) >= maxPromises {
 		for _, old := range p.older {
-			if !old.floored {
+			if !old.marked {
 				p.rest.Store(max(p.rest.Load(), old.ballot.Timestamp))
 			}
 		}
@@ -226,8 +227,8 @@ func (p *Promises) Stored() int64 {
 	return p.stored
 }
 
-// checkAhead refuses a timestamp that is too far ahead of the replica's clock. Known is
-// the greatest timestamp that the replica knows for the key.
+// checkAhead rejects a timestamp that is too far ahead of the replica's clock. Known is
+// the highest timestamp that the replica knows for the key.
 func checkAhead(timestamp, known int64, wall time.Time, maxOffset time.Duration) error {
 	if timestamp <= max(wall.Add(maxOffset).UnixNano(), known+int64(justAbove)) {
 		return nil

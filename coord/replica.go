@@ -17,20 +17,20 @@ const (
 	CallHead CallKind = iota + 1
 	// CallRead returns the whole version.
 	CallRead
-	// CallApply stores a version if it is greater than the one that the
+	// CallApply stores a version if it is higher than the one that the
 	// replica holds.
 	CallApply
 	// CallDrop removes the key if the replica holds exactly Version. Dropping
-	// a tombstone or an expired version raises Call.Floor for the keys around
+	// a tombstone or an expired version raises Call.LowWaterMark for the keys around
 	// it.
 	CallDrop
-	// CallPrepare promises to refuse every ballot below that of Version, and
+	// CallPrepare promises to reject every ballot below that of Version, and
 	// returns the version that the replica holds, with its value if that is
-	// short. It fails with an *OutbidError if the ballot is too low. It includes
+	// short. It fails with an *PreemptedError if the ballot is too low. It includes
 	// the effects of all earlier calls for the key.
 	CallPrepare
 	// CallRelease gives up the ballot of Version. It is a courtesy to others, and
-	// has no answer that matters.
+	// has no response that matters.
 	CallRelease
 )
 
@@ -42,63 +42,63 @@ func (k CallKind) String() string {
 type Intent uint8
 
 const (
-	// IntentWrite marks the first sending of a new version. A replica refuses
+	// IntentWrite marks the first sending of a new version. A replica rejects
 	// it if its timestamp is too far ahead of the replica's clock (see Admit).
 	IntentWrite Intent = iota + 1
 	// IntentRepair marks a committed version: a quorum has accepted it. It is
-	// never refused for its timestamp.
+	// never rejected for its timestamp.
 	IntentRepair
 	// IntentPropose marks every other version: a conditional change, or a version
-	// that exists somewhere but may not be committed. A replica refuses it if it
-	// has promised a greater ballot. It also marks a new version or ballot that is
+	// that exists somewhere but may not be committed. A replica rejects it if it
+	// has promised a higher ballot. It also marks a new version or ballot that is
 	// far ahead only because it must exceed what a replica has reported.
 	IntentPropose
 )
 
 // Call is one operation on one replica: the request and, once it has finished,
-// the answer. Its owner fills in the request, passes it to exactly one
+// the response. Its owner fills in the request, passes it to exactly one
 // Replica.Do, and must not touch it again until Done is called.
 type Call struct {
 	Kind     CallKind
 	Intent   Intent // for CallApply and CallPrepare
-	Keyspace string // the tenant's keyspace
+	Keyspace string // of the tenant
 	Key      string
 	Token    ring.Token    // of the tenant's id and Key
 	Epoch    uint64        // of the ring that chose the replica; a replica with a higher one returns a *StaleRingError
-	Deadline time.Time     // after this the replica may drop the call, and its answer is ignored
+	Deadline time.Time     // after this the replica may drop the call, and its response is ignored
 	Version  Version       // for CallApply, and without value for CallDrop; the replica must not change its slices. For CallPrepare and CallRelease, its timestamp and writer are the ballot
-	Hold     time.Duration // for CallPrepare: how long the replica refuses other ballots as busy
+	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy
 	Owned    bool          // the replica may keep the slices of Version; otherwise it must copy them
 	// Heard is the node's own clock, as received before the version was
 	// decided on, and Incarnation is the node's incarnation at that time. The node
-	// refuses an apply or drop from another incarnation, or one that is older
+	// rejects an apply or drop from another incarnation, or one that is older
 	// than MessageLifetime. If Incarnation is 0, neither is checked.
 	Incarnation uint64
 	NodeClock   time.Duration
-	// Generation is the greatest generation that is known of the node's disk
+	// Generation is the highest generation that is known of the node's disk
 	// (see Replica.Advance). A node with a lower one fails with an
 	// *OlderDiskError.
 	Generation uint64
 	// Trace is the span of the call, if it is traced.
 	Trace TraceContext
 
-	// Held is the version that the replica holds when it answers. After an
+	// Held is the version that the replica holds when it responds. After an
 	// apply it is at least as great as Version. It has its value only for
 	// CallRead, and for CallPrepare if Valued is set. The receiver owns the
 	// slices. It is meaningless if Err is set.
 	Held   Version
 	Valued bool // for CallPrepare: the value of Held is complete
-	// Age is set in answers to CallPrepare. It is how long the node has held the newest
+	// Age is set in responses to CallPrepare. It is how long the node has held the newest
 	// change of the key, by its own clock, since it started.
 	Age time.Duration
-	// LowWaterMark is set in answers to CallHead, CallRead and CallPrepare. A new
-	// version must be above it. It is the greatest timestamp among the deleted or
+	// LowWaterMark is set in responses to CallHead, CallRead and CallPrepare. A new
+	// version must be above it. It is the highest timestamp among the deleted or
 	// expired versions that were dropped from the range around the key, and the
 	// ballot that is promised for the key.
 	LowWaterMark int64
-	// Err is why there is no answer. It wraps ErrReplicaRefused if the call
+	// Err is why there is no response. It wraps ErrReplicaRejected if the call
 	// has had no effect and will have none, and ErrReplicaUnavailable if there
-	// may be an answer later. It wraps both if the call may be sent again.
+	// may be a response later. It wraps both if the call may be sent again.
 	Err error
 
 	// Caller receives the finished call.
@@ -118,20 +118,20 @@ func (c *Call) Finish(err error) {
 	c.Caller.Done(c)
 }
 
-// Replica is a storage node. For each key it keeps the greatest version that
+// Replica is a storage node. For each key it keeps the highest version that
 // it was given (see Admit). The update is atomic, and durable before the node
-// answers. All methods are safe for concurrent use.
+// responds. All methods are safe for concurrent use.
 type Replica interface {
 	// Do starts a call and returns at once. The call finishes exactly once:
-	// with an answer, or with an error no later than shortly after its
+	// with a response, or with an error no later than shortly after its
 	// deadline. If too many calls are waiting, it finishes at once with
-	// ErrReplicaRefused. Calls may finish in any order.
+	// ErrReplicaRejected. Calls may finish in any order.
 	Do(*Call)
 	// Unavailable returns why a call would fail now, or nil if it might
 	// succeed. It does not ask the node. If there is no connection, it makes
 	// the replica connect at once.
 	Unavailable() error
-	// Heartbeat returns what the node has reported last. An idle node is heard at
+	// Heartbeat returns what the node has reported last. An idle node reports at
 	// least every MessageLifetime / 4.
 	Heartbeat() Heartbeat
 	// Describe asks the node for its identity and how full it is.
@@ -141,7 +141,7 @@ type Replica interface {
 	// ErrReplicaUnavailable while the node still counts, after its start.
 	Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
 	// Adopt tells the node about an encoded topology and its epoch. Unless the
-	// node knows a higher epoch, it stores both durably, and refuses calls of
+	// node knows a higher epoch, it stores both durably, and rejects calls of
 	// lower epochs from then on. A call with a higher epoch also makes the
 	// node adopt that epoch, but without the topology.
 	Adopt(ctx context.Context, epoch uint64, topology []byte) error
@@ -149,16 +149,16 @@ type Replica interface {
 	Scan(context.Context, ScanRequest) (ScanPage, error)
 	// Checksums returns checksums of what the node holds in spans, so that nodes
 	// can be compared without listing their keys. A replica limits its work: it
-	// may answer for the first spans only, but for at least one.
+	// may respond for the first spans only, but for at least one.
 	Checksums(context.Context, ChecksumRequest) ([]SpanChecksums, error)
 	// Changes returns which keys of a keyspace have changed after a position, in
 	// the order of their changes. The replica remembers the changes of a keyspace from
 	// the first call on. It fails with ErrChangesForgotten if it does not
 	// remember all changes since the position.
 	Changes(context.Context, ChangesRequest) (ChangesPage, error)
-	// LowWaterMarks raises the floors (see Call.Floor) of ranges to at least the
-	// given timestamps, durably before it returns. It returns the floors of
-	// all ranges that have one, in order. Each is reported as at least the greatest
+	// LowWaterMarks raises the low-water marks (see Call.LowWaterMark) of ranges to at least the
+	// given timestamps, durably before it returns. It returns the low-water marks of
+	// all ranges that have one, in order. Each is reported as at least the highest
 	// ballot that was promised for any key before the epoch. Epoch is the same as in ScanRequest.
 	// Generation is the same as in Call. The replica does not keep raise, and
 	// the caller owns the result.
@@ -178,13 +178,13 @@ type Replica interface {
 	Close() error
 }
 
-// MaxSizes is the greatest number of keyspaces in a call of Replica.Sizes.
+// MaxSizes is the maximum number of keyspaces in a call of Replica.Sizes.
 const MaxSizes = 1000
 
-// Heartbeat is what a storage node reports about itself with every answer.
+// Heartbeat is what a storage node reports about itself with every response.
 type Heartbeat struct {
-	// Incarnation differs between any two starts of the node. It is 0 if the
-	// node was never heard.
+	// Incarnation differs between any two starts of the node. It is 0 before
+	// the first heartbeat.
 	Incarnation uint64
 	// Clock is the node's own clock. It counts from the node's start and never
 	// goes back.
@@ -198,7 +198,7 @@ type Heartbeat struct {
 func (h *Heartbeat) WallAt(now time.Time) time.Time { return h.Wall.Add(now.Sub(h.At)) }
 
 // MessageLifetime is how long a mutation may take to reach a node. A later one
-// is refused, because it might bring back a value that was deleted and
+// is rejected, because it might bring back a value that was deleted and
 // collected in the meantime.
 const MessageLifetime = time.Minute
 
@@ -215,7 +215,7 @@ type NodeDescription struct {
 }
 
 // Position is a place in a replica's key order, which is by token, then
-// tenant, then key.
+// keyspace, then key.
 type Position struct {
 	Token    ring.Token
 	Keyspace string `json:"Tenant"` // the name in stored checkpoints
@@ -235,7 +235,7 @@ type ScanRequest struct {
 	Epoch      uint64
 	Generation uint64 // the same as in Call
 	Span       ring.Span
-	Keyspace   string    // a keyspace; empty: all
+	Keyspace   string    // empty: all
 	Prefix     string    // of the keys
 	After      *Position // nil: from the start of the span
 	// DeadFor limits the scan, unless it is 0, to tombstones and expired
@@ -248,7 +248,7 @@ type ScanRequest struct {
 	// and marks them.
 	Since     Moment
 	Unchanged bool
-	Limit     int // greatest number of keys, 1 to MaxScanPage
+	Limit     int // maximum number of keys, 1 to MaxScanPage
 }
 
 // Moment is a reading of a storage node's own clock in one of its incarnations.
@@ -262,7 +262,7 @@ func (m Moment) After(o Moment) bool {
 	return m.Incarnation > o.Incarnation || m.Incarnation == o.Incarnation && m.Clock > o.Clock
 }
 
-// MaxScanPage is the greatest number of keys in one page of a scan.
+// MaxScanPage is the maximum number of keys in one page of a scan.
 const MaxScanPage = 10_000
 
 // ScanPage is a part of a scan, in order.
@@ -287,11 +287,11 @@ type ScanItem struct {
 // ChecksumRequest asks for the checksums of spans.
 type ChecksumRequest struct {
 	Epoch    uint64      // the same as in ScanRequest
-	Spans    []ring.Span // at most MaxSumSpans
+	Spans    []ring.Span // at most MaxChecksumSpans
 	Keyspace string      // of one tenant; empty: all
 }
 
-// MaxChecksumSpans is the greatest number of spans in a SumRequest.
+// MaxChecksumSpans is the maximum number of spans in a ChecksumRequest.
 const MaxChecksumSpans = 4096
 
 // SpanChecksums contains the checksum of each keyspace in a span, sorted by keyspace.
@@ -304,11 +304,11 @@ type SpanChecksums []KeyspaceChecksum
 type KeyspaceChecksum struct {
 	Keyspace string
 	Keys     int64
-	Checksum uint64 // exclusive or of VersionSum for all keys
+	Checksum uint64 // exclusive or of VersionChecksum for all keys
 }
 
-// LowWaterMark is the floor of one range (see Call.Floor and OwedRange).
+// LowWaterMark is the low-water mark of one range (see Call.LowWaterMark and RangeOf).
 type LowWaterMark struct {
-	Range     uint16 // below 1 << OwedRangeBits
+	Range     uint16 // below 1 << RangeBits
 	Timestamp int64  // above 0
 }

@@ -8,7 +8,7 @@ import "time"
 type WriteRequest struct {
 	Tenant string
 	Key    string
-	Value  []byte // must not be changed, because replicas may still receive it after the answer
+	Value  []byte // must not be changed, because replicas may still receive it after the response
 	Delete bool
 	// TTL is how long the value lives, starting at its timestamp, or now if
 	// that is far ahead. 0 means forever.
@@ -26,7 +26,7 @@ type WriteRequest struct {
 	Trace *Trace
 }
 
-// WriteResult is the answer to a successful write or delete.
+// WriteResult is the response to a successful write or delete.
 type WriteResult struct {
 	Clock     Clock
 	Replicas  int   // the acknowledgements that the level requires
@@ -60,7 +60,7 @@ type KeysRequest struct {
 	Tenant string
 	Prefix string
 	After  *Position // Next of the previous page; nil: from the start
-	Limit  int       // greatest number of keys, 1 to MaxScanPage
+	Limit  int       // maximum number of keys, 1 to MaxScanPage
 }
 
 // KeysPage is a page of keys, in the order of their tokens. Next is nil at the
@@ -70,12 +70,12 @@ type KeysPage struct {
 	Next *Position
 }
 
-// Waiter receives the answer of an operation that was started without waiting
+// Waiter receives the response of an operation that was started without waiting
 // for it. One of its methods is called, once, from any goroutine, and possibly
 // before the start has returned. It must not block.
 type Waiter interface {
-	// Written receives the answer to a write or delete.
+	// Written receives the response to a write or delete.
 	Written(WriteResult, error)
-	// Found receives the answer to a read.
+	// Found receives the response to a read.
 	Found(ReadResult, error)
 }

@@ -1,11 +1,15 @@
 package coord
 
-import "time"
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/ring"
+)
 
 // Counters contains totals since the start, and current sizes, for metrics.
 type Counters struct {
 	HintsReplayed  uint64 // versions that were delivered to nodes that had missed them
-	HintsGivenUp   uint64 // dropped because the limits were reached; their ranges are owed instead
+	HintsGivenUp   uint64 // dropped because the limits were reached; their ranges are dirty instead
 	HintsInMemory  int64  // bytes of hints that are not stored yet
 	CachedTenants  int
 	EvictedTenants uint64 // dropped from the cache because it was full
@@ -13,9 +17,9 @@ type Counters struct {
 	WatchResyncs   uint64 // watches that sent all keys again, because changes may have been missed
 }
 
-// MaintenanceStats counts the housekeeping work of this coordinator.
+// MaintenanceStats counts the maintenance work of this coordinator.
 type MaintenanceStats struct {
-	LeaseHolder bool  // it does the housekeeping now
+	LeaseHolder bool  // it does the maintenance now
 	KeysCopied  int64 // by topology changes
 	BytesCopied int64 // of their values
 	Repairs     RepairStats
@@ -26,7 +30,7 @@ type MaintenanceStats struct {
 type RepairStats struct {
 	Compared int64 // spans
 	Differed int64 // spans that differed
-	Skipped  int64 // spans for which a replica did not answer
+	Skipped  int64 // spans for which a replica did not respond
 	Repaired int64 // keys
 	Bytes    int64 // of their values
 	Rounds   int64 // comparisons of all data
@@ -38,10 +42,10 @@ type NodeState struct {
 	Keys             int64         // as last reported by the node, including tombstones; 0 before the first report
 	DiskUsedFraction float64       // 0 to 1, as last reported by the node
 	Unavailable      error         // why it cannot be used now, or nil
-	Latency          time.Duration // recent mean of its answers; 0 if there were none
+	Latency          time.Duration // recent mean of its responses; 0 if there were none
 	ClockKnown       bool          // the node has reported its wall clock
 	ClockOffset      time.Duration // how far its wall clock is ahead of the time that this coordinator uses
-	Backlog          HintBacklog   // hints and ranges that it is owed
+	Backlog          HintBacklog   // its hints and dirty ranges
 }
 
 // RunningCoordinator is a coordinator of the cluster, as it describes itself.
@@ -65,4 +69,19 @@ type Status struct {
 	// ClockCorrection is what this coordinator adds to its wall clock, because
 	// that differs from those of most storage nodes.
 	ClockCorrection time.Duration
+}
+
+// RepairRequest asks for a comparison of replicas.
+type RepairRequest struct {
+	Tenant string    // id; empty: all tenants
+	Span   ring.Span // of tokens
+}
+
+// RepairProgress is the progress of a repair.
+type RepairProgress struct {
+	Spans, Compared, Differed int64 // spans in total, compared, and found to differ
+	Keys, Bytes               int64 // repaired
+	// Skipped counts the spans that could not be compared completely, because
+	// a replica did not respond.
+	Skipped int64
 }

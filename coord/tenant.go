@@ -85,7 +85,7 @@ func (t *Tenant) CheckEpoch(epoch uint64) error {
 // number of tenants that were deleted before.
 const keyspaceMark = "\x01"
 
-// MaxKeyspaceBytes is the greatest number of bytes by which a keyspace is longer
+// MaxKeyspaceBytes is the maximum number of bytes by which a keyspace is longer
 // than the tenant's id.
 const MaxKeyspaceBytes = len(keyspaceMark) + 20
 
@@ -105,5 +105,17 @@ func TenantOfKeyspace(keyspace string) string {
 	return id
 }
 
-// MaxReplicationFactor is the greatest replication factor of a tenant.
+// MaxReplicationFactor is the highest replication factor of a tenant.
 const MaxReplicationFactor = 10
+
+// The highest sizes, in bytes, that any part of the program accepts. A
+// configuration may only lower them.
+const (
+	MaxTenantBytes = 256      // a tenant's id
+	MaxKeyBytes    = 1 << 10  // a key
+	MaxValueBytes  = 10 << 20 // a value
+
+	// MaxIDBytes bounds every other name: the ids of coordinators, storage nodes
+	// and migrations, and idempotency keys.
+	MaxIDBytes = 256
+)

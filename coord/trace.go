@@ -9,7 +9,7 @@ import (
 
 // Trace records the steps of one operation. It is passed in with the request,
 // empty, and can be read at any time. The operation may continue after its
-// answer, and these steps are recorded too. Methods are safe for concurrent
+// response, and these steps are recorded too. Methods are safe for concurrent
 // use.
 //
 // Context and Ended must be set before the trace is passed in, and not changed
@@ -47,7 +47,7 @@ func (c TraceContext) Child() TraceContext {
 	return c
 }
 
-// maxTraceSteps is the greatest number of recorded steps.
+// maxTraceSteps is the maximum number of recorded steps.
 const maxTraceSteps = 128
 
 // TraceKind is the kind of a step.
@@ -82,7 +82,7 @@ type TraceStep struct {
 	Kind TraceKind
 	Node string // for a skip, send, reply or hint
 	// What is the part of the operation. For a call it is clocks, send, read,
-	// fetch or repair. For an idempotency record it is reserve, mint, complete
+	// fetch or repair. For an idempotency record it is reserve, mint (assign the version), complete
 	// or release.
 	What  string
 	Hedge bool          // for a send: an additional call, because another replica is slow

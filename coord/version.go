@@ -60,7 +60,7 @@ func (h *Head) Live(now time.Time) bool { return h.Exists() && !h.Tombstone && !
 func (h *Head) Expired(now time.Time) bool { return h.Expires != 0 && now.UnixNano() >= h.Expires }
 
 // Compare orders versions by (timestamp, writer). This order is total. The
-// greater version replaces the other on every replica, in any order of
+// higher version replaces the other on every replica, in any order of
 // arrival. A writer's timestamp exceeds every timestamp that it has seen, so
 // the order never contradicts causality.
 func (h *Head) Compare(x *Head) int {

@@ -170,7 +170,7 @@ func listOrphans(t *testing.T, h *hintTest) {
 		}
 		sameHints(t, "orphaned before "+test.what, got, test.want)
 	}
-	// A greater version from another coordinator has its own time of storing.
+	// A higher version from another coordinator has its own time of storing.
 	newer := missed("n1", early.Key, 1000, "newer")
 	h.put(t, s, "c2", newer)
 	got, err := s.Hints(h.ctx, "n1", "c1", between, nil, 10, math.MaxInt64)

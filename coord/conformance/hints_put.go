@@ -88,7 +88,7 @@ func putOddHints(t *testing.T, h *hintTest) {
 }
 
 // versionsOfOneKey returns hints for one key, from the least version to the
-// greatest.
+// highest.
 func versionsOfOneKey(node, key string) []coord.Hint {
 	least := missed(node, key, 10, "least")
 	incarnation := missed(node, key, 10, "of a later incarnation")
@@ -142,7 +142,7 @@ func putNewestHint(t *testing.T, h *hintTest) {
 	}
 }
 
-// putReplacesWhole checks that a greater version also replaces size, age and
+// putReplacesWhole checks that a higher version also replaces size, age and
 // coordinator, and that a lesser one changes none of them.
 func putReplacesWhole(t *testing.T, h *hintTest) {
 	s := h.open(t)

@@ -120,7 +120,7 @@ func (c *recordCase) mint(attempt int, version coord.Head) coord.IdempotencyReco
 	return record
 }
 
-// answerOf returns the answer that is minted with a version: none, a short or a long one.
+// answerOf returns the response that is assigned with a version: none, a short or a long one.
 func answerOf(version *coord.Head) []byte {
 	if !version.Exists() {
 		return nil
@@ -462,7 +462,7 @@ func concurrentMints(c *recordCase) {
 		if record.State == coord.RecordAssigned {
 			c.want(record, final)
 		} else {
-			c.want(record, reserved(1)) // the reservation of another attempt, before the mint
+			c.want(record, reserved(1)) // the reservation of another attempt, before the assignment
 		}
 	}
 }

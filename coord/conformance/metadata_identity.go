@@ -34,7 +34,7 @@ func release(t *testing.T, identity coord.Identity) {
 }
 
 // WantTaken checks that a node id cannot be acquired because it is held, and returns the
-// message of the error. A store that does not answer in time is given more.
+// message of the error. A store that does not respond in time is given more.
 func WantTaken(t *testing.T, h coord.Metadata, id string) string {
 	t.Helper()
 	for wait := 100 * time.Millisecond; ; wait *= 2 {

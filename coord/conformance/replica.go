@@ -28,7 +28,7 @@ type ReplicaSuite struct {
 	MaxClockOffset time.Duration
 }
 
-// answerTimeout is how long to wait for a call that should be answered.
+// answerTimeout is how long to wait for a call that should be responded.
 const answerTimeout = 30 * time.Second
 
 // Replica checks everything that coord.Replica promises.

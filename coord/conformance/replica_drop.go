@@ -19,7 +19,7 @@ func (c *replicaCase) drop(tenant, key string, h coord.Head) *coord.Call {
 	return call
 }
 
-// floorOf checks the floor that head and read calls return.
+// floorOf checks the low-water mark that head and read calls return.
 func (c *replicaCase) floorOf(tenant, key string, want int64) {
 	c.t.Helper()
 	for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
@@ -68,7 +68,7 @@ func dropSizes(c *replicaCase) {
 		c.holds("t", "k", v)
 		c.drop("t", "k", v.Head)
 		c.holds("t", "k", coord.Version{})
-		c.apply("t", "k", v) // only a tombstone raises the floor
+		c.apply("t", "k", v) // only a tombstone raises the low-water mark
 		c.holds("t", "k", v)
 	}
 }
@@ -87,12 +87,12 @@ func dropFloor(c *replicaCase) {
 	c.send(coord.IntentRepair, "k", second)
 	c.holds("t", "k", second)
 	c.drop("t", "k", second.Head)
-	c.floorOf("t", "k", at) // the greatest one is kept
+	c.floorOf("t", "k", at) // the highest one is kept
 	again := version(at+1, "c1", "again")
 	c.apply("t", "k", again)
 	c.holds("t", "k", again)
 	c.floorOf("t", "k", at)
-	// A key in another range has no floor.
+	// A key in another range has no low-water mark.
 	for i := 0; ; i++ {
 		key := fmt.Sprint("other", i)
 		if coord.RangeOf(ring.KeyToken("t", key)) != coord.RangeOf(ring.KeyToken("t", "k")) {
@@ -158,7 +158,7 @@ func floorKept(c *replicaCase) {
 	}
 }
 
-// floors checks all floors after raising some.
+// floors checks all low-water marks after raising some.
 func (c *replicaCase) floors(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
 	c.t.Helper()
 	got, err := c.r.LowWaterMarks(context.Background(), 0, 0, raise)
@@ -187,7 +187,7 @@ func floorsRaised(c *replicaCase) {
 	own.Timestamp, other.Timestamp = own.Timestamp+5, 8
 	c.floors([]coord.LowWaterMark{own, other}, own, other)
 	c.floorOf("t", "k", own.Timestamp)
-	// Raise the floors of all ranges.
+	// Raise the low-water marks of all ranges.
 	all := make([]coord.LowWaterMark, 1<<coord.RangeBits)
 	for i := range all {
 		all[i] = coord.LowWaterMark{Range: uint16(i), Timestamp: own.Timestamp + int64(i)}

@@ -137,7 +137,7 @@ var sumSpans = []ring.Span{
 	{First: 1<<60 + 12345, Last: 7<<60 + 98765}, {First: 1 << 61, Last: 1<<61 + 1000}, {First: 3 << 61, Last: 3<<61 + 1<<50},
 }
 
-// sumsOfManyKeyspaces asks for more sums than an answer should contain.
+// sumsOfManyKeyspaces asks for more sums than a response should contain.
 func sumsOfManyKeyspaces(c *replicaCase) {
 	c.open()
 	for i := range 40 {

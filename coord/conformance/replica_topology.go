@@ -163,7 +163,7 @@ func epochUnknown(c *replicaCase) {
 }
 
 // epochFence writes at rising epochs while it reads at the next one. Once a
-// read at a higher epoch was answered, no write of a lower epoch may appear.
+// read at a higher epoch got its response, no write of a lower epoch may appear.
 func epochFence(c *replicaCase) {
 	c.open()
 	const rounds, writers = 40, 8

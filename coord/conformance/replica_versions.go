@@ -15,7 +15,7 @@ import (
 
 func absentKey(c *replicaCase) {
 	c.open()
-	for range 2 { // the second answer may come from a cache
+	for range 2 { // the second response may come from a cache
 		c.holds("t", "absent", coord.Version{})
 	}
 }
@@ -228,7 +228,7 @@ func concurrentApplies(c *replicaCase) {
 }
 
 // readsNeverFall checks that no call returns a lesser version than an earlier
-// answer of any kind. Caches and snapshots must agree.
+// response of any kind. Caches and snapshots must agree.
 func readsNeverFall(c *replicaCase) {
 	c.open()
 	const keys, writes, readers = 3, 300, 4

@@ -34,7 +34,7 @@ func (c *Coordinator) Update(ctx context.Context, req coord.UpdateRequest) (coor
 }
 
 // StartUpdate starts a conditional operation and returns at once. It must not block, and
-// may be called before StartEdit has returned.
+// may be called before StartUpdate has returned.
 func (c *Coordinator) StartUpdate(req coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
 	c.kv.StartUpdate(req, tell)
 }

@@ -11,7 +11,7 @@ func (c *Coordinator) Tenant(ctx context.Context, id string) (coord.Tenant, erro
 	return c.cluster.Tenant(ctx, id)
 }
 
-// Tenants lists at most limit tenants whose ids are greater than after, sorted by id.
+// Tenants lists at most limit tenants whose ids are higher than after, sorted by id.
 func (c *Coordinator) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
 	return c.cluster.Tenants(ctx, after, limit)
 }
@@ -39,7 +39,7 @@ func (c *Coordinator) SetTenantLimits(ctx context.Context, id string, change coo
 }
 
 // StoredSizes asks the storage nodes how much tenants store. The share of nodes that do
-// not answer is estimated from the others, of which at least half must answer.
+// not respond is estimated from the others, of which at least half must respond.
 func (c *Coordinator) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
 	return c.cluster.StoredSizes(ctx, tenants)
 }

@@ -204,7 +204,7 @@ func TestImportNeedsAQuorum(t *testing.T) {
 	b.mend()
 	// Replicas that missed a version receive it when it is imported again,
 	// even if a majority holds it. Third always counts as written, because
-	// only a minority holds it. Other also does, unless its two holders answer
+	// only a minority holds it. Other also does, unless its two holders response
 	// and the third node is late.
 	if r := imported(t, c, versions); r.Written < 1 || r.Written > 2 || r.Written+r.Kept != 3 {
 		t.Errorf("imported again: %+v, want third written, perhaps other, and the rest kept", r)
@@ -216,7 +216,7 @@ func TestImportNeedsAQuorum(t *testing.T) {
 	}
 }
 
-// If only a minority holds a greater version, it is first made durable before
+// If only a minority holds a higher version, it is first made durable before
 // it may replace the backup's version.
 func TestImportSpreadsAGreaterVersion(t *testing.T) {
 	t.Parallel()
@@ -239,7 +239,7 @@ func TestImportSpreadsAGreaterVersion(t *testing.T) {
 	}
 }
 
-// A node that does not answer delays an import only for a moment.
+// A node that does not respond delays an import only for a moment.
 func TestImportPassesAFrozenNode(t *testing.T) {
 	t.Parallel()
 	cluster := newCluster(t, 3)
@@ -342,7 +342,7 @@ func TestImportDuringAChangeOfMembers(t *testing.T) {
 // unwatched is a metadata store that reports no changes.
 type unwatched struct{ coord.Metadata }
 
-// The nodes refuse a coordinator that missed a membership change. It continues
+// The nodes reject a coordinator that missed a membership change. It continues
 // with the same versions once it knows the newer ring.
 func TestTransferThroughAnOutdatedCoordinator(t *testing.T) {
 	t.Parallel()

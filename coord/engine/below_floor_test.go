@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// raiseFloor makes all nodes refuse proposals for a key up to the present time.
+// raiseFloor makes all nodes reject proposals for a key up to the present time.
 func (c *cluster) raiseFloor(t *testing.T, key string) {
 	t.Helper()
 	floor := coord.LowWaterMark{Range: coord.RangeOf(ring.KeyToken("shop", key)), Timestamp: time.Now().UnixNano()}
@@ -20,7 +20,7 @@ func (c *cluster) raiseFloor(t *testing.T, key string) {
 	}
 }
 
-// A write at level one has reached a single replica. The others refuse it, although nobody has
+// A write at level one has reached a single replica. The others reject it, although nobody has
 // changed the key since.
 func TestWriteOnOneReplicaSurvivesARefusal(t *testing.T) {
 	cluster := newCluster(t, 3)

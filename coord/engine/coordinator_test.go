@@ -49,7 +49,7 @@ type gate struct {
 	sums    func(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error) // replaces the node's, if set
 
 	hangs     atomic.Bool   // calls of Advance end with their context
-	silent    atomic.Bool   // it does not answer calls of Changes
+	silent    atomic.Bool   // it does not respond calls of Changes
 	forgotten atomic.Uint64 // positions in its change log below this are
 }
 
@@ -347,7 +347,7 @@ func TestNodesDown(t *testing.T) {
 	}
 }
 
-// Requests succeed while a node does not answer at all.
+// Requests succeed while a node does not respond at all.
 func TestFrozenNode(t *testing.T) {
 	cluster := newCluster(t, 3)
 	c := cluster.start(t, "c1", nil)
@@ -557,7 +557,7 @@ func completed(t testing.TB, c *engine.Coordinator, m coord.Migration) {
 }
 
 // If too few nodes are left to rebuild a lost node's data, a forced removal is
-// refused, unless data loss is accepted. A removal that has already begun
+// rejected, unless data loss is accepted. A removal that has already begun
 // continues once data loss is accepted.
 func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 	cluster := newCluster(t, 5)
@@ -602,7 +602,7 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 			t.Errorf("key %d once it is rebuilt: %q, %v", i, v, err)
 		}
 	}
-	// One of the four members is known not to answer.
+	// One of the four members is known not to respond.
 	cluster.nodes["storage-3"].cut()
 	if _, err := force("storage-4", false); !errors.Is(err, coord.ErrNodeInUse) || !strings.Contains(err.Error(), "accept_data_loss") {
 		t.Errorf("removal that could not end: %v", err)

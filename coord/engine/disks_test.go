@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// One node that does not answer must not keep the generations of the others from being
+// One node that does not respond must not keep the generations of the others from being
 // recorded, because older copies of their disks could not be recognised.
 func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 	t.Parallel()

@@ -50,7 +50,7 @@ func (c *cluster) forget(t testing.TB, coordinator *engine.Coordinator, keys int
 	return collected
 }
 
-// wantFloors checks that the floor on each of the key's replicas covers the
+// wantFloors checks that the low-water mark on each of the key's replicas covers the
 // deletion.
 func (c *cluster) wantFloors(t *testing.T, what string, collected map[string]int64, nodes ...string) {
 	t.Helper()
@@ -67,7 +67,7 @@ func (c *cluster) wantFloors(t *testing.T, what string, collected map[string]int
 	}
 }
 
-// When a range moves, its new replicas know the floors. A coordinator whose
+// When a range moves, its new replicas know the low-water marks. A coordinator whose
 // clock is far behind writes above them.
 func TestFloorsMoveWithTheirRanges(t *testing.T) {
 	cluster := newCluster(t, 5)
@@ -78,7 +78,7 @@ func TestFloorsMoveWithTheirRanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	completed(t, c, begun)
-	// A lost node also loses its floors, but the others know them.
+	// A lost node also loses its low-water marks, but the others know them.
 	gone := errors.New("its disk is lost")
 	cluster.nodes["storage-2"].down.Store(&gone)
 	if begun, err = c.RemoveNode(t.Context(), "storage-2", coord.Removal{Force: true}); err != nil {
@@ -100,7 +100,7 @@ func TestFloorsMoveWithTheirRanges(t *testing.T) {
 	}
 }
 
-// New replicas learn the floors after an increase of the replication factor.
+// New replicas learn the low-water marks after an increase of the replication factor.
 func TestFloorsAreGivenToMoreReplicas(t *testing.T) {
 	cluster := newCluster(t, 3)
 	c := cluster.start(t, "c1", nil)
@@ -155,7 +155,7 @@ func TestNodesThatComeAfterALossAreGivenWhatIsLeft(t *testing.T) {
 	for i := range 20 {
 		put(t, c, fmt.Sprint("k", i), "value", coord.All)
 	}
-	// All versions are below this promise, and there will be no quorum for a greater ballot.
+	// All versions are below this promise, and there will be no quorum for a higher ballot.
 	mustAsk(t, cluster.nodes["storage-1"], coord.Call{Kind: coord.CallPrepare, Key: "another", Version: versionAt(time.Now().UnixNano(), "")})
 	gone := errors.New("its disk is lost")
 	for _, id := range []string{"storage-2", "storage-3"} {

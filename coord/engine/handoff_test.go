@@ -166,13 +166,13 @@ func TestMissedWritesAreReplayed(t *testing.T) {
 	}
 }
 
-// faulty is a replica that can refuse or delay versions.
+// faulty is a replica that can reject or delay versions.
 type faulty struct {
 	coord.Replica
 	refuse atomic.Bool
 	delay  atomic.Int64 // of each apply, in nanoseconds
 	out    atomic.Int64 // applies that are delayed now
-	peak   atomic.Int64 // the greatest number of them at the same time
+	peak   atomic.Int64 // the maximum number of them at the same time
 	total  atomic.Int64
 }
 
@@ -240,7 +240,7 @@ func TestWhatIsNotHinted(t *testing.T) {
 	// A version on one replica may be read, so the other replicas get hints.
 	faults["storage-1"].refuse.Store(false)
 	write("one took it", coord.Quorum, coord.InDoubt)
-	// A node that refuses versions keeps its hints, however often they are
+	// A node that rejects versions keeps its hints, however often they are
 	// replayed.
 	hinted := func(node string, keys ...string) {
 		t.Helper()
@@ -660,7 +660,7 @@ func TestExpiredHints(t *testing.T) {
 }
 
 // A range is owed until it was compared with the node, which may fail to
-// answer.
+// response.
 func TestOwedUntilCompared(t *testing.T) {
 	t.Parallel()
 	cluster := newCluster(t, 3)

@@ -19,7 +19,7 @@ func until(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// If all clocks were an hour ahead and are corrected, replicas refuse the
+// If all clocks were an hour ahead and are corrected, replicas reject the
 // timestamps of the process clock. A new incarnation starts again from the
 // wall clock.
 func TestWallClocksJumpBack(t *testing.T) {

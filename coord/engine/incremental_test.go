@@ -129,7 +129,7 @@ func TestIncrementalExport(t *testing.T) {
 }
 
 // A version that only one node had during the previous backup, which did not see it, reaches a
-// majority afterwards. Then that node is the only one of them that answers.
+// majority afterwards. Then that node is the only one of them that responds.
 func TestIncrementalExportFindsLateVersions(t *testing.T) {
 	t.Parallel()
 	cluster := newCluster(t, 3)

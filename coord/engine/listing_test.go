@@ -20,7 +20,7 @@ func TestListingOfManyNodes(t *testing.T) {
 	for _, g := range cluster.nodes {
 		g.scan = func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
 			page, err := g.Replica.Scan(ctx, r)
-			if r.Prefix == "" { // housekeeping
+			if r.Prefix == "" { // maintenance
 				return page, err
 			}
 			if r.After != nil && (start.Load() == nil || *r.After != *start.Load()) {

@@ -32,7 +32,7 @@ func mustAsk(t *testing.T, g *gate, call coord.Call) {
 	}
 }
 
-// startRace begins a race. The clocks of the two nodes are ahead until they have answered.
+// startRace begins a race. The clocks of the two nodes are ahead until they have responded.
 func startRace(t *testing.T, ahead time.Duration) *contest {
 	t.Helper()
 	r := &contest{cluster: newCluster(t, 4)}
@@ -59,7 +59,7 @@ func startRace(t *testing.T, ahead time.Duration) *contest {
 	return r
 }
 
-// deliver sends the plain write to the nodes that have promised nothing. They may refuse it.
+// deliver sends the plain write to the nodes that have promised nothing. They may reject it.
 func (r *contest) deliver(t *testing.T) {
 	for _, id := range []string{"storage-3", "storage-4"} {
 		ask(t, r.nodes[id], coord.Call{Kind: coord.CallApply, Intent: coord.IntentPropose, Key: r.key, Version: r.plain})
@@ -108,8 +108,8 @@ func TestPromisesMoveAfterClocksWereSetBack(t *testing.T) {
 	}
 }
 
-// A node reports its promises as floors, although they hold for single keys only. It still
-// needs the floors of the ranges that it gets.
+// A node reports its promises as low-water marks, although they hold for single keys only. It still
+// needs the low-water marks of the ranges that it gets.
 func TestFloorsMoveToNodesWithGreaterPromises(t *testing.T) {
 	cluster := newCluster(t, 4)
 	c := cluster.start(t, "c1", nil)

@@ -22,7 +22,7 @@ type Options struct {
 	// Hints stores the versions that replicas have missed. Without it,
 	// replicas catch up only by reads and comparisons.
 	Hints coord.Hints
-	// Connect opens a storage node without waiting for its answer. The
+	// Connect opens a storage node without waiting for its response. The
 	// Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)
 
@@ -43,7 +43,7 @@ type Options struct {
 	// version.
 	AwaitRepair bool
 	// MaxClockOffset is how far ahead of the wall clock a version may be. A
-	// greater offset is treated as the sign of a broken clock. Default
+	// higher offset is treated as the sign of a broken clock. Default
 	// coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration
 
@@ -61,7 +61,7 @@ type Options struct {
 	// record. Default coord.DefaultIdempotencyTTL.
 	IdempotencyTTL time.Duration
 	// TombstoneGrace is how long all replicas must have held a tombstone
-	// before it is collected. The minimum is the greater of HintLifetime and
+	// before it is collected. The minimum is the higher of HintLifetime and
 	// IdempotencyTTL, plus WriteTimeout and MessageLifetime. The default adds
 	// 1/24 of that, at most an hour, so that daily backups can be incremental.
 	TombstoneGrace time.Duration

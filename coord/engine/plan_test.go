@@ -42,7 +42,7 @@ func TestPlanOfALoss(t *testing.T) {
 	}
 }
 
-// A plan refuses what the change would refuse.
+// A plan rejects what the change would reject.
 func TestPlanOfARefusedRemoval(t *testing.T) {
 	c := newCluster(t, 3).start(t, "c1", nil)
 	if _, err := c.Plan(t.Context(), coord.PlanRequest{Remove: "storage-2"}); !errors.Is(err, coord.ErrNodeInUse) {

@@ -16,7 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/race"
 )
 
-// waiter receives one answer and counts how often it was called.
+// waiter receives one response and counts how often it was called.
 type waiter struct {
 	told    chan struct{}
 	times   atomic.Int32
@@ -131,7 +131,7 @@ func TestDeadlineOfARequest(t *testing.T) {
 	}
 	release()
 
-	// At level one a single clock is read. After that answer, every node holds
+	// At level one a single clock is read. After that respond, every node holds
 	// back the write itself.
 	hold()
 	w = newWaiter()
@@ -189,7 +189,7 @@ func TestStartDoesNotWaitForATenant(t *testing.T) {
 	}
 }
 
-// Answers and deadlines that come at the same moment notify each waiter once.
+// Responses and deadlines that come at the same moment notify each waiter once.
 func TestEachWaiterIsToldOnce(t *testing.T) {
 	c := startOnMemory(t)
 	put(t, c, "k", "v", coord.Quorum)

@@ -21,7 +21,7 @@ func restoreAndRead(t *testing.T, c *engine.Coordinator, backup map[string]coord
 	}
 }
 
-// A version that is restored below a floor or a promise gets a new ballot. That of a later
+// A version that is restored below a low-water mark or a promise gets a new ballot. That of a later
 // backup must replace it all the same.
 func TestBackupsAreRestoredInTheOrderOfTheirChanges(t *testing.T) {
 	cluster := newCluster(t, 3)
@@ -68,7 +68,7 @@ func (d delayedWrites) Do(call *coord.Call) {
 	}()
 }
 
-// A plain write that an edit has outbid is newer than the edit, although it was issued first.
+// A plain write that an update has preempted is newer than the update, although it was issued first.
 func TestOutbidWriteIsNewerThanTheBackupOfTheEdit(t *testing.T) {
 	cluster := newCluster(t, 3)
 	issued, resume := make(chan struct{}), make(chan struct{})
@@ -106,7 +106,7 @@ func TestOutbidWriteIsNewerThanTheBackupOfTheEdit(t *testing.T) {
 	restoreAndRead(t, target, before, coord.ImportResult{Kept: 1, Newer: 1}, "written")
 }
 
-// Of two writes with one timestamp, the greater writer wins, whoever proposed them again.
+// Of two writes with one timestamp, the higher writer wins, whoever proposed them again.
 func TestRestoreBreaksTiesByTheFirstWriter(t *testing.T) {
 	c := newCluster(t, 3).start(t, "c1", nil)
 	winner, loser := versionAt(1, "winner"), versionAt(1, "loser")

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Each node answers for a different number of spans, as nodes with many tenants do.
+// Each node responds for a different number of spans, as nodes with many tenants do.
 func TestRepairWithSumsInParts(t *testing.T) {
 	cluster := newCluster(t, 5)
 	for i := range len(cluster.nodes) {

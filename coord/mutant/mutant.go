@@ -1,5 +1,5 @@
 // Package mutant names bugs that can be planted in the engine, to show that the
-// simulator finds them.
+// tests find them.
 //
 // The shipped engine has none of them: without the build tag mutant, Planted is
 // a constant, and the compiler removes every comparison with it.

@@ -18,7 +18,7 @@ import (
 const (
 	// exportBytes is the size of values at which a page of an export ends.
 	exportBytes = 1 << 20
-	// exportPage is the greatest number of keys in a page.
+	// exportPage is the maximum number of keys in a page.
 	exportPage = 1000
 	// A window is the number of keys that are read or written at the same
 	// time. The window of an export grows while values are small and shrinks
@@ -60,7 +60,7 @@ type export struct {
 	throttle *rate.Limiter
 	limit    int  // keys to list at a time
 	window   int  // keys to read at a time
-	partial  bool // a storage node did not answer (see list)
+	partial  bool // a storage node did not respond (see list)
 }
 
 // page reads the next page with the current ring.

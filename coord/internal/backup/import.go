@@ -12,7 +12,7 @@ import (
 )
 
 // Import writes versions from a backup to all replicas of their keys. It
-// returns once a quorum holds each version or a greater one. Newer versions
+// returns once a quorum holds each version or a higher one. Newer versions
 // are never replaced, so an import can be repeated. Versions keep their
 // clocks and change ids. Nobody may change their slices. If it fails,
 // some versions may have been imported.
@@ -40,7 +40,7 @@ func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.
 			return result, err
 		}
 		for _, t := range transfers {
-			// A restored version gets a greater ballot if a replica has promised one.
+			// A restored version gets a higher ballot if a replica has promised one.
 			switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 			case newer:
 				result.Kept++

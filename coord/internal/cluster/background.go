@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Repeat runs a chore at an interval until ctx ends, and reports its errors.
+// Repeat runs a task at an interval until ctx ends, and reports its errors.
 func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, chore func(context.Context) error) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()

@@ -10,8 +10,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Checksums yields the index of each stretch, and its checksums from every replica that answers.
-// With many tenants they do not fit into one answer, so they are fetched in parts.
+// Checksums yields the index of each range, and its checksums from every replica that responds.
+// With many tenants they do not fit into one response, so they are fetched in parts.
 // Replicas that fail are added to silent, unless it is nil.
 func (v *View) Checksums(ctx context.Context, stretches []ReplicaRange, keyspace string, silent map[*Peer]bool) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
 	return func(yield func(int, map[*Peer]coord.SpanChecksums) bool) {
@@ -33,7 +33,7 @@ func (v *View) Checksums(ctx context.Context, stretches []ReplicaRange, keyspace
 }
 
 // firstChecksums fetches checksums with one request to each replica. It returns those of the first
-// stretches, at least one, up to where the shortest answer ends: checksums from different
+// ranges, at least one, up to where the shortest response ends: checksums from different
 // times would differ. It leaves out failed replicas, and adds those that fail.
 func (v *View) firstChecksums(ctx context.Context, stretches []ReplicaRange, keyspace string, failed map[*Peer]bool) []map[*Peer]coord.SpanChecksums {
 	sums, held := make([]map[*Peer]coord.SpanChecksums, len(stretches)), map[*Peer][]int{}
@@ -82,8 +82,8 @@ func KeyspacesOf(answered map[*Peer]coord.SpanChecksums) (keyspaces []string) {
 	return slices.Compact(keyspaces)
 }
 
-// CompareChecksums reports whether the replicas that answered hold the same keys
-// and versions of a keyspace. Keys is the greatest number of keys that one of
+// CompareChecksums reports whether the replicas that responded hold the same keys
+// and versions of a keyspace. Keys is the maximum number of keys that one of
 // them holds.
 func CompareChecksums(answered map[*Peer]coord.SpanChecksums, replicas []*Peer, keyspace string) (keys int64, equal bool) {
 	equal = true

@@ -16,7 +16,7 @@ type coverage struct {
 }
 
 // Gap returns the replicas of some key that have a majority without any of the nodes that
-// answered, or nil if there is no such key. rf is the tenant's replication factor.
+// responded, or nil if there is no such key. rf is the tenant's replication factor.
 func (v *View) Gap(rf int, answers []ScanResponse) []*Peer {
 	answered := func(p *Peer) bool {
 		return slices.ContainsFunc(answers, func(a ScanResponse) bool { return a.Peer == p })

@@ -83,7 +83,7 @@ func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.Node
 	return who, nil
 }
 
-// Holds reports whether a registered node answers with its registered data
+// Holds reports whether a registered node responds with its registered data
 // directory.
 func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
 	p := c.view.Load().Peers[n.ID]

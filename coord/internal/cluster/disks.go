@@ -18,11 +18,11 @@ import (
 // backup of a machine. It then lacks writes that it has acknowledged, and may
 // hold values that were deleted everywhere and whose tombstones were collected.
 //
-// Such a disk is recognised by its generation. The leader raises the generation
+// Such a disk is recognised by its generation. The lease holder raises the generation
 // of every node that has stored something in the last minute, and of the nodes
 // involved before tombstones are collected. It records the new generations in
 // the topology. Every call states the generation that is known of the node's
-// disk, and a node with a lower one refuses the call.
+// disk, and a node with a lower one rejects the call.
 //
 // The node is then treated like one with an empty disk: its disk is cleared and
 // rebuilt from the other replicas. If these are not enough, nothing is cleared,
@@ -30,14 +30,14 @@ import (
 
 // Disk is what a coordinator knows about the disk of a node.
 type Disk struct {
-	Known    atomic.Uint64                        // its greatest known generation
+	Known    atomic.Uint64                        // its highest known generation
 	Older    atomic.Pointer[coord.OlderDiskError] // set while it is an older copy
 	compared atomic.Uint64                        // incarnation of the node in which it was compared last; 0: must be compared
 	raisedIn atomic.Uint64                        // incarnation of the node in which it was raised last
 	raisedAt atomic.Int64                         // instant
 }
 
-// Generation returns the greatest known generation.
+// Generation returns the highest known generation.
 func (d *Disk) Generation() uint64 {
 	if mutant.Planted == mutant.OlderDiskVotes {
 		return 0
@@ -105,8 +105,8 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 			continue
 		}
 		bounded, cancel := context.WithTimeout(ctx, describeTimeout)
-		// Other coordinators may have recorded greater generations. If metadata
-		// does not answer, those that are known must do.
+		// Other coordinators may have recorded higher generations. If metadata
+		// does not respond, those that are known must do.
 		_ = c.Refresh(bounded)
 		c.compareDisks(bounded, c.view.Load().uncompared())
 		cancel()
@@ -187,7 +187,7 @@ func (c *Cluster) Advance(ctx context.Context, peers []*Peer) error {
 	return errors.Join(errs...)
 }
 
-// RecordGenerations decides on a topology that contains the greatest known
+// RecordGenerations decides on a topology that contains the highest known
 // generations.
 func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) {
 	next := *t

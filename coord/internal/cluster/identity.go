@@ -15,8 +15,8 @@ import (
 //
 //   - The lock on the node id may be lost (Identity.Lost). Writes continue, because
 //     another process that takes the id has another incarnation. The id is acquired
-//     again when the metadata store answers.
-//   - The wall clock has jumped back so far that replicas would refuse the timestamps
+//     again when the metadata store responds.
+//   - The wall clock has jumped back so far that replicas would reject the timestamps
 //     of the process clock, which never goes back. With a new incarnation, the process
 //     clock can start again from the wall clock.
 type identityKeeper struct {

@@ -32,7 +32,7 @@ func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.S
 // askMembers asks all members for a page of a tenant's keys. While a topology
 // change is in progress, these are the members before the change: every
 // acknowledged write is on a quorum of them too. It fails unless every majority of any
-// key's replicas includes a node that answers.
+// key's replicas includes a node that responds.
 func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
 	members := v.Members
 	if v.Migration != nil && topology.LostNode(v.Migration) != "" {
@@ -77,9 +77,9 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 	return answers, nil
 }
 
-// extendScans continues scans that were asked for too few keys, until the answers together
+// extendScans continues scans that were asked for too few keys, until the responses together
 // cover the first limit keys. If every node sent that many, most of what a large cluster
-// sends would belong to later pages. If a node fails, its answer stays as it is, and the
+// sends would belong to later pages. If a node fails, its response stays as it is, and the
 // page is shorter.
 func extendScans(answers []ScanResponse, asked, limit int, scan func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
 	for asked < limit {
@@ -107,7 +107,7 @@ func extendScans(answers []ScanResponse, asked, limit int, scan func(p *Peer, af
 	}
 }
 
-// nthPosition returns the position of the nth key in all answers, starting at 1, or nil if
+// nthPosition returns the position of the nth key in all responses, starting at 1, or nil if
 // they contain fewer keys.
 func nthPosition(answers []ScanResponse, n int) *coord.Position {
 	var all []coord.Position

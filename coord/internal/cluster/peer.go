@@ -18,9 +18,9 @@ type Peer struct {
 	far     atomic.Bool // in another zone than the coordinator
 
 	Outstanding atomic.Int64
-	respondedAt atomic.Int64 // instant of its last answer, or of the first call after it was idle
+	respondedAt atomic.Int64 // instant of its last response, or of the first call after it was idle
 	samples     atomic.Int64 // of response times after the first
-	Mean        atomic.Int64 // of recent answers, in nanoseconds
+	Mean        atomic.Int64 // of recent responses, in nanoseconds
 	P95         atomic.Int64 // the same, estimated
 	Behind      atomic.Bool  // it is owed hints or ranges, so it may be behind
 
@@ -57,7 +57,7 @@ const (
 	slowFactor = 3
 	slowMargin = time.Millisecond
 
-	// settledAfter is how many answers the mean is made of, approximately.
+	// settledAfter is how many responses the mean is made of, approximately.
 	settledAfter = 16
 
 	hedgeMin = 2 * time.Millisecond
@@ -90,12 +90,12 @@ func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, e
 		p.Mean.Store(sample)
 		p.P95.Store(2 * sample)
 	} else {
-		// The first answer of a new connection is slow, so the next ones count more.
+		// The first response of a new connection is slow, so the next ones count more.
 		n := min(p.samples.Add(1)+1, settledAfter)
 		p.Mean.Store(mean + (sample-mean)/n)
 	}
 	// This stochastic estimate rises by 19 parts when exceeded and falls by 1
-	// part otherwise. It settles where one answer in twenty exceeds it.
+	// part otherwise. It settles where one response in twenty exceeds it.
 	q := p.P95.Load()
 	part := q/256 + 1
 	if sample > q {
@@ -194,7 +194,7 @@ func (p *Peer) Standing(now protocol.Instant, level coord.Level, best means, dow
 }
 
 // HedgeAfter returns how long to wait for the preferred peers before one more
-// is asked: the greatest p95 of those that were asked, within bounds.
+// is asked: the highest p95 of those that were asked, within bounds.
 func HedgeAfter(peers []*Peer, asked int) time.Duration {
 	var q int64
 	for _, p := range peers[:min(asked, len(peers))] {

@@ -106,7 +106,7 @@ func TestP95Estimate(t *testing.T) {
 	}
 }
 
-// The first answer of a new connection is slow. A few more show how fast the node is.
+// The first response of a new connection is slow. A few more show how fast the node is.
 func TestFirstAnswerIsSoonForgotten(t *testing.T) {
 	fresh, usual := &Peer{Replica: idleReplica{}}, &Peer{Replica: idleReplica{}}
 	now := protocol.Instant(time.Hour)

@@ -16,7 +16,7 @@ type Placement struct {
 	currentCount int
 	PendingCount int // 0 if the key does not move
 	lost         *Peer
-	loose        bool // one answer from the current replicas is enough
+	loose        bool // one response from the current replicas is enough
 	union        [protocol.MaxTargets]*Peer
 	unions       int
 	indexes      [coord.MaxReplicationFactor]uint32

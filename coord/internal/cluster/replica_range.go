@@ -5,7 +5,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// ReplicaRange is a span with its replicas for the greatest replication factor in
+// ReplicaRange is a span with its replicas for the highest replication factor in
 // use.
 type ReplicaRange struct {
 	ring.Span

@@ -32,14 +32,14 @@ func (p *Peer) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage,
 	return p.Replica.Scan(ctx, req)
 }
 
-// ScanResponse is one node's answer to a scan that several nodes were asked for.
+// ScanResponse is one node's response to a scan that several nodes were asked for.
 type ScanResponse struct {
 	Peer *Peer
 	Page coord.ScanPage
 }
 
-// ScanAll asks nodes for the same page of a scan. It returns the answers, and the
-// errors of the nodes that did not answer.
+// ScanAll asks nodes for the same page of a scan. It returns the responses, and the
+// errors of the nodes that did not respond.
 func ScanAll(ctx context.Context, peers []*Peer, req coord.ScanRequest) (answers []ScanResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
@@ -54,15 +54,15 @@ func ScanAll(ctx context.Context, peers []*Peer, req coord.ScanRequest) (answers
 	return answers, failure
 }
 
-// FoundKey is a key in the answers to a scan.
+// FoundKey is a key in the responses to a scan.
 type FoundKey struct {
 	coord.Position
 	Newest  coord.Head
-	Holders []*Peer // the nodes that answered with the newest version
+	Holders []*Peer // the nodes that responded with the newest version
 	Changed bool    // a node has stored it since the moment that the scan named
 }
 
-// MergeScans merges the answers to one scan, in order, up to the least position
+// MergeScans merges the responses to one scan, in order, up to the least position
 // that all of them have covered. The scan continues after next, which is nil at
 // its end.
 func MergeScans(answers []ScanResponse) (found []FoundKey, next *coord.Position) {
@@ -102,7 +102,7 @@ func MergeScans(answers []ScanResponse) (found []FoundKey, next *coord.Position)
 }
 
 // Lacking reports whether any of the peers holds less than the newest version of
-// the key, or did not answer.
+// the key, or did not respond.
 func (k *FoundKey) Lacking(peers []*Peer) bool {
 	return slices.ContainsFunc(peers, func(p *Peer) bool { return !Contains(k.Holders, p) })
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // StoredSizes asks the storage nodes how much tenants store. It accepts at most
-// coord.MaxSizes tenants. The share of nodes that do not answer is estimated from the
-// others, of which at least half must answer.
+// coord.MaxSizes tenants. The share of nodes that do not respond is estimated from the
+// others, of which at least half must respond.
 func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
 	if err := c.Begin(); err != nil {
 		return coord.StoredSizes{}, err

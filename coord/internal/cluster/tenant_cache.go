@@ -15,7 +15,7 @@ import (
 
 // tenantCache caches a limited number of tenants for a limited time.
 // Concurrent requests for a tenant share one load. While the metadata store
-// does not answer, outdated tenants are still used, so an outage affects only
+// does not respond, outdated tenants are still used, so an outage affects only
 // unknown tenants.
 type tenantCache struct {
 	metadata coord.Metadata

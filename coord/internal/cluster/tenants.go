@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Tenant reads a tenant from the metadata store. If that does not answer, it
+// Tenant reads a tenant from the metadata store. If that does not respond, it
 // returns the last known state. It fails with ErrTenantNotFound.
 func (c *Cluster) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	t, err := c.metadata.Tenant(ctx, id)
@@ -22,7 +22,7 @@ func (c *Cluster) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	return t, err
 }
 
-// Tenants lists at most limit tenants whose ids are greater than after, sorted
+// Tenants lists at most limit tenants whose ids are higher than after, sorted
 // by id.
 func (c *Cluster) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
 	return c.metadata.Tenants(ctx, after, limit)

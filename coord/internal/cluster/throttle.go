@@ -10,7 +10,7 @@ import (
 )
 
 // NewThrottle limits background work to a number of bytes per second. It
-// allows a burst of one second's worth, up to the greatest size of a value.
+// allows a burst of one second's worth, up to the maximum size of a value.
 func NewThrottle(bytesPerSecond int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(bytesPerSecond), int(min(bytesPerSecond, coord.MaxValueBytes)))
 }

@@ -48,10 +48,10 @@ func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
 }
 
 // learnInterval is the pause between attempts to identify nodes that have
-// never answered.
+// never responded.
 const learnInterval = 500 * time.Millisecond
 
-// learnUUIDs asks nodes without a UUID for it and stores the answers. It
+// learnUUIDs asks nodes without a UUID for it and stores the responses. It
 // reports whether any are still unknown.
 func (c *Cluster) learnUUIDs(ctx context.Context) (unknown bool) {
 	for _, n := range c.view.Load().Topology.Nodes {
@@ -139,7 +139,7 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 }
 
 // LearnRing reads the topology from the metadata store. If that does not
-// answer, it asks the storage nodes, which keep the newest topology that they
+// response, it asks the storage nodes, which keep the newest topology that they
 // received.
 func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	bounded, cancel := context.WithTimeout(ctx, describeTimeout)
@@ -169,8 +169,8 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	return failure
 }
 
-// PublishTopology sends the topology to all nodes, so that they refuse older epochs
-// and can pass it on. Nodes that do not answer learn the epoch with the first
+// PublishTopology sends the topology to all nodes, so that they reject older epochs
+// and can pass it on. Nodes that do not respond learn the epoch with the first
 // call that reaches them.
 func (c *Cluster) PublishTopology(ctx context.Context, v *View) {
 	encoded, err := v.Topology.Encode()

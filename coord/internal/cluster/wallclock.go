@@ -11,10 +11,10 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Timestamps and expiry depend on wall clocks. A storage node refuses a version
+// Timestamps and expiry depend on wall clocks. A storage node rejects a version
 // that is far ahead of its clock, and a version that is far behind may lose to
 // an older one. So a coordinator compares its clock with those of the storage
-// nodes, which come with every answer. If a majority of them disagrees with it,
+// nodes, which come with every response. If a majority of them disagrees with it,
 // it uses their time instead.
 
 const (

@@ -16,8 +16,9 @@ import (
 
 const purgeInterval = time.Second
 
-// purgeAll removes the keys of deleted tenants from all nodes. No request reaches
-// these keys, because a new tenant with the same id has another keyspace. It runs periodically until ctx ends.
+// purgeAll removes the keys of deleted tenants from all nodes. No request reaches these
+// keys, because a new tenant with the same id has another keyspace. It runs periodically
+// until ctx ends.
 func (k *Collector) purgeAll(ctx context.Context) {
 	k.cluster.Repeat(ctx, purgeInterval, "remove the keys of deleted tenants", k.purgeOnce)
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// refresh reads what nodes are owed. This includes the hints that were just
-// stored, so the ledger always counts them.
+// refresh reads the hint backlogs. This includes the hints that were just
+// stored, so the backlog always counts them.
 func (h *Handoff) refresh(ctx context.Context) error {
 	debts, err := h.store.Backlogs(ctx)
 	if err != nil {
-		return fmt.Errorf("read the hints and ranges owed to storage nodes: %w", err)
+		return fmt.Errorf("read the hint backlogs: %w", err)
 	}
 	h.mu.Lock()
 	h.storing, h.stored = nil, debts
@@ -25,7 +25,7 @@ func (h *Handoff) refresh(ctx context.Context) error {
 	return nil
 }
 
-// Backlogs returns what every node is owed, including hints and ranges that are
+// Backlogs returns the hint backlogs, including hints and ranges that are
 // still in memory. A hint that is both stored and in memory may be counted
 // twice for a moment, but is never missed.
 func (h *Handoff) Backlogs() map[string]coord.HintBacklog {

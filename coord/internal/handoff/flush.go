@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// flush stores the pending hints and owed ranges in groups. Hints that arrive
+// flush stores the pending hints and dirty ranges in groups. Hints that arrive
 // in the meantime wait for the next flush. Otherwise a flush would never end
 // while a busy node is down, and replays to other nodes would wait.
 func (h *Handoff) flush(ctx context.Context) error {

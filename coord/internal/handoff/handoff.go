@@ -10,13 +10,13 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// Handoff collects hints, stores them in groups, and replays them to nodes
-// that answer again, at a rate that those nodes can handle.
+// Handoff is safe for concurrent use. It stores hints in groups, and replays them to nodes
+// that respond again, at a rate that those nodes can handle.
 //
 // Hints wait in memory so that many can be stored together (see restAfter). A
 // newer version replaces an older one of the same key. When memory gets short,
 // hints are stored sooner. Beyond the limits they are dropped, and their
-// ranges are marked as owed, so that a comparison of replicas repairs them
+// ranges are marked as dirty, so that a comparison of replicas repairs them
 // later. Writes never wait for any of this.
 type Handoff struct {
 	options Options
@@ -36,7 +36,7 @@ type Handoff struct {
 	replaying sync.Map // node id -> struct{}
 	replays   sync.WaitGroup
 	replayed  atomic.Uint64
-	lost      atomic.Uint64 // hints dropped in favour of owed ranges
+	lost      atomic.Uint64 // hints dropped in favour of dirty ranges
 }
 
 type hintKey struct{ node, tenant, key string }

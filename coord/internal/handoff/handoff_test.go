@@ -270,7 +270,7 @@ func TestFlushIsTakenUpAgain(t *testing.T) {
 	}
 }
 
-// A flush ends even if new hints keep coming, and the ledger always includes
+// A flush ends even if new hints keep coming, and the backlog always includes
 // every hint.
 func TestFlushEndsWhileHintsKeepComing(t *testing.T) {
 	h, store := newTestHandoff(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// poll refreshes what nodes are owed, and starts replays to those that answer.
+// poll refreshes the hint backlogs, and starts replays to those that respond.
 func (h *Handoff) poll(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
 	defer cancel()
@@ -40,11 +40,11 @@ func (h *Handoff) poll(ctx context.Context) {
 }
 
 // expire removes hints that are too old, for at most expireFor, so that
-// replays do not wait. It asks the store only if the ledger contains such
+// replays do not wait. It asks the store only if the backlog contains such
 // hints, because it runs every second.
 func (h *Handoff) expire(ctx context.Context) error {
 	before := h.cluster.Wall().Add(-h.options.HintLifetime)
-	// Only this goroutine changes the ledger.
+	// Only this goroutine changes the backlog.
 	if !slices.ContainsFunc(h.stored, func(d coord.HintBacklog) bool { return d.Hints > 0 && d.Oldest.Before(before) }) {
 		return nil
 	}
@@ -61,7 +61,7 @@ func (h *Handoff) expire(ctx context.Context) error {
 }
 
 // replay sends a node's hints until none are left or one fails. The number of
-// concurrent calls grows while answers come quickly and halves when they slow
+// concurrent calls grows while responses come quickly and halves when they slow
 // down, so that a recovered node is not overloaded.
 func (h *Handoff) replay(ctx context.Context, node string) error {
 	window := 1
@@ -151,7 +151,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			owners[i] = append(owners[i], call)
 			// This process may have been paused since it read the hint. By
 			// now, the tombstone that replaced its version may have been
-			// collected. If the pause comes after this check, the node refuses
+			// collected. If the pause comes after this check, the node rejects
 			// the call as too old.
 			if h.cluster.Wall().Sub(hint.Since) >= h.options.HintLifetime {
 				call.Err = errHintExpired

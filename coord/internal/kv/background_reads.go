@@ -15,7 +15,7 @@ type readResult struct {
 	err   error
 }
 
-// ReadKeys runs one errand for each key at the same time and waits for all.
+// ReadKeys runs one background read for each key at the same time and waits for all.
 // It returns the size of the values found. It is not an error if a key no
 // longer exists.
 func (x *Executor) ReadKeys(kind protocol.ReadMode, v *cluster.View, keys []Key) (bytes int64, err error) {
@@ -61,11 +61,11 @@ type Key struct {
 	Name   string
 }
 
-// resultWaiter receives the results of errands. Its capacity must be the
-// number of errands.
+// resultWaiter receives the results of background reads. Its capacity must be the
+// number of background reads.
 type resultWaiter chan readResult
 
-// Written implements coord.Waiter. Errands are reads, so it is never called.
+// Written implements coord.Waiter. Background reads are reads, so it is never called.
 func (w resultWaiter) Written(coord.WriteResult, error) {}
 
 // Found implements coord.Waiter.

@@ -55,7 +55,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	return copies, nil
 }
 
-// relate compares the copies with the greatest of them.
+// relate compares the copies with the highest of them.
 func relate(copies []coord.Copy) {
 	var greatest *coord.Head
 	for i := range copies {
@@ -73,7 +73,7 @@ func relate(copies []coord.Copy) {
 		}
 		out.Greatest = out.Version.Compare(greatest) == 0
 		if out.Relation = out.Version.Clock.Compare(greatest.Clock); out.Relation == coord.After {
-			// Pruning may have removed an entry from the greater version's
+			// Pruning may have removed an entry from the higher version's
 			// clock.
 			out.Relation = coord.Concurrent
 		}

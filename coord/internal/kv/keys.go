@@ -12,7 +12,7 @@ import (
 
 // Keys lists a page of a tenant's keys in the order of their tokens. Deleted
 // keys are omitted. It asks every node, and works as long as a majority of
-// each key's replicas includes a node that answers. A key that is written or
+// each key's replicas includes a node that responds. A key that is written or
 // deleted at the same time may or may not be listed.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
 	if err := x.cluster.Begin(); err != nil {
@@ -62,8 +62,8 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 }
 
 // behindTenant, appended to a tenant's id or keyspace, gives a string that is
-// greater than it and less than all others: no id contains this character, and
-// keyspaces contain a greater one.
+// higher than it and less than all others: no id contains this character, and
+// keyspaces contain a higher one.
 const behindTenant = "\x00"
 
 // insideKeyspace converts a position among a tenant's keys to the form that

@@ -10,7 +10,7 @@ import (
 
 // If a replica knows a newer ring, its operation stops asking. It waits until
 // this coordinator knows that ring too, and then continues with it, because a
-// phase counts the answers of one ring only.
+// phase counts the responses of one ring only.
 
 // outdate records that a replica knows a newer epoch. mu is held. It adds a
 // reference to the operation, which resume or abort removes.

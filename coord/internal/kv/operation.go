@@ -10,9 +10,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// operation runs one write, read or edit over real replicas and stores. It passes
+// operation runs one write, read or update over real replicas and stores. It passes
 // each event to the state machine, one at a time under its lock, and then
-// carries out the machine's effects without the lock. It starts no goroutine
+// runs the machine's effects without the lock. It starts no goroutine
 // for calls on replicas: the goroutine that finishes a call continues the
 // operation.
 //
@@ -24,10 +24,10 @@ type operation struct {
 
 	mu      sync.Mutex
 	kind    operationKind
-	machine protocol.Machine // write, read or edit
+	machine protocol.Machine // write, read or update
 	write   protocol.Write
 	read    protocol.Read
-	update  *protocol.Update // nil before the first edit
+	update  *protocol.Update // nil before the first update
 	fx      protocol.Effects // of the current event; protected by mu
 	refs    int              // references: the caller, and calls and store steps in flight
 	wakeAt  protocol.Instant // the time of its alarm, or later
@@ -41,9 +41,9 @@ type operation struct {
 	expires  time.Time        // deadline as wall clock time, for calls
 	limit    protocol.Instant // the caller's own deadline; never if it is not before deadline
 	trace    *coord.Trace     // nil: not traced
-	waiter   coord.Waiter     // receives the answer; nil if the caller waits in run
+	waiter   coord.Waiter     // receives the response; nil if the caller waits in run
 
-	peers      []*cluster.Peer // in the order of the subject's targets
+	peers      []*cluster.Peer // in the order of the replica plan's targets
 	peersBuf   [protocol.MaxTargets]*cluster.Peer
 	targetsBuf [protocol.MaxTargets]protocol.Target
 	clocks     [protocol.MaxTargets]cluster.NodeClock // by the peers, before the operation's version was decided on
@@ -65,7 +65,7 @@ const (
 	opUpdate
 )
 
-// outCall is a call, with the data needed to process its answer.
+// outCall is a call, with the data needed to process its response.
 type outCall struct {
 	coord.Call
 	o       *operation
@@ -139,7 +139,7 @@ func (o *operation) start() {
 	o.dispatch()
 }
 
-// run starts the operation, which must be locked. It waits for the answer, the
+// run starts the operation, which must be locked. It waits for the response, the
 // caller's deadline, or the end of ctx.
 func (o *operation) run(ctx context.Context) {
 	o.start()
@@ -189,7 +189,7 @@ func (o *operation) wake() {
 	o.wakeAt = protocol.Never
 	if sub := o.machine.Plan(); sub.Waiting() {
 		// The nodes' clocks are read before the time. If the process is paused
-		// in between, the nodes refuse what is sent afterwards as too old.
+		// in between, the nodes reject what is sent afterwards as too old.
 		cluster.Revisit(o.peers, sub.Targets, o.clocks[:])
 	}
 	now := o.x.cluster.Now()
@@ -201,7 +201,7 @@ func (o *operation) wake() {
 	o.dispatch()
 }
 
-// dispatch carries out the effects of the last event. mu is held before, and
+// dispatch runs the effects of the last event. mu is held before, and
 // released after. Calls may finish before Do returns, and then continue the
 // operation.
 func (o *operation) dispatch() {
@@ -299,7 +299,7 @@ func (o *operation) prepare(s protocol.Send, hold time.Duration, now protocol.In
 
 func (o *operation) setAlarm() {
 	at := o.machine.WakeAt()
-	if at != protocol.Never { // it has no answer yet
+	if at != protocol.Never { // it has no response yet
 		at = min(at, o.limit)
 	}
 	if at >= o.wakeAt {
@@ -331,7 +331,7 @@ func (o *operation) recycle() {
 		o.timer.Stop()
 	}
 	select {
-	case <-o.responded: // the caller left before the answer came
+	case <-o.responded: // the caller left before the response came
 	default:
 	}
 	// A pooled operation must not keep values, keys and errors alive.

@@ -37,7 +37,7 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 	return result, err
 }
 
-// leaveUpdate passes the results of an edit to its turns, and starts the next edit of the
+// leaveUpdate passes the results of an update to its turns, and starts the next update of the
 // key. mu is held before, and released after.
 func (o *operation) leaveUpdate() {
 	x := o.x
@@ -54,7 +54,7 @@ func (o *operation) leaveUpdate() {
 	x.nextBatch(turns[0])
 }
 
-// callBack passes the answer to the waiter. The waiter's reference keeps the
+// callBack passes the response to the waiter. The waiter's reference keeps the
 // operation alive until then.
 func (o *operation) callBack() {
 	o.mu.Lock()

@@ -9,12 +9,12 @@ import (
 )
 
 // Queue makes conditional operations on the same key wait for each other, so that this
-// coordinator has one proposal in flight for each key. The next edit carries out all that
+// coordinator has one proposal in flight for each key. The next update runs all that
 // have waited.
 type Queue struct {
 	shards [queueShards]struct {
 		mu sync.Mutex
-		// keys has an entry for each key with an edit in progress.
+		// keys has an entry for each key with an update in progress.
 		keys map[queueKey][]*protocol.UpdateRequest
 	}
 }
@@ -29,7 +29,7 @@ func (k *queueKey) shard() int {
 	return int(sum % queueShards)
 }
 
-// Join adds a turn. It reports whether the caller must start an edit with it.
+// Join adds a turn. It reports whether the caller must start an update with it.
 func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 	k := queueKey{t.Request.Tenant, t.Request.Key}
 	s := &q.shards[k.shard()]
@@ -50,7 +50,7 @@ func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 	return false, nil
 }
 
-// Next returns the turns for the next edit of a key, after one has ended. If there are
+// Next returns the turns for the next update of a key, after one has ended. If there are
 // none, the key is free again.
 func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
 	k := queueKey{tenant, key}
@@ -71,7 +71,7 @@ func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
 }
 
 const (
-	// maxBatch is how many conditional operations an edit carries out at once.
+	// maxBatch is how many conditional operations an update runs at once.
 	maxBatch = 64
 	// maxWaiting limits those that wait for one key.
 	maxWaiting  = 1024

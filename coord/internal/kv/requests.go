@@ -26,7 +26,7 @@ func (x *Executor) Write(ctx context.Context, req coord.WriteRequest) (coord.Wri
 }
 
 // StartWrite starts a write and returns at once. The waiter receives the
-// answer, at the latest when the request's deadline has passed.
+// response, at the latest when the request's deadline has passed.
 func (x *Executor) StartWrite(req coord.WriteRequest, w coord.Waiter) {
 	if err := x.cluster.Begin(); err != nil {
 		w.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
@@ -68,7 +68,7 @@ func (x *Executor) Read(ctx context.Context, req coord.ReadRequest) (coord.ReadR
 	return o.leaveRead(ctx)
 }
 
-// StartRead starts a read and returns at once. The waiter receives the answer,
+// StartRead starts a read and returns at once. The waiter receives the response,
 // at the latest when the request's deadline has passed.
 func (x *Executor) StartRead(req coord.ReadRequest, w coord.Waiter) {
 	if err := x.cluster.Begin(); err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // Update changes a key depending on its value. It returns once the consistency level has
-// accepted the change, or a quorum holds the value that made the EditFunc change nothing.
+// accepted the change, or a quorum holds the value that made the UpdateFunc change nothing.
 // Every error is a *coord.WriteError with the outcome.
 func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
 	type outcome struct {
@@ -29,9 +29,9 @@ func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (coord.U
 	}
 }
 
-// StartUpdate starts a conditional operation and returns at once. Tell receives the answer, at
+// StartUpdate starts a conditional operation and returns at once. Tell receives the response, at
 // the latest when the request's deadline has passed. It must not block, and may be called
-// before StartEdit has returned.
+// before StartUpdate has returned.
 func (x *Executor) StartUpdate(req coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
 	x.enqueue(req, tell)
 }
@@ -67,7 +67,7 @@ func (x *Executor) enqueue(req coord.UpdateRequest, tell func(coord.UpdateResult
 	return t
 }
 
-// nextBatch starts the next edit of a turn's key, if others wait for it.
+// nextBatch starts the next update of a turn's key, if others wait for it.
 func (x *Executor) nextBatch(last *protocol.UpdateRequest) {
 	if turns := x.queue.Next(last.Request.Tenant, last.Request.Key); len(turns) > 0 {
 		x.startBatch(turns)

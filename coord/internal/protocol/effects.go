@@ -13,8 +13,8 @@ const (
 	PhaseClocks  Phase = iota + 1 // a write asks what replicas hold
 	PhaseSend                     // a write sends its version
 	phaseRead                     // a read asks for versions
-	phaseFetch                    // a read asks for the value of the greatest version
-	PhaseRepair                   // a read writes the greatest version back
+	phaseFetch                    // a read asks for the value of the highest version
+	PhaseRepair                   // a read writes the highest version back
 	PhasePrepare                  // a round asks for the promise of its ballot
 	phaseFound                    // a round asks for the value that it found
 	PhasePropose                  // a round proposes a version

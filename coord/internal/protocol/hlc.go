@@ -15,7 +15,7 @@ import (
 // HLC issues the versions of one coordinator. Their timestamps come from a
 // hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014),
 // which needs no separate logical part because nanoseconds leave enough room.
-// The issuer also remembers the greatest counter of each recently written key.
+// The HLC also remembers the highest counter of each recently written key.
 //
 // A timestamp is the wall clock, or one more than every timestamp seen or
 // issued, whichever is later. There is one exception, which keeps a broken
@@ -26,7 +26,7 @@ type HLC struct {
 	writer    coord.Writer
 	wall      func() time.Time
 	maxOffset time.Duration
-	last      atomic.Int64 // greatest timestamp issued by the process clock
+	last      atomic.Int64 // highest timestamp issued by the process clock
 	// Stuck receives a token when this incarnation has issued a timestamp that is
 	// further ahead of the wall clock than replicas accept. Capacity 1.
 	Stuck  chan struct{}
@@ -41,7 +41,7 @@ func NewHLC(writer coord.Writer, wall func() time.Time, maxOffset time.Duration)
 // A shard remembers at least the last issuerShardKeys written keys, by token.
 // If two keys have the same token, it remembers the one written last. A
 // forgotten key may get the same counter twice. This is harmless, because
-// timestamp and writer identify a version. Forgotten keys leave their greatest
+// timestamp and writer identify a version. Forgotten keys leave their highest
 // timestamp behind (forgotten). It is needed for timestamps that are far
 // ahead, because those do not come from the process clock.
 const (
@@ -53,19 +53,19 @@ type hlcShard struct {
 	mu        sync.Mutex
 	recent    map[ring.Token]issued
 	older     map[ring.Token]issued
-	forgotten int64 // greatest timestamp issued for any forgotten key
+	forgotten int64 // highest timestamp issued for any forgotten key
 	_         [64]byte
 }
 
-// issued is what the issuer remembers about a key. It contains no pointers, so
+// issued is what the HLC remembers about a key. It contains no pointers, so
 // it does not keep the memory of requests alive.
 type issued struct {
 	name    uint64 // hash of tenant and key, to distinguish keys with the same token
-	counter int64  // greatest one issued for the key
-	last    int64  // greatest timestamp issued for the key
+	counter int64  // highest one issued for the key
+	last    int64  // highest timestamp issued for the key
 }
 
-// issue returns the head of a new version of a key. Seen is the greatest
+// issue returns the head of a new version of a key. Seen is the highest
 // timestamp of the versions that it replaces, and clock is the join of their
 // clocks. The intent is IntentWrite, so that replicas check this process's clock,
 // or IntentPropose if the timestamp is far ahead only because a replica's was.
@@ -94,7 +94,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 			intent = coord.IntentPropose
 		} else if timestamp-seen > int64(time.Second) {
 			// Replicas accept only a version just above theirs. What this
-			// process has issued beyond that was refused.
+			// process has issued beyond that was rejected.
 			s.signal()
 		}
 	} else {
@@ -111,7 +111,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	}, intent
 }
 
-// tick advances the process clock to the wall clock, or just above floor and
+// tick advances the process clock to the wall clock, or just above low-water mark and
 // everything it has issued.
 func (s *HLC) tick(wall, floor int64) int64 {
 	for {
@@ -129,7 +129,7 @@ func (s *HLC) tick(wall, floor int64) int64 {
 	}
 }
 
-// signal reports that replicas refuse what this incarnation issues.
+// signal reports that replicas reject what this incarnation issues.
 func (s *HLC) signal() {
 	select {
 	case s.Stuck <- struct{}{}:
@@ -158,7 +158,7 @@ func (s *HLC) Reincarnate(w coord.Writer) {
 }
 
 // name returns a hash of a key's full name. If two keys have the same hash and
-// the same token, their counters and timestamps are only greater than
+// the same token, their counters and timestamps are only higher than
 // necessary.
 func (s *HLC) name(tenant, key string) uint64 {
 	return maphash.String(s.seed, key) ^ bits.RotateLeft64(maphash.String(s.seed, tenant), 1)

@@ -15,7 +15,7 @@ type Machine interface {
 	// Restart continues with the replicas of a newer ring, which are already in the
 	// subject.
 	Restart(now Instant, fx *Effects)
-	// Reply processes the answer of target i to a call of a phase.
+	// Reply processes the response of target i to a call of a phase.
 	Reply(p Phase, i int, a Response, now Instant, fx *Effects)
 	// WakeAt returns when wake must be called next.
 	WakeAt() Instant
@@ -37,7 +37,7 @@ type Machine interface {
 type Recorder interface {
 	// RecordArguments returns the arguments of a step. They do not change during it.
 	RecordArguments() recordArguments
-	// Recorded processes the result of a step to reserve, mint or retract a record.
+	// Recorded processes the result of a step to reserve, assign or retract a record.
 	Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects)
 }
 
@@ -55,7 +55,7 @@ type Response struct {
 	Held         *coord.Version
 	Valued       bool          // see coord.Call.Valued
 	Age          time.Duration // see coord.Call.Age
-	LowWaterMark int64         // see coord.Call.Floor
+	LowWaterMark int64         // see coord.Call.LowWaterMark
 	Err          error
 	Sent         coord.Ballot // of the version in the call
 }
@@ -65,7 +65,7 @@ func ResponseTo(call *coord.Call) Response {
 	return Response{&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Err, call.Version.Ballot()}
 }
 
-// NewerEpoch returns the epoch of a replica that refused a call because its
+// NewerEpoch returns the epoch of a replica that rejected a call because its
 // epoch was lower. It returns 0 for every other error and for nil.
 func NewerEpoch(err error) uint64 {
 	if err == nil {

@@ -9,8 +9,8 @@ import (
 )
 
 // proposer changes a key depending on what it finds, or makes sure that what it finds
-// is committed. It is a part of three state machines: edits, writes that were outbid by
-// an edit, and reads that were. Like them it does no I/O.
+// is committed. It is a part of three state machines: updates, writes that were preempted by
+// an update, and reads that were. Like them it does no I/O.
 //
 //	preparing -> [fetching ->] proposing -> ended
 //	    ^------------ paused <------'
@@ -19,6 +19,12 @@ import (
 // A round picks a ballot, which a majority promises to defend against lower ones. The
 // replicas return what they hold. The round proposes one version under its ballot: a
 // changed one, or the one that it found. If others are faster, another round follows.
+// As in CASPaxos (Rystsov, 2018), there is no log: the register is the state.
+//
+// The invariant: a change is accepted only on top of the version that its function saw.
+// If P (ballot 5) and Q (ballot 6) both find a counter at 10, a majority has promised 6
+// and rejects P's proposal. P's next round finds Q's 11, and proposes 12. Before that, P
+// looks for its earlier proposal in the version's history, because Q may have adopted it.
 type proposer struct {
 	*ReplicaPlan
 	hlc     *HLC
@@ -26,31 +32,31 @@ type proposer struct {
 
 	stage     proposerStage
 	deadline  Instant
-	roundTrip time.Duration // how long a replica usually needs for an answer at most
-	resumeAt  Instant       // when a pause ends, or a round that got no answers
-	silence   time.Duration // how long the next round waits for answers
+	roundTrip time.Duration // how long a replica usually needs for a response at most
+	resumeAt  Instant       // when a pause ends, or a round that got no responses
+	silence   time.Duration // how long the next round waits for responses
 	hedged    bool
 
 	ballot coord.Head   // of the round, with the next counter of its writer
 	intent coord.Intent // of its prepares
-	above  int64        // the greatest timestamp that the next ballot must exceed
+	above  int64        // the highest timestamp that the next ballot must exceed
 	lead   time.Duration
 	lost   int // rounds that others have won
 
 	prepares  quorumCall
 	waiting   Set                    // replicas that have promised, and wait for the proposal
 	heads     [MaxTargets]coord.Head // what replicas have returned in this round
-	found     coord.Version          // the greatest of these
+	found     coord.Version          // the highest of these
 	valued    bool                   // the value of found is known
 	age       time.Duration          // how long a replica has held found
 	fetches   quorumCall
 	proposals quorumCall
 	version   coord.Version // proposed in this round
 	earlier   coord.Version // proposed in the last round that proposed something
-	rejected  Set           // replicas that refused it then
+	rejected  Set           // replicas that rejected it then
 	hinted    Set           // targets that a hint was created for
 
-	// seen is a version that a replica was seen to hold. It counts as one more answer to each
+	// seen is a version that a replica was seen to hold. It counts as one more response to each
 	// prepare, which Paxos allows. It may be the only copy of a write at level one.
 	seen coord.Version
 	// restores is set if the chosen version comes from a backup. It keeps its clock, and
@@ -97,18 +103,18 @@ type chooser interface {
 }
 
 const (
-	// firstLead is how far a ballot is ahead after the first refusal. Plain writes could
+	// firstLead is how far a ballot is ahead after the first rejection. Plain writes could
 	// otherwise be faster again and again.
 	firstLead = 2 * time.Millisecond
 	maxLead   = 100 * time.Millisecond
 	// maxBackoff limits pauses to 2^maxBackoff usual round trips.
 	maxBackoff = 5
-	// firstSilence is how many usual round trips a round waits for answers before
+	// firstSilence is how many usual round trips a round waits for responses before
 	// another one begins.
 	firstSilence = 8
 	// minRounds is how many usual round trips fit into the time of an operation at least.
 	minRounds = 8
-	// holdTrips is how many usual round trips a replica refuses other ballots as busy.
+	// holdTrips is how many usual round trips a replica rejects other ballots as busy.
 	holdTrips   = 3
 	maxAttempts = 16
 )
@@ -129,7 +135,7 @@ func (c *proposer) round(now Instant, fx *Effects) {
 		return
 	}
 	if len(c.attempts) >= maxAttempts {
-		c.doubt(fmt.Errorf("%w: %d attempts got no answer", coord.ErrNoQuorum, len(c.attempts)))
+		c.doubt(fmt.Errorf("%w: %d attempts got no response", coord.ErrNoQuorum, len(c.attempts)))
 		return
 	}
 	c.ballot, c.intent = c.hlc.issue(c.Token, c.Keyspace, c.Key, c.above+int64(c.lead), nil, false)
@@ -189,8 +195,8 @@ func (c *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
 	c.stage, c.resumeAt = proposerPaused, now
 }
 
-// backOff leaves the key to others for a while. The length of the pause grows, and differs
-// between operations, so that they do not meet again and again.
+// backOff waits with exponential backoff and jitter, so that competing proposers do not
+// livelock.
 func (c *proposer) backOff(now Instant, fx *Effects) {
 	c.release(fx)
 	c.stage = proposerPaused
@@ -320,7 +326,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 			return
 		}
 	}
-	// A lost attempt could still take effect, until a greater ballot is committed.
+	// A lost attempt could still take effect, until a higher ballot is committed.
 	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RefusesBare
 	if settled && c.committed() {
 		c.finish()
@@ -427,7 +433,7 @@ func (c *proposer) finish() {
 	}
 }
 
-// proceed carries out the decision that was held.
+// proceed runs the decision that was held.
 func (c *proposer) proceed(now Instant, fx *Effects) {
 	c.cleared = true
 	next := c.next
@@ -546,7 +552,7 @@ func (c *proposer) expire() {
 			return
 		}
 	}
-	c.fail(fmt.Errorf("%w: other operations on the key were always faster", coord.ErrContention))
+	c.fail(fmt.Errorf("%w: too many rounds were preempted", coord.ErrContention))
 }
 
 // fail ends the operation with an error. It is in doubt if a change was sent.

@@ -69,7 +69,7 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 	}
 }
 
-// A replica refuses a proposal after a majority has accepted it, and before the decision is
+// A replica rejects a proposal after a majority has accepted it, and before the decision is
 // recorded. It must get a hint.
 func TestLateRefusalLeavesAHint(t *testing.T) {
 	wall := func() time.Time { return time.Unix(1000, 0) }
@@ -96,7 +96,7 @@ func TestLateRefusalLeavesAHint(t *testing.T) {
 }
 
 // Operations that meet again and again pause for longer and longer, as far as the replicas'
-// answers take long.
+// responses take long.
 func TestPausesGrowWithTheRoundTrip(t *testing.T) {
 	key := replicasOf(1, "n1", "n2", "n3")
 	longest := func(trip time.Duration) (longest Instant) {
@@ -113,7 +113,7 @@ func TestPausesGrowWithTheRoundTrip(t *testing.T) {
 	}
 }
 
-// Replicas that have promised a ballot refuse all others for a while, even the next one of the
+// Replicas that have promised a ballot reject all others for a while, even the next one of the
 // same operation. A round that ends without a proposal must therefore release them.
 func TestRoundWithoutProposalReleasesReplicas(t *testing.T) {
 	older := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "a", Incarnation: 1}}}

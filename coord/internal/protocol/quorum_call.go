@@ -8,18 +8,18 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// quorumCall asks replicas in order of preference until enough have answered. It
+// quorumCall asks replicas in order of preference until enough have responded. It
 // first asks as many as are needed, then one more for each that fails, and one
-// more when an answer is late.
+// more when a response is late.
 type quorumCall struct {
 	tally   tally
 	asked   Set
 	absent  Set // failed without having been reached, so they may be asked again
 	errs    [MaxTargets]error
-	expired bool // the deadline has passed; replicas without an answer count as failed
+	expired bool // the deadline has passed; replicas without a response count as failed
 }
 
-// open starts an inquiry among the targets. Replicas that are known to be
+// open starts a quorum call among the targets. Replicas that are known to be
 // unavailable count as failed.
 func (q *quorumCall) open(targets []Target, need groups) {
 	*q = quorumCall{tally: tally{groups: need}}
@@ -39,7 +39,7 @@ func (q *quorumCall) fail(i int, err error) {
 	}
 }
 
-// recoverable reports whether the inquiry could succeed if absent replicas returned.
+// recoverable reports whether the quorum call could succeed if absent replicas returned.
 func (q *quorumCall) recoverable() bool {
 	t := q.tally
 	t.no &^= q.absent
@@ -62,7 +62,7 @@ func (q *quorumCall) readmit(targets []Target) Set {
 	return back
 }
 
-// preempted reports whether a replica has refused a ballot, and whether one only waits for the
+// preempted reports whether a replica has rejected a ballot, and whether one only waits for the
 // proposal of another operation. Enough replicas accept the next ballot if it is above a
 // timestamp. A single replica may want more, because its clock was wrong.
 func (q *quorumCall) preempted() (outbid, busy bool, above int64) {
@@ -122,7 +122,7 @@ func (q *quorumCall) ask(of Set) (int, bool) {
 
 var errNoResponse = errors.New("no response in time")
 
-// shortfall returns the error of an inquiry that did not succeed. It describes
+// shortfall returns the error of a quorum call that did not succeed. It describes
 // a group that falls short.
 func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
 	at := -1

@@ -14,8 +14,8 @@ import (
 //	   ^------------ outbid ------'
 //
 // It asks the preferred replica for the whole version, and as many others as
-// the level needs for its head. If they agree, that is the answer. If they do
-// not, the greatest version must be on a majority before the read returns it.
+// the level needs for its head. If they agree, that is the response. If they do
+// not, the highest version must be on a majority before the read returns it.
 // Otherwise a later read might miss the version that this read has returned.
 type Read struct {
 	ReplicaPlan
@@ -38,14 +38,14 @@ type Read struct {
 	asks   quorumCall
 	heads  [MaxTargets]coord.Head // what each replica holds at least
 	valued Set                    // asked for the value, and not failed yet
-	best   coord.Version          // the greatest version found; its value only if value is set
+	best   coord.Version          // the highest version found; its value only if value is set
 	value  bool                   // the value of best is known, or best is absent or a tombstone
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
 	conflict  conflict
 	pending   int          // calls in flight, except those of contest
-	rereads   int          // how often it began again because an edit had outbid the write-back
+	rereads   int          // how often it began again because an update had preempted the write-back
 	preempted coord.Ballot // of the version that it had found before that
 	proposer  *proposer    // if beginning again did not help
 
@@ -73,7 +73,7 @@ type ReadOptions struct {
 	Transfer    *Transfer // may be nil
 }
 
-// Prepare sets up a zero read whose subject is filled in. Values that have
+// Prepare sets up a zero read whose replica plan is filled in. Values that have
 // expired at wall are absent.
 func (r *Read) Prepare(env Environment, wall time.Time, options ReadOptions) {
 	r.hlc, r.hedges, r.deadline, r.wall = env.HLC, env.Hedges, env.Deadline, wall
@@ -106,7 +106,7 @@ func (r *Read) Start(now Instant, fx *Effects) {
 		if mutant.Planted == mutant.CopyFromOne {
 			r.asks.open(r.Targets, groups{{old.members, 1}})
 		}
-		// The old replicas have a vote, because they may have promised a greater ballot.
+		// The old replicas have a vote, because they may have promised a higher ballot.
 		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 	}
 	r.began, r.hedgeAt = now, now.Add(r.HedgeAfter)
@@ -118,8 +118,8 @@ func (r *Read) Start(now Instant, fx *Effects) {
 	r.ask(now, fx)
 }
 
-// Restart starts again with the replicas in the subject, which may be those of a
-// newer ring. No answer to an earlier call may follow.
+// Restart starts again with the replicas in the replica plan, which may be those of a
+// newer ring. No response to an earlier call may follow.
 func (r *Read) Restart(now Instant, fx *Effects) {
 	switch r.stage {
 	case readResponded:
@@ -220,14 +220,14 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 		r.meet(i, held)
 		r.settleOnce(now, fx)
 	case readFetching:
-		// The answer may still contain the value, even if a hedge or a fetch
+		// The response may still contain the value, even if a hedge or a fetch
 		// was faster.
 		if r.valued.Has(i) && held.Compare(&r.best.Head) >= 0 {
 			r.meet(i, held)
 			r.settle(now, fx)
 		}
 	case readWritingBack:
-		if r.restores() { // include replicas whose answer was not awaited
+		if r.restores() { // include replicas whose response was not awaited
 			r.repairStale(fx)
 		}
 	case readResponded:
@@ -252,7 +252,7 @@ func (r *Read) meet(i int, held *coord.Version) {
 	}
 }
 
-// holders returns the replicas that are known to hold best or a greater
+// holders returns the replicas that are known to hold best or a higher
 // version.
 func (r *Read) holders() Set {
 	var s Set
@@ -264,10 +264,10 @@ func (r *Read) holders() Set {
 	return s
 }
 
-// stale returns the replicas that answered with less than best.
+// stale returns the replicas that responded with less than best.
 func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
 
-// settleOnce settles a read as soon as its level is met. A read with an errand
+// settleOnce settles a read as soon as its level is met. A read with a background read
 // waits for all replicas first.
 func (r *Read) settleOnce(now Instant, fx *Effects) {
 	waits := r.mode != ModeRead && r.asks.outstanding() != 0 && !r.hurried
@@ -287,12 +287,12 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.supersedes(&r.best.Head) {
-		// Only its ballot is greater, for example because it was restored, too.
+		// Only its ballot is higher, for example because it was restored, too.
 		r.compete(0, now, fx)
 		return
 	}
 	if r.restores() && r.stale() == 0 {
-		// Enough replicas hold it or a greater version, whatever its value is.
+		// Enough replicas hold it or a higher version, whatever its value is.
 		r.respond(fx)
 		return
 	}
@@ -314,7 +314,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.stale() == 0 {
-		// All replicas that answered hold it, and they are a majority.
+		// All replicas that responded hold it, and they are a majority.
 		r.respond(fx)
 		return
 	}
@@ -341,7 +341,7 @@ func (r *Read) fetch(now Instant, fx *Effects) {
 
 func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
 	if err == nil && held.Compare(&r.best.Head) < 0 {
-		err = fmt.Errorf("%w: it answered with an older version than before", coord.ErrReplicaUnavailable)
+		err = fmt.Errorf("%w: it responded with an older version than before", coord.ErrReplicaUnavailable)
 	}
 	if err != nil {
 		r.fetches.fail(i, err)
@@ -395,7 +395,7 @@ func (r *Read) fail(err error, fx *Effects) {
 	fx.Respond = true
 }
 
-// askRest asks the other replicas after a read at level one has answered, to
+// askRest asks the other replicas after a read at level one has responded, to
 // compare them.
 func (r *Read) askRest(fx *Effects) {
 	for {

@@ -8,7 +8,7 @@ type Transfer struct {
 	Restored *coord.Version // nil for an export
 	Version  coord.Version
 	Sent     bool // to at least one replica
-	Complete bool // all replicas have answered
+	Complete bool // all replicas have responded
 }
 
 func (t *Transfer) done(best *coord.Version, sent, complete bool) {
@@ -28,15 +28,15 @@ type ReadMode uint8
 
 const (
 	ModeRead ReadMode = iota
-	// ModeCopy writes the greatest version to a quorum of the future
-	// replicas, and to all others of them that answer. From the current
-	// replicas it needs only enough answers that every quorum includes one of
+	// ModeCopy writes the highest version to a quorum of the future
+	// replicas, and to all others of them that respond. From the current
+	// replicas it needs only enough responses that every quorum includes one of
 	// them.
 	ModeCopy
-	// ModeRepair writes the greatest version to every replica that answers.
+	// ModeRepair writes the highest version to every replica that responds.
 	ModeRepair
-	// ModeRestore writes a version from a backup, or a greater one that
+	// ModeRestore writes a version from a backup, or a higher one that
 	// replicas hold, to a quorum of the replicas and to all others that
-	// answer.
+	// response.
 	ModeRestore
 )

@@ -8,7 +8,7 @@ import (
 )
 
 // writeBack sends best to the stale replicas, and also to the others if the
-// stale ones are not enough for a majority. The read answers when a majority
+// stale ones are not enough for a majority. The read responds when a majority
 // holds it.
 func (r *Read) writeBack(now Instant, fx *Effects) {
 	r.repairStale(fx)
@@ -85,7 +85,7 @@ func (r *Read) committed() bool {
 	return t.verdict() == won
 }
 
-// insist sends best again to the replicas that refused it because of a promise, once it is
+// insist sends best again to the replicas that rejected it because of a promise, once it is
 // known to be committed.
 func (r *Read) insist(fx *Effects) {
 	for i := range r.Targets {
@@ -97,14 +97,14 @@ func (r *Read) insist(fx *Effects) {
 }
 
 const (
-	// maxRereads is how often a read begins again before it competes with edits for a ballot.
+	// maxRereads is how often a read begins again before it competes with updates for a ballot.
 	maxRereads = 3
 	// rereadReserve is how many attempts like the last one must fit into the remaining
 	// time, so that enough is left to compete.
 	rereadReserve = 16
 )
 
-// mayReread reports whether an outbid read may begin again. An errand may not, because
+// mayReread reports whether a preempted read may begin again. A background read may not, because
 // it must settle the version that it has found. If a read finds the same version
 // twice, nobody else is about to settle it.
 func (r *Read) mayReread(now Instant) bool {
@@ -112,7 +112,7 @@ func (r *Read) mayReread(now Instant) bool {
 		r.rereads < maxRereads && rereadReserve*(now-r.began) < r.deadline-now
 }
 
-// contend continues a read whose write-back was refused because of a conditional change.
+// contend continues a read whose write-back was rejected because of a conditional change.
 // It reports false if that is not so. Usually the change is committed a moment later, so
 // the read begins again, which holds nobody up. As a last resort it becomes a conditional
 // operation that changes nothing.
@@ -169,8 +169,8 @@ func (r *Read) conclude(fx *Effects) {
 	}
 }
 
-// checkBackground repairs stale replicas after the answer, once all replicas
-// that were asked have answered or failed.
+// checkBackground repairs stale replicas after the response, once all replicas
+// that were asked have responded or failed.
 func (r *Read) checkBackground(fx *Effects) {
 	if r.stage != readResponded {
 		return

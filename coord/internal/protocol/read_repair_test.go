@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// drivenRead is a quorum read of three replicas whose answers the test chooses.
+// drivenRead is a quorum read of three replicas whose responses the test chooses.
 type drivenRead struct {
 	Read
 	now Instant
@@ -30,7 +30,7 @@ func (r *drivenRead) finds(i int, timestamp int64, value string) {
 	r.Reply(phaseRead, i, Response{Held: &held}, r.now, &r.fx)
 }
 
-// isOutbid lets the read find a version on one replica, which the others refuse.
+// isOutbid lets the read find a version on one replica, which the others reject.
 func (r *drivenRead) isOutbid(timestamp int64) {
 	r.finds(0, timestamp, "uncommitted")
 	r.finds(1, 1, "")
@@ -56,7 +56,7 @@ func TestOutbidReadNeedsNoBallot(t *testing.T) {
 	}
 }
 
-// A late answer would be taken for the answer to a new call, which may have asked for more.
+// A late response would be taken for the response to a new call, which may have asked for more.
 func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
 	r := startDrivenRead()
 	r.Wake(r.WakeAt(), &r.fx) // it asks the third replica, too

@@ -24,7 +24,7 @@ type ReplicaPlan struct {
 	Level    coord.Level
 	RF       int
 	Targets  []Target
-	// HedgeAfter is how long to wait for an answer before one more replica is asked.
+	// HedgeAfter is how long to wait for a response before one more replica is asked.
 	HedgeAfter time.Duration
 	// Sets contains the key's replicas and, while a topology change moves the
 	// key, its future replicas. Otherwise the second side is empty.
@@ -52,9 +52,9 @@ func (s *ReplicaPlan) awaitsReplicas(q *quorumCall, now Instant) bool {
 	return q.recoverable() && s.retry.lasts(now)
 }
 
-// Counts reports whether the answer to a call counts. The call was made with
+// Counts reports whether the response to a call counts. The call was made with
 // ring number made, and the operation now uses ring number now. A phase counts
-// answers of one ring only.
+// responses of one ring only.
 func (s *ReplicaPlan) Counts(made, now uint32) bool {
 	if mutant.Planted == mutant.MixedEpochs {
 		return true
@@ -65,8 +65,8 @@ func (s *ReplicaPlan) Counts(made, now uint32) bool {
 // joint reports whether the key's replicas are changing.
 func (s *ReplicaPlan) joint() bool { return s.Sets[1].members != 0 }
 
-// at returns what a phase needs at a level. At one, a single answer from the
-// current replicas is enough. At other levels, both sides must answer.
+// at returns what a phase needs at a level. At one, a single response from the
+// current replicas is enough. At other levels, both sides must respond.
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	for i := range s.Sets {
 		side := &s.Sets[i]

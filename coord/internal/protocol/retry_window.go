@@ -4,7 +4,7 @@ import "time"
 
 // An operation waits for a moment if it fails only because replicas cannot be
 // reached. A restart of a node therefore costs time, and causes no errors. As
-// long as other replicas can answer, nothing waits.
+// long as other replicas can respond, nothing waits.
 
 const (
 	// RetryLimit is how long one operation waits in total.
@@ -20,7 +20,7 @@ const (
 
 // retryWindow is how an operation waits for replicas.
 type retryWindow struct {
-	due    Instant // when the caller wants the answer; 0: do not wait
+	due    Instant // when the caller wants the response; 0: do not wait
 	ends   Instant // when the operation fails instead; 0: it has not waited yet
 	pollAt Instant // when it looks for the replicas again; 0: it does not wait
 	pause  time.Duration

@@ -10,12 +10,12 @@ import (
 type verdict uint8
 
 const (
-	pending verdict = iota // more answers may decide it
+	pending verdict = iota // more responses may decide it
 	won
 	lost // too few replicas can still agree
 )
 
-// MaxTargets is the greatest number of replicas of one operation. A set of
+// MaxTargets is the maximum number of replicas of one operation. A set of
 // them is a bit mask.
 const MaxTargets = 2 * coord.MaxReplicationFactor
 
@@ -46,7 +46,7 @@ type groups [2]group
 // voters returns all replicas that may be asked.
 func (g *groups) voters() Set { return g[0].voters | g[1].voters }
 
-// tally counts the answers of one phase. Each replica counts once in each
+// tally counts the responses of one phase. Each replica counts once in each
 // group. Its first yes is final: a later no changes nothing.
 type tally struct {
 	groups

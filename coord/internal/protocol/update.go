@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Update is the state machine of conditional operations on one key. It carries out several
+// Update is the state machine of conditional operations on one key. It runs several
 // at once: their functions run one after another on the value that was found, and the
 // result is written once.
 type Update struct {
@@ -23,7 +23,7 @@ type Update struct {
 // Plan implements machine.
 func (e *Update) Plan() *ReplicaPlan { return &e.ReplicaPlan }
 
-// Prepare sets up a zero update whose subject is filled in. A request with an
+// Prepare sets up a zero update whose replica plan is filled in. A request with an
 // idempotency key must be the only one; attempt is used only then.
 func (e *Update) Prepare(env Environment, turns []*UpdateRequest, attempt coord.AttemptID) {
 	e.requests = turns

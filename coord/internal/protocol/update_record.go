@@ -7,10 +7,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// idempotentUpdate is what an edit with an idempotency key remembers. Such an edit has one turn. Its
-// idempotency record contains each decision before it is carried out: the version to be
-// proposed, or the refusal. A later attempt looks for that version instead of making its own.
-// Only if it can never take effect, the record is retracted and the edit begins again.
+// idempotentUpdate is what an update with an idempotency key remembers. Such an update
+// has one turn. Its idempotency record contains each decision before it is applied: the
+// version to be proposed, or the rejection. A later attempt looks for that version
+// instead of making its own. Only if it can never take effect, the record is retracted
+// and the update begins again.
 type idempotentUpdate struct {
 	fingerprint coord.Fingerprint
 	attempt     coord.AttemptID
@@ -20,7 +21,7 @@ type idempotentUpdate struct {
 	busy        bool                    // a step on the record is in progress
 }
 
-// The first byte of an answer in an idempotency record.
+// The first byte of a response in an idempotency record.
 const (
 	responseUnchanged = iota // the key did not permit the change, or did not need it
 	responseChanged
@@ -108,11 +109,11 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 	}
 }
 
-// respondFrom makes the answer in a record that of the edit.
+// respondFrom makes the response in a record that of the update.
 func (e *Update) respondFrom(record *coord.IdempotencyRecord) {
 	r := coord.UpdateResult{Change: record.Version.Change(), Clock: record.Version.Clock, Duplicate: record.Attempt != e.idempotent.attempt}
 	if len(record.Response) == 0 {
-		e.proposer.fail(fmt.Errorf("%w: idempotency record without an answer", coord.ErrCorrupt))
+		e.proposer.fail(fmt.Errorf("%w: idempotency record without a response", coord.ErrCorrupt))
 		return
 	}
 	if record.Response[0] == responseUnchanged {
@@ -120,7 +121,7 @@ func (e *Update) respondFrom(record *coord.IdempotencyRecord) {
 	}
 	var err error
 	if r.Response, err = e.requests[0].Request.Decode(record.Response[1:]); err != nil {
-		e.proposer.fail(fmt.Errorf("answer in idempotency record: %w", err))
+		e.proposer.fail(fmt.Errorf("response in idempotency record: %w", err))
 		return
 	}
 	e.results = []coord.UpdateResult{r}

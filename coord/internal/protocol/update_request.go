@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// UpdateRequest is one client's conditional operation. It is answered once: with the result of the
-// edit that contains it, or earlier when its client leaves.
+// UpdateRequest is one client's conditional operation. It gets its response once: with
+// the result of the update that contains it, or earlier when its client leaves.
 type UpdateRequest struct {
 	Request  coord.UpdateRequest
 	state    atomic.Uint32
@@ -21,23 +21,23 @@ const (
 	requestEnded
 )
 
-// Alone reports whether the turn needs an edit of its own, because it has an idempotency key.
+// Alone reports whether the turn needs an update of its own, because it has an idempotency key.
 func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
 
-// take reports whether the function of the turn may run. A request that was answered must
+// take reports whether the function of the turn may run. A request that got its response must
 // not take effect later.
 func (t *UpdateRequest) take() bool {
 	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken || mutant.Planted == mutant.LateComers
 }
 
-// End answers the client, unless it has left.
+// End responds to the client, unless it has left.
 func (t *UpdateRequest) End(r coord.UpdateResult, err error) {
 	if t.state.Swap(requestEnded) != requestEnded {
 		t.Callback(r, err)
 	}
 }
 
-// Leave answers a client that does not wait any longer.
+// Leave responds to a client that does not wait any longer.
 func (t *UpdateRequest) Leave(cause error) {
 	switch t.state.Swap(requestEnded) {
 	case requestWaits:

@@ -10,12 +10,12 @@ import (
 )
 
 // Write is the state machine of a write or delete. Its methods take events and
-// return effects. It does no I/O, and takes no lock except that of the issuer.
+// return effects. It does no I/O, and takes no lock except that of the HLC.
 //
 //	gathering -> [waiting ->] [minting ->] sending -> [contending ->] answered
 //
 // The idempotency record is reserved while the replicas' clocks are gathered.
-// A version's identity never changes once the version was minted or sent.
+// A version's identity never changes once the version was assigned or sent.
 type Write struct {
 	ReplicaPlan
 	hlc         *HLC
@@ -34,10 +34,10 @@ type Write struct {
 
 	clocks       quorumCall
 	clocksOK     bool
-	seen         coord.Head // greatest version that a replica returned
-	lowWaterMark int64      // greatest timestamp that replicas have dropped around the key
+	seen         coord.Head // highest version that a replica returned
+	lowWaterMark int64      // highest timestamp that replicas have dropped around the key
 	joined       coord.Clock
-	conflict     conflict // greatest pair of concurrent versions seen, for events
+	conflict     conflict // highest pair of concurrent versions seen, for events
 
 	owns    bool // the idempotency record belongs to this attempt, or none is needed
 	retryAt Instant
@@ -52,11 +52,11 @@ type Write struct {
 	// sentBefore is set if the version was also sent to the replicas of an
 	// older ring, where its fate is unknown.
 	sentBefore bool
-	verdictAt  Instant // when a lost write stops waiting for the last refusals; 0: not lost
+	verdictAt  Instant // when a lost write stops waiting for the last rejections; 0: not lost
 	hinted     Set     // targets that a hint was created for
 	duplicate  bool
 
-	proposer *proposer // after an edit has outbid the write
+	proposer *proposer // after an update has preempted the write
 
 	result coord.WriteResult
 	err    error
@@ -90,14 +90,14 @@ func (c *conflict) note(x, y *coord.Head) {
 const (
 	// A waiting request looks at the idempotency record again after
 	// recordPollMin, and then after pauses that double up to recordPollMax.
-	// refusalGrace is how long a failed write waits for more refusals, because
-	// it is not applied if all replicas refuse.
+	// refusalGrace is how long a failed write waits for more rejections, because
+	// it is not applied if all replicas reject.
 	recordPollMin  = 5 * time.Millisecond
 	recordPollMax  = 100 * time.Millisecond
 	rejectionGrace = 50 * time.Millisecond
 )
 
-// Prepare sets up a zero write whose subject is filled in. Fingerprint and attempt
+// Prepare sets up a zero write whose replica plan is filled in. Fingerprint and attempt
 // are used only if the request has an idempotency key.
 func (w *Write) Prepare(env Environment, req *coord.WriteRequest, fingerprint coord.Fingerprint, attempt coord.AttemptID) {
 	w.hlc, w.hedges, w.deadline = env.HLC, env.Hedges, env.Deadline
@@ -143,7 +143,7 @@ func (w *Write) openSends() {
 }
 
 // Restart continues with the replicas of a newer ring, which are already in
-// the subject. A phase counts answers of one ring only, so the current phase
+// the replica plan. A phase counts responses of one ring only, so the current phase
 // begins again, with the same version if there is one.
 func (w *Write) Restart(now Instant, fx *Effects) {
 	if w.stage == writeResponded {
@@ -214,7 +214,7 @@ func (w *Write) askClocks(now Instant, fx *Effects) {
 }
 
 // unsent returns the outcome of a write that has sent nothing to replicas. It
-// is not applied, unless a mint was sent that may still take effect.
+// is not applied, unless an assignment was sent that may still take effect.
 func (w *Write) unsent() coord.Outcome {
 	if w.assignSent {
 		return coord.InDoubt
@@ -384,7 +384,7 @@ func (w *Write) decide(now Instant, fx *Effects) {
 		if !w.assignSent && !w.sentBefore && w.sends.tally.yes == 0 && w.allRejected() {
 			outstanding := w.sends.asked &^ w.sends.tally.no
 			if outstanding != 0 && w.verdictAt == 0 {
-				// The write has failed. If the other replicas refuse too, it
+				// The write has failed. If the other replicas reject too, it
 				// was not applied, so it is worth waiting a moment.
 				w.verdictAt = now.Add(rejectionGrace)
 			}
@@ -399,7 +399,7 @@ func (w *Write) decide(now Instant, fx *Effects) {
 	}
 }
 
-// allRejected reports whether every failure so far was a refusal, so that no
+// allRejected reports whether every failure so far was a rejection, so that no
 // replica can have applied the version.
 func (w *Write) allRejected() bool {
 	for i := range w.Targets {
@@ -443,7 +443,7 @@ func (w *Write) fail(outcome coord.Outcome, err error, fx *Effects) {
 	w.hint(fx)
 }
 
-// contend continues a write that replicas have refused because of a conditional change.
+// contend continues a write that replicas have rejected because of a conditional change.
 // It reports false if that is not so. The write becomes a conditional operation without a
 // condition.
 func (w *Write) contend(now Instant, fx *Effects) bool {
@@ -509,7 +509,7 @@ func (w *Write) Responded() bool { return w.stage == writeResponded }
 // Cancel implements machine.
 func (w *Write) Cancel(err error, fx *Effects) {
 	w.Abandon(err, fx)
-	if !w.Responded() { // the version was sent or minted
+	if !w.Responded() { // the version was sent or assigned
 		w.fail(coord.InDoubt, err, fx)
 	}
 }
@@ -594,7 +594,7 @@ func (w *Write) expire(fx *Effects) {
 
 // Abandon is called when the client has gone or its deadline has passed. It
 // cancels the write only if it has had no effect yet. A version that was
-// minted or sent continues without the client. It returns the outcome to
+// assigned or sent continues without the client. It returns the outcome to
 // report.
 func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 	switch w.stage {

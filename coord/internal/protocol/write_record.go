@@ -44,7 +44,7 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 		return
 	}
 	if err != nil {
-		w.fail(coord.InDoubt, fmt.Errorf("mint idempotency key: %w", err), fx)
+		w.fail(coord.InDoubt, fmt.Errorf("assign a version to the idempotency key: %w", err), fx)
 		return
 	}
 	switch {
@@ -53,8 +53,8 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	case record.State == 0 && mutant.Planted == mutant.LostMintSent:
 		w.send(now, fx)
 	case record.State == 0:
-		// The reservation ended before the mint arrived. The attempt keeps its
-		// id, and mintSent stays set. If a delayed copy of the mint still
+		// The reservation ended before the assignment arrived. The attempt keeps its
+		// id, and mintSent stays set. If a delayed copy of the assignment still
 		// takes effect, the record contains its version, and the write
 		// continues with that one.
 		w.stage = writeGathering
@@ -65,7 +65,7 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	}
 }
 
-// follow acts on the current idempotency record. Either this attempt must mint
+// follow acts on the current idempotency record. Either this attempt must assign
 // it, or its version is decided, or another attempt is in progress.
 func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects) {
 	switch {

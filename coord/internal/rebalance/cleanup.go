@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// cleanUpNext sweeps one node, if SweepDelay has passed since the last migration. It
-// reports whether there was a node to sweep.
+// cleanUpNext cleans up one node, if SweepDelay has passed since the last migration. It
+// reports whether there was a node to clean up.
 func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, error) {
 	if r.cluster.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.SweepDelay {
 		return false, nil
@@ -27,7 +27,7 @@ func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, er
 
 // cleanUp removes the keys from a node that it does not own. This happens
 // between topology changes. Calls of the current epoch go only to a key's
-// owners, and the node refuses older epochs, so no key comes back.
+// owners, and the node rejects older epochs, so no key comes back.
 func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) error {
 	p := v.Peers[id]
 	if err := p.Unavailable(); err != nil {

@@ -11,33 +11,33 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// MarkTable contains a node's floors by range. A range without a floor has 0.
+// MarkTable contains a node's low-water marks by range. A range without a low-water mark has 0.
 type MarkTable [1 << coord.RangeBits]int64
 
-// Floors protect new versions from deleted ones. A write reads the floors from
+// Low-water marks protect new versions from deleted ones. A write reads the low-water marks from
 // a quorum, and issues a version above everything that was collected. When a
-// range moves, its floors move like versions do: they are read at the change's
+// range moves, its low-water marks move like versions do: they are read at the change's
 // epoch from enough old replicas that every old quorum includes one of them,
 // and stored by a quorum of the new replicas before the change ends. The
-// greatest floor counts. A tombstone that is not yet part of these floors is
+// highest low-water mark counts. A tombstone that is not yet part of these low-water marks is
 // still held by the nodes that were asked. They cannot drop it before the
 // change ends, so it is copied.
 
-// MarkResponse contains the floors that a node returned.
+// MarkResponse contains the low-water marks that a node returned.
 type MarkResponse struct {
 	Peer  *cluster.Peer
 	Marks []coord.LowWaterMark
 }
 
-// MarkRaise contains the floors that a new replica must have at least.
+// MarkRaise contains the low-water marks that a new replica must have at least.
 type MarkRaise struct {
 	Peer  *cluster.Peer
 	Marks []coord.LowWaterMark // sorted by range
 }
 
-// MovedMarks returns the floors that the new replicas of spans must adopt,
-// computed from the answers of all nodes. Even a node that has answered with a
-// greater floor must adopt it, because that may have been a promise for another key.
+// MovedMarks returns the low-water marks that the new replicas of spans must adopt,
+// computed from the responses of all nodes. Even a node that has responded with a
+// higher low-water mark must adopt it, because that may have been a promise for another key.
 func MovedMarks(shifts []RangeMove, m *coord.Migration, answers []MarkResponse) (raises []MarkRaise) {
 	held := make(map[*cluster.Peer]*MarkTable, len(answers))
 	for _, a := range answers {
@@ -92,7 +92,7 @@ func tableOf(floors []coord.LowWaterMark) *MarkTable {
 	return t
 }
 
-// MarksRaised returns an error unless the nodes that have raised their floors are
+// MarksRaised returns an error unless the nodes that have raised their low-water marks are
 // a quorum of the replicas after the change. Factors are the replication
 // factors before the change.
 func (s *RangeMove) MarksRaised(m *coord.Migration, factors []int, raised func(*cluster.Peer) bool) error {
@@ -108,7 +108,7 @@ func (s *RangeMove) MarksRaised(m *coord.Migration, factors []int, raised func(*
 			}
 		}
 		if have < need {
-			return fmt.Errorf("%w: %d of %d required replicas have raised their floors, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(next))
+			return fmt.Errorf("%w: %d of %d required replicas have raised their low-water marks, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(next))
 		}
 	}
 	return nil
@@ -126,9 +126,9 @@ func Everyone(shifts []RangeMove, m *coord.Migration) (all []*cluster.Peer) {
 	return all
 }
 
-// moveMarks passes the floors of the old replicas to the new ones.
+// moveMarks passes the low-water marks of the old replicas to the new ones.
 func (cp *streaming) moveMarks(ctx context.Context, shifts []RangeMove) error {
-	if cp.Floors || mutant.Planted == mutant.FloorsLeft {
+	if cp.MarksMoved || mutant.Planted == mutant.FloorsLeft {
 		return nil
 	}
 	var ask []MarkRaise
@@ -150,18 +150,18 @@ func (cp *streaming) moveMarks(ctx context.Context, shifts []RangeMove) error {
 			return errors.Join(err, failure)
 		}
 	}
-	cp.Floors = true
+	cp.MarksMoved = true
 	return cp.checkpoint(ctx, true)
 }
 
-// RespondedBy returns a function that reports whether a peer has answered.
+// RespondedBy returns a function that reports whether a peer has responded.
 func RespondedBy(answers []MarkResponse) func(*cluster.Peer) bool {
 	return func(p *cluster.Peer) bool {
 		return slices.ContainsFunc(answers, func(a MarkResponse) bool { return a.Peer == p })
 	}
 }
 
-// RaisedBy returns a function that reports whether a peer has all floors that
+// RaisedBy returns a function that reports whether a peer has all low-water marks that
 // it needs.
 func RaisedBy(raises []MarkRaise, answers []MarkResponse) func(*cluster.Peer) bool {
 	answered := RespondedBy(answers)
@@ -170,9 +170,9 @@ func RaisedBy(raises []MarkRaise, answers []MarkResponse) func(*cluster.Peer) bo
 	}
 }
 
-// raiseMarks raises the floors of nodes, or only reads them if there is
-// nothing to raise. It returns the answers, and the errors of the nodes that
-// did not answer.
+// raiseMarks raises the low-water marks of nodes, or only reads them if there is
+// nothing to raise. It returns the responses, and the errors of the nodes that
+// did not respond.
 func raiseMarks(ctx context.Context, epoch uint64, raises []MarkRaise) (answers []MarkResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
@@ -188,7 +188,7 @@ func raiseMarks(ctx context.Context, epoch uint64, raises []MarkRaise) (answers 
 		if errs[i] == nil {
 			answers = append(answers, MarkResponse{r.Peer, floors[i]})
 		} else {
-			failure = errors.Join(failure, fmt.Errorf("floors of storage node %s: %w", r.Peer.Node.ID, errs[i]))
+			failure = errors.Join(failure, fmt.Errorf("low-water marks of storage node %s: %w", r.Peer.Node.ID, errs[i]))
 		}
 	}
 	return answers, failure

@@ -25,7 +25,7 @@ const (
 	checkpointEvery   = time.Second
 )
 
-// notify makes the leader look for migrations now.
+// notify makes the lease holder look for migrations now.
 func (r *Rebalancer) notify() {
 	select {
 	case r.wake <- struct{}{}:
@@ -33,7 +33,7 @@ func (r *Rebalancer) notify() {
 	}
 }
 
-// migrate carries out migrations until ctx ends.
+// migrate runs migrations until ctx ends.
 func (r *Rebalancer) migrate(ctx context.Context) {
 	tick := time.NewTicker(migrationInterval)
 	defer tick.Stop()

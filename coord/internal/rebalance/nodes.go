@@ -185,7 +185,7 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 	return next, err
 }
 
-// rebuildable returns an error if too few of the nodes answer that would rebuild
+// rebuildable returns an error if too few of the nodes respond that would rebuild
 // the data of a lost node. The migration, which is queued in t, would wait for
 // them, and so would operations. The check is skipped while another change is in
 // progress.

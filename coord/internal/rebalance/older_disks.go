@@ -23,7 +23,7 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	v := r.cluster.View()
 	err := r.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
-	if v.Migration == nil { // one node that does not answer does not stop it
+	if v.Migration == nil { // one node that does not respond does not stop it
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}
 	switch {

@@ -46,7 +46,7 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 }
 
 // plannedTopology returns the topology after the first step of the planned
-// change. It refuses a removal that RemoveNode would refuse.
+// change. It rejects a removal that RemoveNode would reject.
 func (r *Rebalancer) plannedTopology(t *coord.Topology, req coord.PlanRequest, factors []int) (queued coord.Topology, err error) {
 	m := coord.Migration{ID: "planned"}
 	switch {

@@ -59,7 +59,7 @@ func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {
 }
 
 // RunningMigration returns the migration in progress. Its progress is known
-// only to the coordinator that does the housekeeping. Ok is false if there is
+// only to the coordinator that does the maintenance. Ok is false if there is
 // none.
 func (r *Rebalancer) RunningMigration() (m coord.MigrationState, ok bool) {
 	v := r.cluster.View()

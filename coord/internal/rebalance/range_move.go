@@ -16,7 +16,7 @@ import (
 // RangeMove is a span of tokens whose replicas are changed by a topology change.
 type RangeMove struct {
 	ring.Span
-	old, new []*cluster.Peer // for the greatest replication factor in use, in the ring's order
+	old, new []*cluster.Peer // for the highest replication factor in use, in the ring's order
 }
 
 // RangeMoves lists what the topology change in progress moves, in order. Factors
@@ -74,8 +74,8 @@ func (s *RangeMove) Asked(m *coord.Migration) []*cluster.Peer {
 }
 
 // Fenced returns an error unless every quorum of the old replicas includes a
-// node that answered a scan at the change's epoch. These nodes refuse older
-// epochs from then on. So the answers contain everything that was acknowledged
+// node that responded a scan at the change's epoch. These nodes reject older
+// epochs from then on. So the responses contain everything that was acknowledged
 // at an older epoch, and nothing more can be acknowledged there. Factors are
 // the replication factors in use.
 func (s *RangeMove) Fenced(m *coord.Migration, factors []int, answered func(*cluster.Peer) bool) error {
@@ -108,7 +108,7 @@ func (s *RangeMove) Fenced(m *coord.Migration, factors []int, answered func(*clu
 			}
 		}
 		if have < need {
-			return fmt.Errorf("%w: %d of %d required replicas answered the scan, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(old))
+			return fmt.Errorf("%w: %d of %d required replicas responded to the scan, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(old))
 		}
 	}
 	return nil

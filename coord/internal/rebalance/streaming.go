@@ -80,7 +80,7 @@ func (cp *streaming) run(ctx context.Context) error {
 	return nil
 }
 
-// LastKeyspace is greater than every tenant in the order of positions.
+// LastKeyspace is higher than every tenant in the order of positions.
 const LastKeyspace = "\U0010ffff"
 
 func (cp *streaming) prepare(ctx context.Context) (err error) {
@@ -156,7 +156,7 @@ func (cp *streaming) page(ctx context.Context, s *RangeMove, after *coord.Positi
 	return next, ctx.Err()
 }
 
-// adapt doubles the window while nodes answer quickly, and halves it when they
+// adapt doubles the window while nodes respond quickly, and halves it when they
 // slow down, because client requests take precedence.
 func (cp *streaming) adapt(took time.Duration, s *RangeMove) {
 	limit := time.Duration(0)
@@ -179,7 +179,7 @@ func (cp *streaming) checkpoint(ctx context.Context, last bool) error {
 }
 
 // count estimates the number of keys to examine. It returns 0 if a node does
-// not answer.
+// not respond.
 func (cp *streaming) count(ctx context.Context, shifts []RangeMove) (keys int64) {
 	var stretches []cluster.ReplicaRange
 	for i := range shifts {

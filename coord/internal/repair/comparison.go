@@ -21,7 +21,7 @@ type comparison struct {
 	v        *cluster.View
 	keyspace string // empty: all tenants
 	progress *coord.RepairProgress
-	silent   map[*cluster.Peer]bool // replicas that did not answer everything
+	silent   map[*cluster.Peer]bool // replicas that did not respond everything
 	throttle *rate.Limiter
 }
 
@@ -29,7 +29,7 @@ func newComparison(r *Repairer, v *cluster.View, progress *coord.RepairProgress)
 	return &comparison{r: r, v: v, progress: progress, silent: map[*cluster.Peer]bool{}}
 }
 
-// compare finds the stretches whose replicas differ, and repairs them.
+// compare finds the ranges whose replicas differ, and repairs them.
 func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) error {
 	for i, answered := range p.v.Checksums(ctx, batch, p.keyspace, p.silent) {
 		s := &batch[i]

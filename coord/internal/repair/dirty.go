@@ -11,14 +11,14 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// dirtySpan returns the tokens of an owed range.
+// dirtySpan returns the tokens of a dirty range.
 func dirtySpan(r uint16) ring.Span {
 	const width = 64 - coord.RangeBits
 	firstToken := ring.Token(r) << width
 	return ring.Span{First: firstToken, Last: firstToken | (1<<width - 1)}
 }
 
-// repairDirty compares the ranges that are owed to nodes, and removes the marks of
+// repairDirty compares the ranges that are dirty for nodes, and removes the marks of
 // those that were compared with the node itself.
 func (r *Repairer) repairDirty(ctx context.Context) error {
 	if r.cluster.View().Migration != nil {
@@ -78,6 +78,6 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 	return nil
 }
 
-// dirtyBatch is the greatest number of owed ranges that are compared
+// dirtyBatch is the maximum number of dirty ranges that are compared
 // together.
 const dirtyBatch = 256

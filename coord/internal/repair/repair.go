@@ -54,7 +54,7 @@ func (r *Repairer) Stats() coord.RepairStats {
 }
 
 const (
-	// leafKeys is the greatest number of keys in a span that is listed. A
+	// leafKeys is the maximum number of keys in a span that is listed. A
 	// larger one is split.
 	leafKeys = 512
 	// splitInto is the number of parts that a span is split into.
@@ -65,7 +65,7 @@ const (
 // Run compares all replicas continuously until ctx ends.
 func (r *Repairer) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		r.cluster.Report(ctx, "repair ranges that are owed", r.repairDirty(ctx))
+		r.cluster.Report(ctx, "repair dirty ranges", r.repairDirty(ctx))
 		began := time.Now()
 		var progress coord.RepairProgress
 		_, err := r.round(ctx, coord.RepairRequest{Span: ring.Everything()}, r.options.RepairInterval, &progress, func() {})
@@ -83,7 +83,7 @@ func (r *Repairer) Run(ctx context.Context) {
 	}
 }
 
-// rest waits, and compares owed ranges in the meantime.
+// rest waits, and compares dirty ranges in the meantime.
 func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 	deadline := time.Now().Add(max(wait, 100*time.Millisecond))
 	for time.Now().Before(deadline) {
@@ -94,7 +94,7 @@ func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 			return
 		case <-timer.C:
 		}
-		r.cluster.Report(ctx, "repair ranges that are owed", r.repairDirty(ctx))
+		r.cluster.Report(ctx, "repair dirty ranges", r.repairDirty(ctx))
 	}
 }
 
@@ -114,7 +114,7 @@ func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, tell fun
 }
 
 // round compares the replicas of a span once, in about the given time. It
-// returns the replicas that did not answer everything, and so may still
+// returns the replicas that did not respond everything, and so may still
 // differ.
 func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, tell func()) (silent map[*cluster.Peer]bool, err error) {
 	v := r.cluster.View()

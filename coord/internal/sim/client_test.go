@@ -42,14 +42,14 @@ type simRequest struct {
 	group          *effect
 	ttl            time.Duration
 	errand         protocol.ReadMode  // for the simulator's own reads
-	view           *cluster.View      // the view that an errand begins with
-	tenant         coord.Tenant       // the tenant that an errand begins with
-	done           func(error)        // receives the result of an errand
+	view           *cluster.View      // the view that a background read begins with
+	tenant         coord.Tenant       // the tenant that a background read begins with
+	done           func(error)        // receives the result of a background read
 	transfer       *protocol.Transfer // for the simulator's own reads
 
 	expected  coord.ChangeID            // for requestReplace
-	turns     []*protocol.UpdateRequest // for the simulator's own edits
-	token     int64                     // for requestRelease; for requestLease, the greatest that was known
+	turns     []*protocol.UpdateRequest // for the simulator's own updates
+	token     int64                     // for requestRelease; for requestLease, the highest that was known
 	asked     protocol.Instant          // for requestLease: when the client began to count
 	changed   bool                      // the condition held
 	based     *simChange                // whose value the function was given; nil: none
@@ -151,7 +151,7 @@ func (r *simRequest) forgotten() bool {
 	return r.idempotencyKey != "" && s.now.Add(s.swarm.timeout) > r.group.since.Add(s.records.ttl)
 }
 
-// attemptEnded processes the answer of an attempt.
+// attemptEnded processes the response of an attempt.
 func (r *simRequest) attemptEnded(a *simAttempt) {
 	if a.reading {
 		if a.err() != nil && !errors.Is(a.err(), coord.ErrKeyNotFound) {
@@ -213,7 +213,7 @@ func (r *simRequest) attemptFailed(outcome coord.Outcome, final bool) {
 	}
 }
 
-// maxSimAttempts is the greatest number of attempts at one request.
+// maxSimAttempts is the maximum number of attempts at one request.
 const maxSimAttempts = 5
 
 // end passes the request's result to the client.

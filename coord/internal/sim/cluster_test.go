@@ -27,7 +27,7 @@ type sim struct {
 	metadata       simMetadata
 	epochs         []*simEpoch       // by epoch
 	placement      cluster.Placement // scratch
-	agreed         int64             // greatest number that a replica has stored for its promises
+	agreed         int64             // maximum number that a replica has stored for its promises
 	replacements   int               // data directories in addition to those at the start
 	migrations     int
 	entries        map[coord.Position]*simEntry
@@ -35,7 +35,7 @@ type sim struct {
 	holder         *simCoordinator // who holds the lease
 	clients        []*simClient
 	watches        []*simWatch
-	position       uint64 // the greatest in the change logs
+	position       uint64 // the highest in the change logs
 	idle           int    // clients that have stopped
 	healed         bool
 
@@ -65,7 +65,7 @@ type simFigures struct {
 	collected    int64 // versions that replicas have dropped
 	expiredHints int64
 	unfinished   int64 // proposals and hints that were left to the comparison of replicas
-	edits        int64 // that were answered
+	edits        int64 // that were responded
 }
 
 func (f *simFigures) add(x *simFigures) {
@@ -157,7 +157,7 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 
 const (
 	simVirtualNodes = 4
-	// maxSimNodes is the greatest number of data directories in a run.
+	// maxSimNodes is the maximum number of data directories in a run.
 	maxSimNodes = 16
 )
 

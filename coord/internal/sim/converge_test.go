@@ -23,7 +23,7 @@ func (s *sim) converge() {
 	s.finishMigrations()
 	for _, c := range s.coordinators {
 		if c.issuer.Latest()-c.wall().UnixNano() > int64(coord.DefaultMaxClockOffset)/2 {
-			// Its first write would be refused, and would make it acquire a
+			// Its first write would be rejected, and would make it acquire a
 			// new incarnation. Here every first write must succeed.
 			c.renew()
 		}
@@ -68,7 +68,7 @@ func (s *sim) settleAll() {
 
 // sweep reads every key at level all, so that all replicas are compared. If
 // there are too few nodes for that, it reads at quorum, which settles what the key
-// holds, and at level one, which repairs the others after its answer.
+// holds, and at level one, which repairs the others after its response.
 func (s *sim) sweep() {
 	for i, k := range s.keys {
 		levels := []coord.Level{coord.All}

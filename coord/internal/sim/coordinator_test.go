@@ -31,7 +31,7 @@ type simCoordinator struct {
 	issuer    *protocol.HLC
 	hedges    *protocol.HedgeBudget
 	queue     kv.Queue
-	turns     []*simTurn      // without an answer
+	turns     []*simTurn      // without a response
 	peers     []*cluster.Peer // by node
 	links     []*simLink      // by node
 	view      *cluster.View
@@ -44,8 +44,8 @@ type simCoordinator struct {
 	running   []*simAttempt
 	pending   []*simHint // not stored yet
 	flushing  bool
-	greatest  int64   // greatest reading of its clock in this incarnation
-	issued    []int64 // greatest timestamp issued in this incarnation, by simEntry.index
+	greatest  int64   // highest reading of its clock in this incarnation
+	issued    []int64 // highest timestamp issued in this incarnation, by simEntry.index
 }
 
 // start begins a new process. It has only its id and what metadata stores.
@@ -66,7 +66,7 @@ func (c *simCoordinator) start() {
 	c.connect()
 	c.waiting, c.following = nil, false
 	c.deaf = s.chance(s.swarm.deaf)
-	// A process starts once metadata has answered.
+	// A process starts once metadata has responded.
 	c.view = nil
 	c.reshape(s.metadata.topology)
 	c.tenants = slices.Clone(s.metadata.tenants)
@@ -102,7 +102,7 @@ func (c *simCoordinator) renew() {
 	clear(c.issued)
 }
 
-// simRenewal is metadata's answer to a coordinator that needs a new
+// simRenewal is metadata's response to a coordinator that needs a new
 // incarnation.
 type simRenewal struct {
 	c       *simCoordinator
@@ -151,7 +151,7 @@ type simAttempt struct {
 	key          *simEntry
 	level        coord.Level
 	reading      bool
-	machine      protocol.Machine // write, read or edit
+	machine      protocol.Machine // write, read or update
 	write        protocol.Write
 	read         protocol.Read
 	edit         *protocol.Update // nil for a write or read
@@ -172,15 +172,15 @@ type simAttempt struct {
 	left         bool // its client has left
 
 	// The following fields are only for the checks.
-	floor   coord.Head // the key's floor when the attempt started
-	seen    int64      // greatest timestamp that it received before it issued a version
+	floor   coord.Head // the key's low-water mark when the attempt started
+	seen    int64      // highest timestamp that it received before it issued a version
 	known   coord.Head // the write's version when it was last checked
 	sent    coord.Head // the version that was sent first
 	record  *record    // of known
 	records []*record
 }
 
-// simSlots is the greatest number of calls of an attempt.
+// simSlots is the maximum number of calls of an attempt.
 const simSlots = 512
 
 // begin starts an attempt at op on c, which must be up. It also returns the
@@ -279,7 +279,7 @@ func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 	}
 }
 
-// carryOut carries out the effects of the last event, as operation.carryOut
+// carryOut runs the effects of the last event, as operation.carryOut
 // does.
 func (a *simAttempt) carryOut() {
 	s := a.s
@@ -353,7 +353,7 @@ func (a *simAttempt) send(send protocol.Send, hold time.Duration) {
 	call.depart()
 }
 
-// finish processes the answer to a call.
+// finish processes the response to a call.
 func (c *simCoordinator) finish(call *simCall) {
 	s := c.s
 	if c.process != call.process || !c.up {
@@ -364,7 +364,7 @@ func (c *simCoordinator) finish(call *simCall) {
 		s.plan(c.pausedUntil, call)
 		return
 	}
-	if call.told.Incarnation == call.n.incarnation { // answers of an earlier incarnation came over another connection
+	if call.told.Incarnation == call.n.incarnation { // responses of an earlier incarnation came over another connection
 		c.links[call.n.index].hear(call.told)
 	}
 	if call.then != nil {
@@ -438,7 +438,7 @@ func (a *simAttempt) finished() {
 	a.op.attemptEnded(a)
 }
 
-// abandon simulates a client that leaves before the answer.
+// abandon simulates a client that leaves before the response.
 func (a *simAttempt) abandon() {
 	s := a.s
 	if a.answered || a.left || a.edit != nil {
@@ -460,7 +460,7 @@ func (a *simAttempt) abandon() {
 	} else {
 		op.cutOff()
 	}
-	// The client has left, so nobody receives this answer.
+	// The client has left, so nobody receives this response.
 	if a.fx.Respond {
 		a.fx.Respond, a.answered = false, true
 	}
@@ -514,10 +514,10 @@ type simEntry struct {
 	records   map[identity]*record
 	changes   map[coord.ChangeID]*simChange
 	editors   map[*protocol.UpdateRequest]*simRequest
-	shown     coord.ChangeID // the newest that a client of an edit has seen
-	newest    int64          // greatest timestamp of any version
+	shown     coord.ChangeID // the newest that a client of an update has seen
+	newest    int64          // highest timestamp of any version
 	floor     coord.Head     // a quorum holds at least this, because a client was told so
-	collected *record        // the greatest version that was collected
+	collected *record        // the highest version that was collected
 	last      *simChange     // the last change that was collected
 	leased    bool           // only leases use the key
 	holds     []simHold      // by client, if leased

@@ -22,7 +22,7 @@ type simDisk struct {
 }
 
 // restoreCopy copies the disk of a node, or brings an earlier copy back. It does
-// so only if coordinators have learned of a greater generation since: nobody
+// so only if coordinators have learned of a higher generation since: nobody
 // restores a disk within the seconds that this takes.
 func (s *sim) restoreCopy(n *simReplica) bool {
 	t := &s.metadata.topology

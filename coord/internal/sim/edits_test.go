@@ -16,17 +16,17 @@ import (
 type simChange struct {
 	record  *record     // the first version that contained it
 	request *simRequest // nil for a deletion of nothing, which only settles a ballot
-	saw     *simChange  // an edit: whose value its function was given; nil: none
+	saw     *simChange  // an update: whose value its function was given; nil: none
 }
 
-// simSeen is the answer of a simulated edit.
+// simSeen is the response of a simulated update.
 type simSeen struct {
 	found   coord.State
 	changed bool
 	lease   coord.LeaseAnswer
 }
 
-// edit is the EditFunc of a request.
+// edit is the UpdateFunc of a request.
 func (r *simRequest) edit(found coord.State, now time.Time) (coord.Mutation, any) {
 	update := coord.Mutation{Kind: coord.MutationSet, Value: r.value}
 	if r.ttl != 0 {
@@ -50,7 +50,7 @@ func (r *simRequest) edit(found coord.State, now time.Time) (coord.Mutation, any
 	return update, simSeen{found: found, changed: true}
 }
 
-// encodeSeen and decodeSeen convert the answer of a simulated edit, without the value.
+// encodeSeen and decodeSeen convert the response of a simulated update, without the value.
 func encodeSeen(answer any) []byte {
 	seen := answer.(simSeen)
 	return fmt.Appendf(nil, "%t %t %d %d %d", seen.changed, seen.found.Exists, seen.found.Change.Timestamp, seen.found.Change.Writer, seen.found.Change.Part)
@@ -87,7 +87,7 @@ func (c *simClient) prepareEdit(r *simRequest) {
 	}
 }
 
-// beginEdit adds a request to the queue of its key, as StartEdit does.
+// beginEdit adds a request to the queue of its key, as StartUpdate does.
 func (c *simCoordinator) beginEdit(r *simRequest) {
 	s, process := c.s, c.process
 	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.edit, Level: r.level, NeedsValue: r.id%2 == 0 || r.key.leased,
@@ -112,7 +112,7 @@ func (c *simCoordinator) beginEdit(r *simRequest) {
 	}
 }
 
-// simTurn is a turn that has no answer yet.
+// simTurn is a turn that has no response yet.
 type simTurn struct {
 	turn    *protocol.UpdateRequest
 	request *simRequest
@@ -145,7 +145,7 @@ func (a *simAttempt) requestOf(t *protocol.UpdateRequest) *simRequest {
 	return a.key.editors[t]
 }
 
-// finishedEdit passes the results to the clients, and starts the next edit of the key.
+// finishedEdit passes the results to the clients, and starts the next update of the key.
 func (a *simAttempt) finishedEdit() {
 	s, c, k, e := a.s, a.c, a.key, a.edit
 	turns, results, err := e.Response()
@@ -154,7 +154,7 @@ func (a *simAttempt) finishedEdit() {
 	if s.traced(k) {
 		s.note(k, "attempt %d answers: %s, %v", a.serial, s.name(result), err)
 	}
-	if err == nil && state.Ballot != (coord.Ballot{}) { // otherwise the answer is in the idempotency record
+	if err == nil && state.Ballot != (coord.Ballot{}) { // otherwise the response is in the idempotency record
 		if compareIdentity(result, &a.floor) < 0 && !k.wasCollected(&a.floor) {
 			s.violate(k, "P3/P4/P10", "attempt %d ends with %s, but before it began a client knew of %s", a.serial, s.name(result), s.name(&a.floor))
 		}
@@ -183,7 +183,7 @@ func (c *simCoordinator) nextEdit(k *simEntry) {
 	}
 }
 
-// editEnded processes the answer to a conditional request.
+// editEnded processes the response to a conditional request.
 func (r *simRequest) editEnded(result coord.UpdateResult, err error) {
 	s, k := r.s, r.key
 	if err != nil {

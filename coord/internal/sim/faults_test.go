@@ -133,7 +133,7 @@ func (s *sim) injectNode(k faultKind, n *simReplica) bool {
 	case faultDiskFull:
 		n.fullUntil = s.until(2*time.Millisecond, 500*time.Millisecond)
 		s.noteNode(n, "%s has no space until %v", n.id, time.Duration(n.fullUntil))
-		return false // counted for each write that it refuses
+		return false // counted for each write that it rejects
 	}
 	return true
 }

@@ -24,7 +24,7 @@ func (s *sim) observe(r *simRequest) {
 	for ; seen != nil && seen.request != nil && seen.request.observed == 0; seen = seen.saw {
 		seen.request.observed = r.returned
 		if !seen.request.ok {
-			seen.request.based = seen.saw // an edit in doubt that took effect has seen another value, too
+			seen.request.based = seen.saw // an update in doubt that took effect has seen another value, too
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// simLeader is a coordinator that carries out topology changes, as migrations
+// simLeader is a coordinator that runs topology changes, as migrations
 // does. Several may do so at the same time, because the lease only avoids
 // duplicate work.
 type simLeader struct {
@@ -65,7 +65,7 @@ func (c *simCoordinator) lead() {
 	c.refresh(func(err error) { l.next(err) })
 }
 
-// rest ends the leader's turn. It continues at the next one.
+// rest ends the lease holder's turn. It continues at the next one.
 func (l *simLeader) rest(err error) {
 	l.busy = false
 	if err != nil && l.c.s.trace != nil {
@@ -181,7 +181,7 @@ func (l *simLeader) prepare(v *cluster.View) {
 
 // moveFloors does what copying.moveFloors does.
 func (l *simLeader) moveFloors() {
-	if l.Floors || mutant.Planted == mutant.FloorsLeft {
+	if l.MarksMoved || mutant.Planted == mutant.FloorsLeft {
 		l.page()
 		return
 	}
@@ -205,7 +205,7 @@ func (l *simLeader) moveFloors() {
 					return
 				}
 			}
-			l.Floors = true
+			l.MarksMoved = true
 			l.checkpoint()
 		})
 	})
@@ -305,7 +305,7 @@ func (l *simLeader) finish() {
 	})
 }
 
-// runErrands runs one errand for each key at the same time.
+// runErrands runs one background read for each key at the same time.
 func (c *simCoordinator) runErrands(kind protocol.ReadMode, v *cluster.View, keys []*simEntry, then func(error)) {
 	var failure error
 	left := len(keys) + 1

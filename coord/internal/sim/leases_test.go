@@ -31,7 +31,7 @@ func (c *simClient) prepareLease(r *simRequest) {
 	}
 }
 
-// lease runs the EditFunc of leases that clients use.
+// lease runs the UpdateFunc of leases that clients use.
 func (r *simRequest) lease(found coord.State, now time.Time) (coord.Mutation, any) {
 	edit := coord.ReleaseLease(r.token)
 	if r.kind == requestLease {

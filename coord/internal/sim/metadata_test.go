@@ -228,7 +228,7 @@ func describeTopology(t *coord.Topology) string {
 var errSimMetadata = fmt.Errorf("%w: it failed", coord.ErrMetadataUnavailable)
 
 // ask makes a coordinator take a step on the metadata store. Do runs there.
-// Then receives the result some time later. If the answer is lost, the step
+// Then receives the result some time later. If the response is lost, the step
 // may still have been taken. A process that has ended receives nothing.
 func (c *simCoordinator) ask(do func() error, then func(error)) {
 	s, process := c.s, c.process

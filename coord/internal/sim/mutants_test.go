@@ -160,7 +160,7 @@ func editedExpiry(w *swarm, d dice) {
 	w.hintLifetime = 200 * time.Millisecond
 }
 
-// editedLosers leaves plain writes on a minority, after edits that changed nothing have outbid
+// editedLosers leaves plain writes on a minority, after updates that changed nothing have preempted
 // them elsewhere. Few operations follow on each key that would replace them.
 func editedLosers(w *swarm, d dice) {
 	edits(w, d)
@@ -248,7 +248,7 @@ func copies(w *swarm, d dice) {
 }
 
 // resizes changes replication factors in quick succession, so that old and new
-// replicas have little in common. Messages are lost, nodes refuse writes, and
+// replicas have little in common. Messages are lost, nodes reject writes, and
 // coordinators die with hints in memory, so that unfinished work stays
 // unfinished.
 func resizes(w *swarm, d dice) {
@@ -314,7 +314,7 @@ func restarts(w *swarm, d dice) {
 	w.levels = [4]float64{coord.One: 1, coord.Quorum: 1}
 }
 
-// lateMints delays mints until their reservation has ended, and makes clients
+// lateMints delays assigns until their reservation has ended, and makes clients
 // reuse idempotency keys that they believe to be free.
 func lateMints(w *swarm, d dice) {
 	w.on[faultStoreDelay], w.chance[faultStoreDelay] = true, 0.3
@@ -326,7 +326,7 @@ func lateMints(w *swarm, d dice) {
 
 var simBug = flag.String("sim.bug", "", "plant only the bugs whose description contains this")
 
-// mutantSeeds is the greatest number of seeds that it may take to find a
+// mutantSeeds is the maximum number of seeds that it may take to find a
 // planted bug.
 const mutantSeeds = 5000
 

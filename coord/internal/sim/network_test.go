@@ -22,12 +22,12 @@ const (
 // time, at most one event refers to it.
 type simCall struct {
 	s       *sim
-	attempt *simAttempt // nil: then receives the answer instead
+	attempt *simAttempt // nil: then receives the response instead
 	then    func(*simCall)
 	gen     uint32 // generation of attempt, which is reused
 	round   uint32 // of the attempt: the number of its ring
 	serial  int    // of the attempt, for traces
-	slot    uint16 // number of the call in its attempt; only its first answer counts
+	slot    uint16 // number of the call in its attempt; only its first response counts
 	c       *simCoordinator
 	process uint32 // of c
 	n       *simReplica
@@ -54,7 +54,7 @@ type simCall struct {
 	version    coord.Version
 	record     *record // of version
 	held       coord.Version
-	told       cluster.NodeClock // by n, with the answer
+	told       cluster.NodeClock // by n, with the response
 	floor      int64
 	err        error
 }
@@ -125,13 +125,13 @@ func (call *simCall) duplicate(delay time.Duration) {
 	call.s.plan(call.s.now.Add(delay), twin)
 }
 
-// answer sends the answer back.
+// answer sends the response back.
 func (call *simCall) answer() {
 	s := call.s
 	call.stage = callReturns
 	call.told = cluster.NodeClock{Incarnation: call.n.incarnation, Clock: call.n.elapsed()}
 	if stale := (*coord.StaleRingError)(nil); call.copied && call.err != nil && errors.Is(call.err, coord.ErrReplicaRejected) && !errors.As(call.err, &stale) {
-		// A refusal promises that the call never takes effect. Nobody can
+		// A rejection promises that the call never takes effect. Nobody can
 		// promise this for a duplicated call.
 		call.err = errSimReset
 	}
@@ -172,7 +172,7 @@ type simLink struct {
 	n             *simReplica
 	downUntil     protocol.Instant // the coordinator knows that the node is down
 	cutOut        protocol.Instant // requests are lost until then
-	cutBack       protocol.Instant // answers are lost until then
+	cutBack       protocol.Instant // responses are lost until then
 	heard         cluster.NodeClock
 	heardAt       protocol.Instant
 	wall          int64 // the node's wall clock when it was heard, at instant 0
@@ -189,7 +189,7 @@ func (l *simLink) hear(h cluster.NodeClock) {
 	if h.Incarnation > l.heard.Incarnation || h.Incarnation == l.heard.Incarnation && h.Clock > l.heard.Clock {
 		l.heard, l.heardAt = h, l.s.now
 		if h.Incarnation == l.n.incarnation {
-			// Here answers can be delayed for longer than the lifetime of a
+			// Here responses can be delayed for longer than the lifetime of a
 			// message. A real connection gives up on a silent node long before
 			// that.
 			l.heardAt = l.s.now.Add(h.Clock - l.n.elapsed())

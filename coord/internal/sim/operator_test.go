@@ -229,7 +229,7 @@ func (s *sim) nobodyToLose() bool {
 	return s.swarm.brutal && s.chance(0.5)
 }
 
-// finishMigrations lets the leaders finish all migrations and sweeps after the
+// finishMigrations lets the leaders finish all migrations and cleans up after the
 // faults have ended.
 func (s *sim) finishMigrations() {
 	for round := 0; s.violation == nil; round++ {

@@ -32,10 +32,10 @@ type simReplica struct {
 	index       int
 	clock       simClock
 	data        []simHeld           // by simEntry.index; durable
-	floors      rebalance.MarkTable // its floors; durable
+	floors      rebalance.MarkTable // its low-water marks; durable
 	promises    *coord.Promises
 	promised    int64              // all ballots that were promised before the current epoch are below it; durable
-	dropped     []int64            // greatest timestamps that it dropped for any reason
+	dropped     []int64            // highest timestamps that it dropped for any reason
 	epoch       uint64             // the highest it knows; durable
 	told        *coord.Topology    // the newest topology that it received; durable
 	generation  uint64             // of its disk; durable
@@ -182,7 +182,7 @@ func (n *simReplica) commit(call *simCall) {
 	call.answer()
 }
 
-// prepare promises a ballot. It is answered after everything that came before it for the same
+// prepare promises a ballot. It gets its response after everything that came before it for the same
 // key.
 func (n *simReplica) prepare(call *simCall) {
 	s, k := n.s, call.key
@@ -300,7 +300,7 @@ func (n *simReplica) keep(call *simCall) {
 	}
 }
 
-// floor returns Call.Floor for a key.
+// floor returns Call.LowWaterMark for a key.
 func (n *simReplica) floor(k *simEntry) int64 { return n.floors[coord.RangeOf(k.token)] }
 
 func (n *simReplica) raise(at uint16, timestamp int64) {

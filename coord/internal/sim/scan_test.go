@@ -22,7 +22,7 @@ func (c *simCoordinator) newCall(l *simLink, kind coord.CallKind, k *simEntry, e
 	return call
 }
 
-// tell sends a node a message that is not a call, and returns its answer,
+// tell sends a node a message that is not a call, and returns its response,
 // unless either is lost. Do runs at the node.
 func (c *simCoordinator) tell(l *simLink, do func() error, then func(error)) {
 	s, process, incarnation := c.s, c.process, l.n.incarnation
@@ -57,7 +57,7 @@ func (c *simCoordinator) tell(l *simLink, do func() error, then func(error)) {
 	}
 }
 
-// scan returns a node's answer to a scan.
+// scan returns a node's response to a scan.
 func (n *simReplica) scan(req *coord.ScanRequest) (page coord.ScanPage, err error) {
 	if err := coord.CheckGeneration(n.generation, req.Generation); err != nil {
 		return page, err
@@ -107,8 +107,8 @@ func (c *simCoordinator) scanAll(peers []*cluster.Peer, req coord.ScanRequest, t
 	})
 }
 
-// raiseFloors raises floors, as the engine's raiseFloors does. It asks nodes
-// again that have not answered, because all must answer together, which is
+// raiseFloors raises low-water marks, as the engine's raiseFloors does. It asks nodes
+// again that have not responded, because all must respond together, which is
 // rare when messages are lost.
 func (c *simCoordinator) raiseFloors(epoch uint64, raises []rebalance.MarkRaise, then func([]rebalance.MarkResponse)) {
 	const rounds = 4
@@ -143,7 +143,7 @@ func (c *simCoordinator) raiseFloors(epoch uint64, raises []rebalance.MarkRaise,
 	ask(0)
 }
 
-// tellFloors does what Replica.Floors does.
+// tellFloors does what Replica.Low-water marks does.
 func (n *simReplica) tellFloors(epoch, generation uint64, raise []coord.LowWaterMark) (floors []coord.LowWaterMark, err error) {
 	if err := coord.CheckGeneration(n.generation, generation); err != nil {
 		return nil, err
@@ -163,7 +163,7 @@ func (n *simReplica) tellFloors(epoch, generation uint64, raise []coord.LowWater
 	return floors, nil
 }
 
-// tellAll sends a message to each peer. It continues when all have answered,
+// tellAll sends a message to each peer. It continues when all have responded,
 // or after a timeout with those that did.
 func (c *simCoordinator) tellAll(peers []*cluster.Peer, do func(i int, n *simReplica) error, then func(answered []int)) {
 	s := c.s

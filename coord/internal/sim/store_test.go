@@ -101,7 +101,7 @@ func (m *simStep) lose() {
 	m.s.plan(at, m)
 }
 
-// stepped processes the answer to a step.
+// stepped processes the response to a step.
 func (c *simCoordinator) stepped(m *simStep) {
 	s := c.s
 	if c.process != m.process || !c.up {

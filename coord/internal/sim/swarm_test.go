@@ -80,7 +80,7 @@ type swarm struct {
 	impatient      float64    // share of those that are sent to several coordinators at the same time
 	retry          float64    // chance that a failed one is sent again
 	levels         [4]float64 // weights, by Level
-	sticky         bool       // a client stays with a coordinator that answers
+	sticky         bool       // a client stays with a coordinator that responds
 
 	skew  time.Duration // coordinators' and replicas' clocks differ by up to this
 	wrong time.Duration // coordinators' clocks are also wrong by up to this, for the whole run
@@ -94,7 +94,7 @@ type swarm struct {
 	churn   time.Duration            // mean time between topology changes; 0: none
 	changes [operatorActions]float64 // weights
 	queue   int                      // changes that may wait
-	leaders int                      // coordinators that do the housekeeping at the same time: 1, or all
+	leaders int                      // coordinators that do the maintenance at the same time: 1, or all
 	gossip  time.Duration            // longest time until coordinators are notified of changes
 	deaf    float64                  // share of coordinators that are never notified
 

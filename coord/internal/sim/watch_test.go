@@ -81,7 +81,7 @@ type simWatch struct {
 	tenant  int
 	c       *simCoordinator
 	process uint32
-	session int // answers to what was asked in earlier ones are ignored
+	session int // responses to what was asked in earlier ones are ignored
 
 	follower   *watch.Follower
 	view       *cluster.View
@@ -89,7 +89,7 @@ type simWatch struct {
 	listing    bool
 	looking    map[string]bool // keys that are being read
 	tries      map[string]int
-	busy       bool // it waits for answers of storage nodes
+	busy       bool // it waits for responses of storage nodes
 
 	token    []byte       // that the client has received
 	received []coord.Head // by simEntry.index
@@ -144,7 +144,7 @@ func (w *simWatch) connect() {
 	}
 }
 
-// forget makes the watch ignore the answers to what it has asked before.
+// forget makes the watch ignore the responses to what it has asked before.
 func (w *simWatch) forget() {
 	w.session++
 	w.busy, w.view = false, nil

@@ -161,7 +161,7 @@ type simOp struct {
 	records  func(step protocol.StoreStep, done func(coord.IdempotencyRecord, error))     // takes a store step
 	finished func(op *simOp)                                                              // called once, when the result is known
 	down     func(node string) error                                                      // why a node cannot be reached, or nil
-	place    func()                                                                       // sets the subject's replicas to those of the newest ring
+	place    func()                                                                       // sets the replica plan's replicas to those of the newest ring
 	round    uint32                                                                       // counts the rings that it was tried with
 	fx       protocol.Effects
 	answered bool

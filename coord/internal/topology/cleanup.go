@@ -29,7 +29,7 @@ func SettledSince(t *coord.Topology) (at time.Time) {
 }
 
 // NodesToClean lists the nodes that a migration gives ranges to, and that may
-// still hold old keys of such ranges. They must be swept before it begins.
+// still hold old keys of such ranges. They must be cleaned up before it begins.
 func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 	if mutant.Planted == mutant.JoinUnswept {
 		return nil
@@ -54,8 +54,8 @@ func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 	return nodes
 }
 
-// WithCleaned returns t with a node marked as swept. It fails if the epoch is no
-// longer the one at which the node was swept.
+// WithCleaned returns t with a node marked as cleaned up. It fails if the epoch is no
+// longer the one at which the node was cleaned up.
 func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, error) {
 	n := t.Node(id)
 	if n == nil || t.Epoch != epoch {

@@ -83,7 +83,7 @@ func WithMember(t *coord.Topology, n coord.StorageNode) coord.Topology {
 }
 
 // WithNode returns t with new information about a node (its address, its UUID,
-// or how far it was swept) that operations do not depend on.
+// or how far it was cleaned up) that operations do not depend on.
 func WithNode(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	next := NextVersion(t)
 	setNode(&next, n)
@@ -200,7 +200,7 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 // AcceptLoss returns t with consent to data loss for a forced removal, which
 // can then continue with whichever replicas are left. This makes its quorums
 // smaller. If the migration is in progress, it gets a new epoch, so that no
-// phase of an operation counts answers by both rules.
+// phase of an operation counts responses by both rules.
 func AcceptLoss(t *coord.Topology, id string) coord.Topology {
 	next := NextVersion(t)
 	m := next.Migration(id)
@@ -228,7 +228,7 @@ func Fail(t *coord.Topology, id, reason string, now time.Time) (coord.Topology, 
 }
 
 // WithLostDisk returns t with a node whose data directory can never vote again, so that
-// nothing on it has to be swept. It fails unless the node is being removed by force.
+// nothing on it has to be cleaned up. It fails unless the node is being removed by force.
 func WithLostDisk(t *coord.Topology, id string) (coord.Topology, error) {
 	if Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Force }) == nil {
 		return coord.Topology{}, fmt.Errorf("%w: node %q is not removed by force", coord.ErrMigrationConflict, id)

@@ -53,7 +53,7 @@ func TestMigrationSteps(t *testing.T) {
 		name                 string
 		m                    coord.Migration
 		old, joint, after    []string
-		cancelled            []string // members after a cancellation; nil: it is refused
+		cancelled            []string // members after a cancellation; nil: it is rejected
 		unswept, undoUnswept []string
 	}{
 		{"add", coord.Migration{Kind: coord.MigrationAdd, Node: "d", Joining: joining},
@@ -146,7 +146,7 @@ func unswept(t *coord.Topology) (ids []string) {
 	return ids
 }
 
-// A node that may hold keys that it no longer owns is swept before it receives
+// A node that may hold keys that it no longer owns is cleaned up before it receives
 // more.
 func TestUnsweptNodesWait(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)

@@ -8,7 +8,7 @@ import (
 )
 
 // Next returns the migration that must begin next, or nil. This is
-// the oldest one of the greatest urgency.
+// the oldest one of the highest urgency.
 func Next(t *coord.Topology) (next *coord.Migration) {
 	for i := range t.Migrations {
 		m := &t.Migrations[i]
@@ -19,9 +19,9 @@ func Next(t *coord.Topology) (next *coord.Migration) {
 	return next
 }
 
-// urgency is greater for a migration that rebuilds a lost node's data. Until
+// urgency is higher for a migration that rebuilds a lost node's data. Until
 // then, keys have too few replicas, and others may wait for the lost node to be
-// swept. A replacement is the most urgent one, because it waits for no sweep.
+// cleaned up. A replacement is the most urgent one, because it waits for no cleanup.
 func urgency(m *coord.Migration) int {
 	switch {
 	case m.Kind == coord.MigrationReplace:

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// tailWait is how long a storage node may wait for a change before it answers.
+	// tailWait is how long a storage node may wait for a change before it responds.
 	tailWait = coord.WatchLag / 2
 	// maxTail limits the changes of a log that are kept in memory for its watches.
 	maxTail = 4 * cluster.ChangesPage

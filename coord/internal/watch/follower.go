@@ -10,7 +10,7 @@ import (
 //
 // Each storage node has a log of the keys that it has stored new versions of. A committed
 // version was stored by a quorum, so it is in most logs of its replicas. The follower reads all
-// logs. For each change it wants a read of the key that finds this version or a greater one:
+// logs. For each change it wants a read of the key that finds this version or a higher one:
 // then the client has seen the change, or its successor. What a quorum read returns is
 // committed, and never older than what was returned before.
 type Follower struct {
@@ -58,8 +58,8 @@ type followedRing struct {
 }
 
 // Follow continues with the logs of a ring. Ends are the ends of logs that are new to the
-// follower, from nodes that answered. It reports false if changes may have been missed. Then
-// the watch must begin again. It may begin while some nodes do not answer, but begins again when
+// follower, from nodes that responded. It reports false if changes may have been missed. Then
+// the watch must begin again. It may begin while some nodes do not respond, but begins again when
 // they do.
 func (f *Follower) Follow(r *followedRing, ends map[uint64]coord.ChangesPage) bool {
 	begins := f.Logs == nil
@@ -115,7 +115,7 @@ func (f *Follower) Read(id uint64, page *coord.ChangesPage, wanted func(key stri
 	}
 }
 
-// MarkPending notes that a version of a key, or a greater one, must be sent.
+// MarkPending notes that a version of a key, or a higher one, must be sent.
 func (f *Follower) MarkPending(key string, least coord.Ballot) {
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Ballot().Compare(least) >= 0 {
@@ -133,8 +133,8 @@ func (f *Follower) MarkPending(key string, least coord.Ballot) {
 	}
 }
 
-// Found reports whether a version must be sent that a read of an owed key has found. Settled is the
-// greatest reported version at the beginning of the read, if all replicas have answered it: what
+// Found reports whether a version must be sent that a read of a pending key has found. Settled is the
+// highest reported version at the beginning of the read, if all replicas have responded it: what
 // they did not hold then will never be committed. Otherwise it is zero.
 func (f *Follower) Found(key string, version *coord.Head, settled coord.Ballot) (send bool) {
 	owed, ok := f.Pending[key]

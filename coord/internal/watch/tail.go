@@ -18,7 +18,7 @@ type tail struct {
 	stop  context.CancelFunc
 	begin uint64 // changes after it are here; 0: the end is not known yet
 	end   uint64
-	epoch uint64 // of the last answer
+	epoch uint64 // of the last response
 	heard time.Time
 	news  []coord.KeyChange
 }

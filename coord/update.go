@@ -2,7 +2,7 @@ package coord
 
 import "time"
 
-// State is the value of a key that an EditFunc finds.
+// State is the value of a key that an UpdateFunc finds.
 type State struct {
 	Exists  bool // there is a value, which has not expired
 	Value   []byte
@@ -21,19 +21,19 @@ const (
 	MutationDelete
 )
 
-// Mutation is how an EditFunc changes a key.
+// Mutation is how an UpdateFunc changes a key.
 type Mutation struct {
 	Kind    MutationKind
-	Value   []byte // for UpdateSet; it must not be changed afterwards
-	Expires int64  // for UpdateSet, as in State
+	Value   []byte // for MutationSet; it must not be changed afterwards
+	Expires int64  // for MutationSet, as in State
 }
 
 // UpdateFunc decides how a key changes, depending on its value. Now is the coordinator's clock.
-// The answer is returned to the caller. It must be a pure function, because it may
-// run several times. The last answer counts.
+// The response is returned to the caller. It must be a pure function, because it may
+// run several times. The last response counts.
 type UpdateFunc func(found State, now time.Time) (Mutation, any)
 
-// UpdateRequest asks the engine to change a key depending on its value. The EditFunc sees the
+// UpdateRequest asks the engine to change a key depending on its value. The UpdateFunc sees the
 // newest value, and nothing else changes the key in between.
 type UpdateRequest struct {
 	Tenant string
@@ -41,32 +41,32 @@ type UpdateRequest struct {
 	Update UpdateFunc
 	// Lease is set if Key is the name of a lease, not a key.
 	Lease bool
-	// NeedsValue is set if Edit depends on State.Value. Otherwise the value may
+	// NeedsValue is set if Update depends on State.Value. Otherwise the value may
 	// be missing.
 	NeedsValue bool
 	// Level is Quorum or All. Other levels mean Quorum.
 	Level Level
 	// IdempotencyKey makes the operation take effect at most once, as in WriteRequest.
-	// Every repetition gets the first answer, even if that says that the key did not
+	// Every repetition gets the first response, even if that says that the key did not
 	// permit the change. Fingerprint identifies the operation and its arguments. Encode
-	// and Decode convert its answer. They are needed only with an IdempotencyKey.
+	// and Decode convert its response. They are needed only with an IdempotencyKey.
 	IdempotencyKey string
 	Fingerprint    Fingerprint
-	Encode         func(answer any) []byte // at most MaxAnswerBytes-1
+	Encode         func(answer any) []byte // at most MaxResponseBytes-1
 	Decode         func([]byte) (answer any, err error)
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
 	Trace    *Trace
 }
 
-// UpdateResult is the answer to a conditional operation.
+// UpdateResult is the response to a conditional operation.
 type UpdateResult struct {
-	Response any      // of the EditFunc
+	Response any      // of the UpdateFunc
 	Change   ChangeID // of the key after the operation; the zero ChangeID if it was never written
 	Clock    Clock
 	Replicas int // as in WriteResult
 	Level    Level
-	// Duplicate is set if the answer is that of an earlier request with the same
+	// Duplicate is set if the response is that of an earlier request with the same
 	// idempotency key.
 	Duplicate bool
 }

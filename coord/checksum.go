@@ -5,7 +5,7 @@ import (
 	"math/bits"
 )
 
-// Constants of VersionSum: odd, with about half of their bits set, and without
+// Constants of VersionChecksum: odd, with about half of their bits set, and without
 // a simple relation to each other.
 const (
 	sumSeed  = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio

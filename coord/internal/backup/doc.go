@@ -1,0 +1,8 @@
+// Package backup exports a tenant's versions and imports them again, while the
+// cluster serves requests. The file format belongs to the client.
+//
+// The invariants: an exported value is one that a quorum read returned during the
+// export, so a backup is consistent for each key, but not across keys. An import
+// never replaces a newer change, so it can be repeated. incremental.go explains
+// why an incremental export misses nothing.
+package backup

@@ -1,0 +1,45 @@
+// Package protocol decides what an operation on one key does next. Its state
+// machines, Write, Read and Update, do no I/O and start no goroutines: a driver
+// passes in responses and the time, and dispatches the Effects that come out.
+// Package kv drives them over real replicas, and the simulator from a seed. A
+// machine is not safe for concurrent use.
+//
+// # Reads and writes
+//
+// A key is a multi-writer atomic register (Attiya, Bar-Noy and Dolev, "Sharing
+// Memory Robustly in Message-Passing Systems", 1995; Lynch and Shvartsman, 1997).
+// The invariant: a quorum operation responds only when a majority holds its
+// version or a higher one. Any two majorities intersect, so no later operation
+// finds less.
+//
+// A write reads the heads of a majority, issues a higher version (HLC), and sends
+// it to all replicas. A read that finds replicas in disagreement writes the
+// highest version back before it responds:
+//
+//	A  B  C
+//	2  1  1   the writer of version 2 has died
+//	2  2  1   a read asks A and B, writes 2 back, and returns it
+//	          the next read asks B and C, and cannot return 1
+//
+// # Conditional writes
+//
+// An Update runs single-decree Paxos on the key, with the version as its ballot.
+// The comment of proposer explains it. A Write or Read that a replica rejects
+// because of a promise continues as a proposer, so all three are linearizable
+// together.
+//
+// # Idempotency keys
+//
+// The invariant: no replica receives a version before the request's idempotency
+// record contains it. If coordinator 1 assigns version 7 and dies, a retry through
+// coordinator 2 finds 7 in the record and sends that same version. Replicas keep
+// the higher version, so the repeat changes nothing, even after another write.
+//
+// # Topology changes
+//
+// While a key moves, its ReplicaPlan has a current and a pending ReplicaSet, and
+// every phase needs a quorum of each, all at one epoch. This is joint consensus
+// (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 4.3). When
+// {A,B,C} becomes {B,C,D}, responses from A and B are not enough: a later read
+// of C and D would miss the write.
+package protocol

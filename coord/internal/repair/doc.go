@@ -1,0 +1,12 @@
+// Package repair implements anti-entropy (DeCandia et al., "Dynamo", 2007, section
+// 4.7): replicas converge even if no client reads their keys.
+//
+// A Repairer compares checksums of token ranges, and splits those that differ
+// until they are small enough to list, as with a Merkle tree. With one stale key
+// among 100,000 in a range, it splits the range into 16 twice, lists about 400
+// keys, and repairs one. Dirty ranges, whose hints were lost, come first.
+//
+// The invariant: a repair is a quorum read that writes back to every replica, so it
+// never creates a version, and never overrules a Paxos promise with a version that
+// is not committed. Any number of coordinators may repair at once.
+package repair

@@ -1,0 +1,14 @@
+// Package topology computes the transitions of a coord.Topology. Its functions do
+// no I/O and never change their argument. They return the next version, which the
+// caller stores by compare-and-set.
+//
+//	pending --Begin--> in progress --Finish--> completed
+//	   |                    '--------Cancel--> cancelled
+//	   '--Cancel, Fail--> cancelled, failed
+//
+// The invariants: at most one migration is in progress, and every transition that
+// changes the quorums of any key raises the epoch. Adding node D at epoch 4 gives
+// the joint epoch 5, in which operations need quorums of both rings, and then
+// epoch 6 with the new ring alone. The two steps are those of joint consensus
+// (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 4.3).
+package topology
