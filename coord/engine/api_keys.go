@@ -33,10 +33,10 @@ func (c *Coordinator) Update(ctx context.Context, req coord.UpdateRequest) (coor
 	return c.kv.Update(ctx, req)
 }
 
-// StartUpdate starts a conditional operation and returns at once. It must not block, and
+// StartUpdate starts a conditional operation and returns at once. The callback must not block, and
 // may be called before StartUpdate has returned.
-func (c *Coordinator) StartUpdate(req coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
-	c.kv.StartUpdate(req, tell)
+func (c *Coordinator) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	c.kv.StartUpdate(req, callback)
 }
 
 // Keys lists a page of a tenant's keys in the order of their tokens.
@@ -79,6 +79,6 @@ func (c *Coordinator) Import(ctx context.Context, tenantID string, versions []co
 
 // Repair compares replicas now, as fast as possible. It fails with ErrMigrationConflict
 // while the topology changes.
-func (c *Coordinator) Repair(ctx context.Context, req coord.RepairRequest, tell func(coord.RepairProgress)) error {
-	return c.repairer.Repair(ctx, req, tell)
+func (c *Coordinator) Repair(ctx context.Context, req coord.RepairRequest, callback func(coord.RepairProgress)) error {
+	return c.repairer.Repair(ctx, req, callback)
 }

@@ -578,7 +578,7 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 		if err != nil || !now.EndedAt.IsZero() || time.Now().After(deadline) {
 			t.Fatalf("forced removal with too few left: %s, waiting for %q, %v", now.Status, now.Waiting, err)
 		}
-		if strings.Contains(now.Waiting, "required replicas answered the scan") {
+		if strings.Contains(now.Waiting, "required replicas responded to the scan") {
 			break
 		}
 	}

@@ -67,7 +67,7 @@ type Options struct {
 	TombstoneGrace time.Duration
 
 	HintLifetime     time.Duration // default DefaultHintLifetime
-	ReplayInterval   time.Duration // between checks for nodes that are owed hints; default 1 s
+	ReplayInterval   time.Duration // between checks for nodes with a hint backlog; default 1 s
 	TenantTTL        time.Duration // how long a tenant is cached; default 5 min
 	TenantCacheSize  int           // number of tenants; default 10,000
 	TopologyInterval time.Duration // between checks of the registered nodes; default 30 s

@@ -72,6 +72,7 @@ func (v *View) firstChecksums(ctx context.Context, stretches []ReplicaRange, key
 	return sums[:end]
 }
 
+// KeyspacesOf returns the sorted keyspaces that occur in checksums.
 func KeyspacesOf(answered map[*Peer]coord.SpanChecksums) (keyspaces []string) {
 	for _, sums := range answered {
 		for _, s := range sums {

@@ -52,6 +52,7 @@ func (d *Disk) Know(generation uint64) {
 	}
 }
 
+// Rise raises the known generation, and reports whether it was lower.
 func (d *Disk) Rise(generation uint64) bool {
 	for {
 		known := d.Known.Load()

@@ -22,7 +22,7 @@ type Peer struct {
 	samples     atomic.Int64 // of response times after the first
 	Mean        atomic.Int64 // of recent responses, in nanoseconds
 	P95         atomic.Int64 // the same, estimated
-	Behind      atomic.Bool  // it is owed hints or ranges, so it may be behind
+	Behind      atomic.Bool  // it has a hint backlog, so it may be behind
 
 	described atomic.Pointer[coord.NodeDescription] // its last description of itself, or nil
 	Disk      Disk
@@ -150,12 +150,13 @@ func Revisit(peers []*Peer, targets []protocol.Target, heard []NodeClock) {
 	}
 }
 
-// means contains the least means of a key's peers: of all, and of those in other
+// Means contains the least means of a key's peers: of all, and of those in other
 // zones than the coordinator. They are -1 if none is known.
-type means struct{ all, far int64 }
+type Means struct{ all, far int64 }
 
-func BestMeans(peers []*Peer) means {
-	best := means{-1, -1}
+// BestMeans returns the lowest mean latencies of a key's peers, for Peer.Standing.
+func BestMeans(peers []*Peer) Means {
+	best := Means{-1, -1}
 	for _, p := range peers {
 		mean := p.Mean.Load()
 		if mean == 0 {
@@ -173,7 +174,7 @@ func BestMeans(peers []*Peer) means {
 
 // Standing returns the rank of p among peers with the best means. Down is why it is
 // unavailable, or nil.
-func (p *Peer) Standing(now protocol.Instant, level coord.Level, best means, down error) coord.Standing {
+func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, down error) coord.Standing {
 	far, usual := p.far.Load(), best.all
 	if far {
 		usual = best.far
@@ -209,6 +210,7 @@ type NodeClock struct {
 	Clock       time.Duration
 }
 
+// NodeClock returns the node's own clock as of its last heartbeat.
 func (p *Peer) NodeClock() NodeClock {
 	h := p.Replica.Heartbeat()
 	return NodeClock{h.Incarnation, h.Clock}

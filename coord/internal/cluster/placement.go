@@ -90,9 +90,11 @@ func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, toke
 // valid as long as p is.
 func (p *Placement) Peers() []*Peer { return p.union[:p.unions] }
 
+// IsCurrent reports whether a peer is a replica before the topology change.
 func (p *Placement) IsCurrent(peer *Peer) bool { return Contains(p.current[:p.currentCount], peer) }
 func (p *Placement) isPending(peer *Peer) bool { return Contains(p.Pending[:p.PendingCount], peer) }
 
+// Contains reports whether x is one of the peers.
 func Contains(peers []*Peer, x *Peer) bool {
 	for _, p := range peers {
 		if p == x {
@@ -102,7 +104,7 @@ func Contains(peers []*Peer, x *Peer) bool {
 	return false
 }
 
-// Sets returns which of the targets are on which side.
+// Sets returns which of the targets are in which replica set.
 func (p *Placement) Sets(targets []*Peer) (sides [2]protocol.ReplicaSet) {
 	if p.PendingCount == 0 && p.lost == nil {
 		sides[0] = protocol.NewReplicaSet(protocol.FirstN(len(targets)), p.rf[0])

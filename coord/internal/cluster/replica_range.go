@@ -27,6 +27,7 @@ func (v *View) ReplicaRanges(span ring.Span, most int) (all []ReplicaRange) {
 	return all
 }
 
+// Pick returns the peers at the given indexes.
 func Pick(peers []*Peer, at []uint32) []*Peer {
 	picked := make([]*Peer, len(at))
 	for i, n := range at {
@@ -35,6 +36,7 @@ func Pick(peers []*Peer, at []uint32) []*Peer {
 	return picked
 }
 
+// First returns at most n peers: of a range's replicas, those of a tenant with factor n.
 func First(peers []*Peer, n int) []*Peer { return peers[:min(n, len(peers))] }
 
 // Natural returns a key's replicas in the ring's order.

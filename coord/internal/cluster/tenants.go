@@ -106,6 +106,8 @@ func (c *Cluster) AwaitTenant(ctx context.Context, id string, due time.Time) (*V
 	}
 }
 
+// CheckReplicationFactor returns ErrInvalidReplicationFactor unless there are enough
+// members for rf, before and after the change in progress.
 func (v *View) CheckReplicationFactor(rf int) error {
 	if rf < 1 || rf > coord.MaxReplicationFactor {
 		return fmt.Errorf("%w: %d, want 1 to %d", coord.ErrInvalidReplicationFactor, rf, coord.MaxReplicationFactor)

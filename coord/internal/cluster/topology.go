@@ -112,7 +112,7 @@ var ErrUnchanged = errors.New("nothing to change")
 const ChangeAttempts = 10
 
 // ChangeTopology changes the topology by one step. Decide makes the step from the
-// current topology, or returns errUnchanged. If another coordinator is faster,
+// current topology, or returns ErrUnchanged. If another coordinator is faster,
 // it is called again.
 func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topology) (coord.TopologyStep, error)) error {
 	for attempt := 1; ; attempt++ {

@@ -74,6 +74,7 @@ func (k *nodeClocks) at(now protocol.Instant) (low, high int64) {
 // Wall returns the time by the wall clock, corrected if necessary.
 func (c *Cluster) Wall() time.Time { return c.WallAt(c.Now()) }
 
+// WallAt returns Wall for a recent reading of Now.
 func (c *Cluster) WallAt(now protocol.Instant) time.Time {
 	k := &c.clocks
 	if due := k.due.Load(); int64(now) >= due && k.due.CompareAndSwap(due, int64(now.Add(clockReading))) {

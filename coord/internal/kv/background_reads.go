@@ -22,7 +22,7 @@ func (x *Executor) ReadKeys(kind protocol.ReadMode, v *cluster.View, keys []Key)
 	return x.TransferKeys(kind, v, keys, nil)
 }
 
-// TransferKeys is runErrands with a transfer for each key, unless transfers is
+// TransferKeys is ReadKeys with a transfer for each key, unless transfers is
 // nil.
 func (x *Executor) TransferKeys(kind protocol.ReadMode, v *cluster.View, keys []Key, transfers []*protocol.Transfer) (bytes int64, err error) {
 	results := make(chan readResult, len(keys))
@@ -56,6 +56,7 @@ func (x *Executor) TransferKeys(kind protocol.ReadMode, v *cluster.View, keys []
 	return bytes, nil
 }
 
+// Key is a key of a tenant.
 type Key struct {
 	Tenant *coord.Tenant
 	Name   string
@@ -65,7 +66,7 @@ type Key struct {
 // number of background reads.
 type resultWaiter chan readResult
 
-// Written implements coord.Waiter. Background reads are reads, so it is never called.
+// Written implements coord.Waiter. It is never called.
 func (w resultWaiter) Written(coord.WriteResult, error) {}
 
 // Found implements coord.Waiter.

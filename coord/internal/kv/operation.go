@@ -224,10 +224,10 @@ func (o *operation) dispatch() {
 	if fx.Missed != 0 {
 		o.noteMissed(&fx)
 	}
-	tell := false
+	callback := false
 	if fx.Respond {
 		o.noteResponse()
-		if tell = o.waiter != nil || o.kind == opUpdate; !tell {
+		if callback = o.waiter != nil || o.kind == opUpdate; !callback {
 			o.release()
 		}
 	}
@@ -246,7 +246,7 @@ func (o *operation) dispatch() {
 	for _, call := range calls[:fx.N] {
 		call.peer.Replica.Do(&call.Call)
 	}
-	if tell {
+	if callback {
 		o.callBack()
 	}
 }

@@ -37,21 +37,21 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 	return result, err
 }
 
-// leaveUpdate passes the results of an update to its turns, and starts the next update of the
+// leaveUpdate passes the results of an update to its requests, and starts the next update of the
 // key. mu is held before, and released after.
 func (o *operation) leaveUpdate() {
 	x := o.x
-	turns, results, err := o.update.Response()
+	requests, results, err := o.update.Response()
 	o.leave()
 	x.noteFailure("change", err)
-	for i, t := range turns {
+	for i, t := range requests {
 		if err != nil {
 			t.End(coord.UpdateResult{}, err)
 		} else {
 			t.End(results[i], nil)
 		}
 	}
-	x.nextBatch(turns[0])
+	x.nextBatch(requests[0])
 }
 
 // callBack passes the response to the waiter. The waiter's reference keeps the

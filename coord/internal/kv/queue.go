@@ -29,7 +29,7 @@ func (k *queueKey) shard() int {
 	return int(sum % queueShards)
 }
 
-// Join adds a turn. It reports whether the caller must start an update with it.
+// Join adds a request. It reports whether the caller must start an update with it.
 func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 	k := queueKey{t.Request.Tenant, t.Request.Key}
 	s := &q.shards[k.shard()]
@@ -50,7 +50,7 @@ func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 	return false, nil
 }
 
-// Next returns the turns for the next update of a key, after one has ended. If there are
+// Next returns the requests for the next update of a key, after one has ended. If there are
 // none, the key is free again.
 func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
 	k := queueKey{tenant, key}

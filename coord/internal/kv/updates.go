@@ -29,25 +29,25 @@ func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (coord.U
 	}
 }
 
-// StartUpdate starts a conditional operation and returns at once. Tell receives the response, at
+// StartUpdate starts a conditional operation and returns at once. The callback receives the response, at
 // the latest when the request's deadline has passed. It must not block, and may be called
 // before StartUpdate has returned.
-func (x *Executor) StartUpdate(req coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
-	x.enqueue(req, tell)
+func (x *Executor) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	x.enqueue(req, callback)
 }
 
-func (x *Executor) enqueue(req coord.UpdateRequest, tell func(coord.UpdateResult, error)) *protocol.UpdateRequest {
+func (x *Executor) enqueue(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) *protocol.UpdateRequest {
 	if req.Lease {
 		req.Key = coord.LeaseKey(req.Key)
 	}
-	t := &protocol.UpdateRequest{Request: req, Callback: tell}
+	t := &protocol.UpdateRequest{Request: req, Callback: callback}
 	if err := x.cluster.Begin(); err != nil {
 		t.Leave(err)
 		return t
 	}
 	t.Callback = func(r coord.UpdateResult, err error) {
 		x.cluster.End()
-		tell(r, err)
+		callback(r, err)
 	}
 	if !req.Deadline.IsZero() {
 		timer := time.AfterFunc(time.Until(req.Deadline), func() { t.Leave(coord.ErrDeadlineExceeded) })
@@ -67,42 +67,42 @@ func (x *Executor) enqueue(req coord.UpdateRequest, tell func(coord.UpdateResult
 	return t
 }
 
-// nextBatch starts the next update of a turn's key, if others wait for it.
+// nextBatch starts the next update of a request's key, if others wait for it.
 func (x *Executor) nextBatch(last *protocol.UpdateRequest) {
-	if turns := x.queue.Next(last.Request.Tenant, last.Request.Key); len(turns) > 0 {
-		x.startBatch(turns)
+	if requests := x.queue.Next(last.Request.Tenant, last.Request.Key); len(requests) > 0 {
+		x.startBatch(requests)
 	}
 }
 
-// startBatch starts an operation for turns of the same key.
-func (x *Executor) startBatch(turns []*protocol.UpdateRequest) {
+// startBatch starts an operation for requests of the same key.
+func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 	x.cluster.Extend()
-	req := &turns[0].Request
+	req := &requests[0].Request
 	if v, t, ok := x.cluster.ReadyTenant(req.Tenant); ok {
-		x.runBatch(v, t, turns)
+		x.runBatch(v, t, requests)
 		return
 	}
 	go func() {
 		v, t, err := x.cluster.AwaitTenant(context.Background(), req.Tenant, req.Deadline)
 		if err != nil {
 			x.cluster.End()
-			for _, waiting := range turns {
+			for _, waiting := range requests {
 				waiting.Leave(err)
 			}
-			x.nextBatch(turns[0])
+			x.nextBatch(requests[0])
 			return
 		}
-		x.runBatch(v, t, turns)
+		x.runBatch(v, t, requests)
 	}()
 }
 
-func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, turns []*protocol.UpdateRequest) {
+func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
 	level := coord.Quorum
-	for _, waiting := range turns {
+	for _, waiting := range requests {
 		level = max(level, waiting.Request.Level)
 	}
-	o := x.open(opUpdate, v, t, turns[0].Request.Key, level, time.Time{})
-	o.traceFrom(turns[0].Request.Trace)
-	o.update.Prepare(o.environment(), turns, o.newAttempt(turns[0].Request.IdempotencyKey))
+	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
+	o.traceFrom(requests[0].Request.Trace)
+	o.update.Prepare(o.environment(), requests, o.newAttempt(requests[0].Request.IdempotencyKey))
 	o.start()
 }

@@ -65,6 +65,7 @@ type Effects struct {
 	Hold      time.Duration // how long a replica keeps a prepared key for this operation
 }
 
+// Reset clears the effects for the next event.
 func (fx *Effects) Reset() {
 	fx.N, fx.Store, fx.Respond, fx.Missed, fx.Version, fx.Hold = 0, NoStep, false, 0, nil, 0
 }

@@ -34,11 +34,12 @@ type HLC struct {
 	shards [hlcShards]hlcShard
 }
 
+// NewHLC returns the clock of a writer. It is safe for concurrent use.
 func NewHLC(writer coord.Writer, wall func() time.Time, maxOffset time.Duration) *HLC {
 	return &HLC{writer: writer, wall: wall, maxOffset: maxOffset, Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed()}
 }
 
-// A shard remembers at least the last issuerShardKeys written keys, by token.
+// A shard remembers at least the last hlcShardKeys written keys, by token.
 // If two keys have the same token, it remembers the one written last. A
 // forgotten key may get the same counter twice. This is harmless, because
 // timestamp and writer identify a version. Forgotten keys leave their highest

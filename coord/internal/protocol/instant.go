@@ -6,6 +6,7 @@ import "time"
 // start.
 type Instant int64
 
+// Add returns the instant d after t.
 func (t Instant) Add(d time.Duration) Instant { return t + Instant(d) }
 
 // Never is later than every instant.

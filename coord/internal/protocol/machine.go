@@ -10,15 +10,18 @@ import (
 // Machine is the state machine of an operation. It does no I/O. Its methods take events
 // and return effects.
 type Machine interface {
+	// Plan returns the key and its replicas, which the driver fills in.
 	Plan() *ReplicaPlan
+	// Start requests the first calls.
 	Start(now Instant, fx *Effects)
 	// Restart continues with the replicas of a newer ring, which are already in the
-	// subject.
+	// replica plan.
 	Restart(now Instant, fx *Effects)
 	// Reply processes the response of target i to a call of a phase.
 	Reply(p Phase, i int, a Response, now Instant, fx *Effects)
-	// WakeAt returns when wake must be called next.
+	// WakeAt returns when Wake must be called next.
 	WakeAt() Instant
+	// Wake tells the machine that time has passed. It may be called early.
 	Wake(now Instant, fx *Effects)
 	// Responded reports whether the result is known. Calls may still be in flight.
 	Responded() bool
@@ -28,7 +31,7 @@ type Machine interface {
 	Outgoing(p Phase) *coord.Version
 	// Decided returns the version that the operation has written or found, and a
 	// pair of concurrent versions that it has seen. Either may be zero.
-	Decided() (coord.Head, conflict)
+	Decided() (coord.Head, Conflict)
 	// Snapshot shows the state to a checker.
 	Snapshot() Snapshot
 }
@@ -36,13 +39,13 @@ type Machine interface {
 // Recorder is a machine that may use an idempotency record.
 type Recorder interface {
 	// RecordArguments returns the arguments of a step. They do not change during it.
-	RecordArguments() recordArguments
+	RecordArguments() RecordArguments
 	// Recorded processes the result of a step to reserve, assign or retract a record.
 	Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects)
 }
 
-// recordArguments are the arguments of steps on an idempotency record.
-type recordArguments struct {
+// RecordArguments are the arguments of steps on an idempotency record.
+type RecordArguments struct {
 	Fingerprint coord.Fingerprint
 	Attempt     coord.AttemptID
 	Version     coord.Head

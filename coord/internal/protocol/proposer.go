@@ -182,7 +182,7 @@ func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
 		return
 	}
 	c.release(fx)
-	if !c.awaitsReplicas(q, now) { // otherwise patience wakes it
+	if !c.awaitsReplicas(q, now) { // otherwise the retry window wakes it
 		c.fail(q.shortfall(what, c.ReplicaPlan))
 	}
 }

@@ -43,8 +43,8 @@ type Read struct {
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
-	conflict  conflict
-	pending   int          // calls in flight, except those of contest
+	conflict  Conflict
+	pending   int          // calls in flight, except those of proposer
 	rereads   int          // how often it began again because an update had preempted the write-back
 	preempted coord.Ballot // of the version that it had found before that
 	proposer  *proposer    // if beginning again did not help
@@ -83,9 +83,10 @@ func (r *Read) Prepare(env Environment, wall time.Time, options ReadOptions) {
 // Response returns the result of a read that has responded.
 func (r *Read) Response() (coord.ReadResult, error) { return r.result, r.err }
 
-// Decided implements machine.
-func (r *Read) Decided() (coord.Head, conflict) { return r.best.Head, r.conflict }
+// Decided implements Machine.
+func (r *Read) Decided() (coord.Head, Conflict) { return r.best.Head, r.conflict }
 
+// Start implements Machine.
 func (r *Read) Start(now Instant, fx *Effects) {
 	level := r.Level
 	if mutant.Planted == mutant.ReadAtOne && level == coord.Quorum {
@@ -179,6 +180,7 @@ func (r *Read) ask(now Instant, fx *Effects) {
 	}
 }
 
+// Reply implements Machine.
 func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	if p >= PhasePrepare {
 		r.proposer.reply(p, i, a, now, fx)
@@ -360,7 +362,7 @@ func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx
 	}
 }
 
-// Outgoing implements machine.
+// Outgoing implements Machine.
 func (r *Read) Outgoing(p Phase) *coord.Version {
 	if p >= PhasePrepare {
 		return r.proposer.outgoing(p)
@@ -368,12 +370,13 @@ func (r *Read) Outgoing(p Phase) *coord.Version {
 	return &r.best
 }
 
-// Plan implements machine.
+// Plan implements Machine.
 func (r *Read) Plan() *ReplicaPlan { return &r.ReplicaPlan }
 
+// Responded implements Machine.
 func (r *Read) Responded() bool { return r.stage == readResponded }
 
-// Cancel implements machine.
+// Cancel implements Machine.
 func (r *Read) Cancel(err error, fx *Effects) { r.fail(err, fx) }
 
 func (r *Read) respond(fx *Effects) {
@@ -407,6 +410,7 @@ func (r *Read) askRest(fx *Effects) {
 	}
 }
 
+// WakeAt implements Machine.
 func (r *Read) WakeAt() Instant {
 	if r.stage == readResponded {
 		return Never
@@ -422,6 +426,7 @@ func (r *Read) WakeAt() Instant {
 	return min(r.deadline, r.hedgeAt)
 }
 
+// Wake implements Machine.
 func (r *Read) Wake(now Instant, fx *Effects) {
 	switch {
 	case r.stage == readResponded:

@@ -27,6 +27,7 @@ func (r *Read) supersedes(h *coord.Head) bool {
 type ReadMode uint8
 
 const (
+	// ModeRead is a plain read.
 	ModeRead ReadMode = iota
 	// ModeCopy writes the highest version to a quorum of the future
 	// replicas, and to all others of them that respond. From the current
@@ -37,6 +38,6 @@ const (
 	ModeRepair
 	// ModeRestore writes a version from a backup, or a higher one that
 	// replicas hold, to a quorum of the replicas and to all others that
-	// response.
+	// respond.
 	ModeRestore
 )

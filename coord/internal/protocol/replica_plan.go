@@ -27,7 +27,7 @@ type ReplicaPlan struct {
 	// HedgeAfter is how long to wait for a response before one more replica is asked.
 	HedgeAfter time.Duration
 	// Sets contains the key's replicas and, while a topology change moves the
-	// key, its future replicas. Otherwise the second side is empty.
+	// key, its future replicas. Otherwise the second set is empty.
 	Sets [2]ReplicaSet
 	// Outdated is set when a replica knows a newer ring. Nothing new is asked
 	// until the operation continues with that ring.
@@ -66,7 +66,7 @@ func (s *ReplicaPlan) Counts(made, now uint32) bool {
 func (s *ReplicaPlan) joint() bool { return s.Sets[1].members != 0 }
 
 // at returns what a phase needs at a level. At one, a single response from the
-// current replicas is enough. At other levels, both sides must respond.
+// current replicas is enough. At other levels, both sets must respond.
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	for i := range s.Sets {
 		side := &s.Sets[i]

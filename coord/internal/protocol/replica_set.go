@@ -37,7 +37,7 @@ func NewReplicaSet(members Set, rf int) ReplicaSet {
 	return ReplicaSet{members: members, quorum: coord.Majority(rf), all: rf, fence: Fence(members.size(), rf)}
 }
 
-// AnyMember returns the side with quorums of one member, for a change that accepts
+// AnyMember returns the set with quorums of one member, for a change that accepts
 // data loss.
 func (s ReplicaSet) AnyMember() ReplicaSet {
 	s.quorum = min(1, s.members.size())
@@ -45,7 +45,7 @@ func (s ReplicaSet) AnyMember() ReplicaSet {
 	return s
 }
 
-// Survivors returns the side after one of its members was lost for good. Of is
+// Survivors returns the set after one of its members was lost for good. Of is
 // the number of members before. Every version that a quorum of them held is on
 // at least one of as many survivors as the fence of the former members.
 func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {

@@ -12,8 +12,8 @@ const (
 	// responseMargin is how long before its caller's deadline an operation stops
 	// waiting, so that the caller still receives the reason.
 	responseMargin = 10 * time.Millisecond
-	// A waiting operation looks for its replicas after lookMin, and then after
-	// pauses that double up to lookMax.
+	// A waiting operation looks for its replicas after pollMin, and then after
+	// pauses that double up to PollMax.
 	pollMin = 5 * time.Millisecond
 	PollMax = 50 * time.Millisecond
 )

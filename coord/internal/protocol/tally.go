@@ -22,9 +22,16 @@ const MaxTargets = 2 * coord.MaxReplicationFactor
 // Set is a set of an operation's replicas, by index.
 type Set uint32
 
-func FirstN(n int) Set          { return Set(1)<<n - 1 }
-func (s Set) Has(i int) bool    { return s&(1<<i) != 0 }
-func (s Set) With(i int) Set    { return s | 1<<i }
+// FirstN returns the set of the indexes below n.
+func FirstN(n int) Set { return Set(1)<<n - 1 }
+
+// Has reports whether s contains i.
+func (s Set) Has(i int) bool { return s&(1<<i) != 0 }
+
+// With returns s with i.
+func (s Set) With(i int) Set { return s | 1<<i }
+
+// Without returns s without i.
 func (s Set) Without(i int) Set { return s &^ (1 << i) }
 func (s Set) size() int         { return bits.OnesCount32(uint32(s)) }
 

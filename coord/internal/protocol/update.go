@@ -14,22 +14,22 @@ type Update struct {
 	ReplicaPlan
 	proposer   proposer
 	requests   []*UpdateRequest
-	results    []coord.UpdateResult   // by turn, of the last round
+	results    []coord.UpdateResult   // by request, of the last round
 	sent       [][]coord.UpdateResult // by attempt of conditional
 	done       bool
 	idempotent *idempotentUpdate // nil without an idempotency key
 }
 
-// Plan implements machine.
+// Plan implements Machine.
 func (e *Update) Plan() *ReplicaPlan { return &e.ReplicaPlan }
 
 // Prepare sets up a zero update whose replica plan is filled in. A request with an
 // idempotency key must be the only one; attempt is used only then.
-func (e *Update) Prepare(env Environment, turns []*UpdateRequest, attempt coord.AttemptID) {
-	e.requests = turns
+func (e *Update) Prepare(env Environment, requests []*UpdateRequest, attempt coord.AttemptID) {
+	e.requests = requests
 	e.proposer.hlc, e.proposer.deadline, e.proposer.roundTrip = env.HLC, env.Deadline, e.HedgeAfter
-	if turns[0].Alone() {
-		e.idempotent = &idempotentUpdate{fingerprint: turns[0].Request.Fingerprint, attempt: attempt, retryAt: Never}
+	if requests[0].Alone() {
+		e.idempotent = &idempotentUpdate{fingerprint: requests[0].Request.Fingerprint, attempt: attempt, retryAt: Never}
 	}
 }
 
@@ -49,9 +49,10 @@ func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
 	return e.requests, e.results, nil
 }
 
-// Decided implements machine.
-func (e *Update) Decided() (coord.Head, conflict) { return e.proposer.result().Head, conflict{} }
+// Decided implements Machine.
+func (e *Update) Decided() (coord.Head, Conflict) { return e.proposer.result().Head, Conflict{} }
 
+// Start implements Machine.
 func (e *Update) Start(now Instant, fx *Effects) {
 	e.proposer.ReplicaPlan, e.proposer.chooser = &e.ReplicaPlan, e
 	if e.idempotent != nil {
@@ -62,16 +63,19 @@ func (e *Update) Start(now Instant, fx *Effects) {
 	e.settle(fx)
 }
 
+// Restart implements Machine.
 func (e *Update) Restart(now Instant, fx *Effects) {
 	e.proposer.restart(now, fx)
 	e.settle(fx)
 }
 
+// Reply implements Machine.
 func (e *Update) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	e.proposer.reply(p, i, a, now, fx)
 	e.settle(fx)
 }
 
+// WakeAt implements Machine.
 func (e *Update) WakeAt() Instant {
 	if e.idempotent != nil && !e.done {
 		return min(e.proposer.wakeAt(), e.idempotent.retryAt)
@@ -79,6 +83,7 @@ func (e *Update) WakeAt() Instant {
 	return e.proposer.wakeAt()
 }
 
+// Wake implements Machine.
 func (e *Update) Wake(now Instant, fx *Effects) {
 	if e.idempotent != nil && now >= e.idempotent.retryAt && !e.done {
 		e.idempotent.retryAt = Never
@@ -89,14 +94,16 @@ func (e *Update) Wake(now Instant, fx *Effects) {
 	e.settle(fx)
 }
 
+// Responded implements Machine.
 func (e *Update) Responded() bool { return e.done }
 
-// Cancel implements machine.
+// Cancel implements Machine.
 func (e *Update) Cancel(err error, fx *Effects) {
 	e.proposer.fail(err)
 	e.settle(fx)
 }
 
+// Outgoing implements Machine.
 func (e *Update) Outgoing(p Phase) *coord.Version { return e.proposer.outgoing(p) }
 
 // needsValue implements chooser.

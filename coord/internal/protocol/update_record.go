@@ -8,7 +8,7 @@ import (
 )
 
 // idempotentUpdate is what an update with an idempotency key remembers. Such an update
-// has one turn. Its idempotency record contains each decision before it is applied: the
+// has one request. Its idempotency record contains each decision before it is applied: the
 // version to be proposed, or the rejection. A later attempt looks for that version
 // instead of making its own. Only if it can never take effect, the record is retracted
 // and the update begins again.
@@ -27,10 +27,10 @@ const (
 	responseChanged
 )
 
-// RecordArguments implements recorder.
-func (e *Update) RecordArguments() recordArguments {
+// RecordArguments implements Recorder.
+func (e *Update) RecordArguments() RecordArguments {
 	k := e.idempotent
-	a := recordArguments{Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version, Response: k.record.Response, Level: max(e.Level, coord.Quorum)}
+	a := RecordArguments{Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version, Response: k.record.Response, Level: max(e.Level, coord.Quorum)}
 	if k.record.State != 0 {
 		a.Attempt = k.record.Attempt // of the record to be retracted
 	}
@@ -64,7 +64,7 @@ func (e *Update) followRecord(fx *Effects) {
 	}
 }
 
-// Recorded implements recorder.
+// Recorded implements Recorder.
 func (e *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
 	k, c := e.idempotent, &e.proposer
 	k.busy = false

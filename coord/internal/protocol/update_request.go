@@ -21,10 +21,10 @@ const (
 	requestEnded
 )
 
-// Alone reports whether the turn needs an update of its own, because it has an idempotency key.
+// Alone reports whether the request needs an update of its own, because it has an idempotency key.
 func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
 
-// take reports whether the function of the turn may run. A request that got its response must
+// take reports whether the function of the request may run. A request that got its response must
 // not take effect later.
 func (t *UpdateRequest) take() bool {
 	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken || mutant.Planted == mutant.LateComers

@@ -37,7 +37,7 @@ type Write struct {
 	seen         coord.Head // highest version that a replica returned
 	lowWaterMark int64      // highest timestamp that replicas have dropped around the key
 	joined       coord.Clock
-	conflict     conflict // highest pair of concurrent versions seen, for events
+	conflict     Conflict // highest pair of concurrent versions seen, for events
 
 	owns    bool // the idempotency record belongs to this attempt, or none is needed
 	retryAt Instant
@@ -73,11 +73,11 @@ const (
 	writeResponded  // calls of the sending stage may still be in flight
 )
 
-// conflict is a pair of versions that were written without knowledge of each
+// Conflict is a pair of versions that were written without knowledge of each
 // other.
-type conflict struct{ Winner, Loser coord.Head }
+type Conflict struct{ Winner, Loser coord.Head }
 
-func (c *conflict) note(x, y *coord.Head) {
+func (c *Conflict) note(x, y *coord.Head) {
 	if !x.Exists() || !y.Exists() || x.Compare(y) == 0 || x.Clock.Compare(y.Clock) != coord.Concurrent {
 		return
 	}
@@ -109,9 +109,10 @@ func (w *Write) Prepare(env Environment, req *coord.WriteRequest, fingerprint co
 // *coord.WriteError.
 func (w *Write) Response() (coord.WriteResult, error) { return w.result, w.err }
 
-// Decided implements machine.
-func (w *Write) Decided() (coord.Head, conflict) { return w.version.Head, w.conflict }
+// Decided implements Machine.
+func (w *Write) Decided() (coord.Head, Conflict) { return w.version.Head, w.conflict }
 
+// Start implements Machine.
 func (w *Write) Start(now Instant, fx *Effects) {
 	w.openClocks()
 	w.openSends()
@@ -174,6 +175,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 	}
 }
 
+// PhaseName returns "write" or "delete", for errors and metrics.
 func (w *Write) PhaseName() string {
 	if w.delete {
 		return "delete"
@@ -484,7 +486,7 @@ func (w *Write) settle(fx *Effects) {
 	}
 }
 
-// Outgoing implements machine.
+// Outgoing implements Machine.
 func (w *Write) Outgoing(p Phase) *coord.Version {
 	if p >= PhasePrepare {
 		return w.proposer.outgoing(p)
@@ -501,12 +503,13 @@ func (w *Write) missing() (v *coord.Version, committed bool) {
 	return &w.version, t.verdict() == won
 }
 
-// Plan implements machine.
+// Plan implements Machine.
 func (w *Write) Plan() *ReplicaPlan { return &w.ReplicaPlan }
 
+// Responded implements Machine.
 func (w *Write) Responded() bool { return w.stage == writeResponded }
 
-// Cancel implements machine.
+// Cancel implements Machine.
 func (w *Write) Cancel(err error, fx *Effects) {
 	w.Abandon(err, fx)
 	if !w.Responded() { // the version was sent or assigned

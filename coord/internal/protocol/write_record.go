@@ -9,12 +9,12 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// RecordArguments implements recorder.
-func (w *Write) RecordArguments() recordArguments {
-	return recordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.Level}
+// RecordArguments implements Recorder.
+func (w *Write) RecordArguments() RecordArguments {
+	return RecordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.Level}
 }
 
-// Recorded implements recorder.
+// Recorded implements Recorder.
 func (w *Write) Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
 	if step == StepAssignVersion {
 		w.versionAssigned(record, err, now, fx)
@@ -23,7 +23,7 @@ func (w *Write) Recorded(step StoreStep, record coord.IdempotencyRecord, err err
 	}
 }
 
-// reserved processes the result of stepReserve.
+// reserved processes the result of StepReserve.
 func (w *Write) reserved(record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
 	if w.stage != writeGathering && w.stage != writeWaiting {
 		if err == nil && record.State == coord.RecordReserved && record.Attempt == w.attempt && !w.assignSent {
@@ -54,7 +54,7 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 		w.send(now, fx)
 	case record.State == 0:
 		// The reservation ended before the assignment arrived. The attempt keeps its
-		// id, and mintSent stays set. If a delayed copy of the assignment still
+		// id, and assignSent stays set. If a delayed copy of the assignment still
 		// takes effect, the record contains its version, and the write
 		// continues with that one.
 		w.stage = writeGathering

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
+// CheckpointName returns the name under which the progress of a migration is stored.
 func CheckpointName(m *coord.Migration) string {
 	if mutant.Planted == mutant.SharedCheckpoint {
 		return "migration"

@@ -51,7 +51,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 			n++
 		}
 		v := r.cluster.View()
-		if p := v.Peers[node]; p != nil { // a node that is gone is owed nothing
+		if p := v.Peers[node]; p != nil { // a node that is gone has no dirty ranges
 			if p.Unavailable() != nil || v.Migration != nil {
 				return nil
 			}

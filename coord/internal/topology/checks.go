@@ -7,6 +7,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
+// CheckNode returns ErrInvalidRequest if a node has an invalid id or number of virtual nodes.
 func CheckNode(n coord.StorageNode) error {
 	switch {
 	case n.ID == "" || len(n.ID) > coord.MaxIDBytes:

@@ -36,7 +36,7 @@ type feed struct {
 	mu       sync.Mutex
 	version  uint64 // of the topology whose logs are followed
 	watches  map[*watch]struct{}
-	tails    map[uint64]*tail    // by diskKey
+	tails    map[uint64]*tail    // by DiskKey
 	reads    map[string]*keyRead // by key
 	finished []*keyRead          // oldest first
 	bytes    int                 // of their values

@@ -15,7 +15,7 @@ import (
 // committed, and never older than what was returned before.
 type Follower struct {
 	epoch   uint64                   // of the ring whose logs are followed
-	Logs    map[uint64]*followedLog  // by diskKey
+	Logs    map[uint64]*followedLog  // by DiskKey
 	alone   bool                     // each key has one replica
 	Pending map[string]pendingKey    // keys to look at
 	sent    [2]map[string]coord.Head // versions that were sent last, newest in the first map
@@ -53,7 +53,7 @@ const (
 // followedRing is what a follower must know about a ring.
 type followedRing struct {
 	epoch  uint64
-	disks  map[uint64]diskRole // by diskKey
+	disks  map[uint64]diskRole // by DiskKey
 	quorum int                 // the least number of replicas that store a committed version
 }
 

@@ -25,7 +25,7 @@ type keyRead struct {
 
 // newest returns the newest known version of a key, and the settled version for follower.found, if this
 // is enough for a follower that wants at least the given version. The read must have begun
-// after a time: a watch may have seen newer versions elsewhere before. Otherwise look makes sure
+// after a time: a watch may have seen newer versions elsewhere before. Otherwise newest makes sure
 // that the key is being read, soon if the wanted version is not known to be committed.
 func (f *feed) newest(key string, least coord.Ballot, committed bool, since time.Time) (found coord.Version, settled coord.Ballot, ok bool) {
 	f.mu.Lock()
@@ -106,7 +106,7 @@ func (l *keyRead) Found(_ coord.ReadResult, err error) {
 	}
 }
 
-// forget removes a look from the finished ones. mu is held.
+// forget removes a read from the finished ones. mu is held.
 func (f *feed) forget(l *keyRead) {
 	if i := slices.Index(f.finished, l); i >= 0 {
 		f.finished = slices.Delete(f.finished, i, i+1)
