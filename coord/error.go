@@ -16,7 +16,7 @@ var (
 	ErrNodeNotFound             = errors.New("node not found")
 	ErrNodeInUse                = errors.New("node in use")
 	ErrMigrationNotFound        = errors.New("migration not found")
-	ErrMigrationConflict        = errors.New("topology change refused")
+	ErrMigrationConflict        = errors.New("topology change rejected")
 	// ErrKeyNotFound has exactly this text and does not name the key, because
 	// clients classify errors by the words in them.
 	ErrKeyNotFound         = errors.New("key not found")
@@ -38,7 +38,7 @@ var (
 	// ErrReplicaRejected means that the replica, or the connection to it,
 	// rejected the call. The call has had no effect and will have none. If the
 	// error also wraps ErrReplicaUnavailable, the same call may be sent again.
-	ErrReplicaRejected = errors.New("replica refused")
+	ErrReplicaRejected = errors.New("replica rejected the call")
 	// ErrDiskFull is a rejection for lack of disk space. It wraps
 	// ErrReplicaRejected.
 	ErrDiskFull = fmt.Errorf("%w: disk full", ErrReplicaRejected)
@@ -100,7 +100,7 @@ type QuorumError struct {
 
 func (e *QuorumError) Error() string {
 	var b strings.Builder
-	did := "answered"
+	did := "responded"
 	if e.Unasked {
 		did = "can be reached"
 	}

@@ -438,8 +438,8 @@ func TestErrorsSayReasonAndOutcome(t *testing.T) {
 		code int
 		want string
 	}{
-		{failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt", "write at quorum: 1 of 2 required\nreplicas answered"), 1,
-			"error: write at quorum: 1 of 2 required replicas answered (QUORUM_NOT_REACHED, outcome in_doubt: a write may or may not have taken effect)\n"},
+		{failure(codes.Unavailable, "QUORUM_NOT_REACHED", "in_doubt", "write at quorum: 1 of 2 required\nreplicas responded"), 1,
+			"error: write at quorum: 1 of 2 required replicas responded (QUORUM_NOT_REACHED, outcome in_doubt: a write may or may not have taken effect)\n"},
 		{failure(codes.ResourceExhausted, "OVERLOADED", "not_applied", "overloaded"), 1,
 			"error: overloaded (OVERLOADED, outcome not_applied: it had no effect)\n"},
 		{failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "tenant not found"), 3,

@@ -118,7 +118,7 @@ func (p *Peer) frozen(now protocol.Instant) error {
 	if !p.Silent(now) || silence < frozenAfter {
 		return nil
 	}
-	return fmt.Errorf("%w: no answer for %v", coord.ErrReplicaUnavailable, silence.Round(time.Millisecond))
+	return fmt.Errorf("%w: no response for %v", coord.ErrReplicaUnavailable, silence.Round(time.Millisecond))
 }
 
 // Rank sorts a key's peers in the order in which they should be asked: healthy

@@ -582,14 +582,14 @@ func (w *Write) expire(fx *Effects) {
 	switch w.stage {
 	case writeGathering:
 		if w.clocksOK {
-			w.fail(w.unsent(), fmt.Errorf("%w: it did not answer in time", coord.ErrIdempotencyUnavailable), fx)
+			w.fail(w.unsent(), fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
 			return
 		}
 		w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.PhaseName(), &w.ReplicaPlan), fx)
 	case writeWaiting:
 		w.fail(coord.InDoubt, fmt.Errorf("%w: another attempt with this idempotency key is still in progress", coord.ErrIdempotencyUnavailable), fx)
 	case writeAssigning:
-		w.fail(coord.InDoubt, fmt.Errorf("%w: it did not answer in time", coord.ErrIdempotencyUnavailable), fx)
+		w.fail(coord.InDoubt, fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
 	case writeSending:
 		w.fail(coord.InDoubt, w.sends.shortfall(w.PhaseName(), &w.ReplicaPlan), fx)
 	}

@@ -532,7 +532,7 @@ func TestTracedRead(t *testing.T) {
 	}{
 		"found":  {nil, true, ""},
 		"absent": {coord.ErrKeyNotFound, false, ""},
-		"failed": {errors.New("1 of 2 replicas answered"), false, "1 of 2 replicas answered"},
+		"failed": {errors.New("1 of 2 replicas responded"), false, "1 of 2 replicas responded"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := threeNodes()
