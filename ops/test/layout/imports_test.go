@@ -1,4 +1,4 @@
-package e2e
+package layout
 
 import (
 	"os/exec"
@@ -10,31 +10,42 @@ import (
 // and that each driver and framework is used in one place only.
 func TestArrowsPointOneWay(t *testing.T) {
 	const module = "github.com/pairdb/coordinator/"
+	// A name stands for a package and those below it, and ".coord" for that package alone.
+	const (
+		contract  = ".coord coord/mutant ring"
+		decisions = contract + " coord/internal/protocol coord/internal/topology"
+		knowledge = decisions + " coord/internal/cluster"
+		tools     = contract + " rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
+	)
 	// The first line that matches a package applies.
 	ours := []struct{ room, may string }{
 		{"ring", ""},
 		{"coord/mutant", ""},
-		{"coord/engine", "coord ring"},
-		{"coord/conformance", "coord ring"},
-		{"coord", "ring coord/mutant"},
-		{"backends", "coord ring backends"},
-		{"rpc", "coord ring rpc"},
+		{"coord/internal/protocol", contract},
+		{"coord/internal/topology", contract},
+		{"coord/internal/cluster", decisions},
+		{"coord/internal/handoff", knowledge},
+		{"coord/internal/gc", knowledge},
+		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
+		{"coord/internal", knowledge + " coord/internal/handoff coord/internal/kv"},
+		{"coord/engine", contract + " coord/internal"},
+		{"coord", contract},
+		{"backends", contract + " backends"},
+		{"rpc", contract + " rpc"},
 		{"ops/test", "coord ring rpc backends ops"}, // tests start servers and stores
-		// The command line and the configuration reach the client's generated
-		// code and the contract's plain types.
-		{"ops", "coord ring rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops"},
+		{"ops/process", contract + " coord/engine rpc backends ops/config ops/internal"},
+		{"ops/cli", tools + " ops/config ops/cli"},
+		{"ops", tools},
 	}
-	// Only processes that run an engine import it. Stores and transports need only the contract.
-	const engine, runsEngine = "coord/engine", "ops"
 	theirs := map[string]string{
-		"google.golang.org/grpc":             "rpc ops/cli ops/internal/telemetry/metrics ops/test ops/internal/certs ops/internal/remote ops/internal/backup ops/internal/bulk ops/internal/loadgen ops/internal/telemetry/tracing",
+		"google.golang.org/grpc":             "rpc ops/cli ops/process ops/internal/telemetry/metrics ops/test ops/internal/certs ops/internal/remote ops/internal/backup ops/internal/bulk ops/internal/loadgen ops/internal/telemetry/tracing",
 		"github.com/dgraph-io/badger":        "backends/badger",
-		"github.com/cockroachdb/pebble":      "backends/pebble ops/test/bench",
+		"github.com/cockroachdb/pebble":      "backends/pebble ops/test",
 		"modernc.org/sqlite":                 "backends/sqlite",
 		"github.com/jackc/pgx":               "backends/postgres backends/postgrestest ops/internal/bulk",
 		"github.com/redis/go-redis":          "backends/redis backends/redistest ops/internal/bulk",
 		"github.com/hashicorp/hcl":           "ops/config",
-		"github.com/hashicorp/go-hclog":      "ops/internal/telemetry/logging",
+		"github.com/hashicorp/go-hclog":      "ops/process ops/internal/telemetry/logging",
 		"github.com/urfave/cli":              "ops/cli",
 		"github.com/VictoriaMetrics/metrics": "ops/internal/telemetry/metrics",
 		"go.opentelemetry.io":                "ops/internal/telemetry/tracing rpc/client", // the client only reads the span of its caller
@@ -50,7 +61,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 	}
 	within := func(path string, rooms string) bool {
 		for _, room := range strings.Fields(rooms) {
-			if path == room || strings.HasPrefix(path, room+"/") {
+			if "."+path == room || path == room || strings.HasPrefix(path, room+"/") {
 				return true
 			}
 		}
@@ -59,17 +70,11 @@ func TestArrowsPointOneWay(t *testing.T) {
 	for _, line := range lines {
 		fields := strings.Fields(line)
 		path := strings.TrimPrefix(fields[0], module)
-		if path == strings.TrimSuffix(module, "/") || path == "ops/process" {
-			continue // they connect everything
+		if path == strings.TrimSuffix(module, "/") {
+			continue // the main package
 		}
 		for _, imported := range fields[1:] {
 			if inner, ok := strings.CutPrefix(imported, module); ok {
-				if inner == "ops/process" {
-					t.Errorf("%s imports %s, which only the main package may do", path, inner)
-				}
-				if inner == engine && !within(path, runsEngine) {
-					t.Errorf("%s imports %s, which is for %s", path, inner, runsEngine)
-				}
 				for _, o := range ours {
 					if !within(path, o.room) {
 						continue
