@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -15,7 +16,6 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // lossyClient is a client whose connection breaks just before the next answer if lose is set.
@@ -24,8 +24,8 @@ type lossyClient struct {
 	lose atomic.Bool
 }
 
-// dialLossy connects to a coordinator. With unary, each operation is an RPC of its own.
-func dialLossy(t *testing.T, address string, unary bool, opts client.Options) *lossyClient {
+// dialLossy connects to a coordinator.
+func dialLossy(t *testing.T, address string, opts client.Options) *lossyClient {
 	t.Helper()
 	c := new(lossyClient)
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -33,9 +33,6 @@ func dialLossy(t *testing.T, address string, unary bool, opts client.Options) *l
 			return c.receive(invoke(ctx, method, req, reply, conn, opts...))
 		}),
 		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-			if unary && method == pb.CoordinatorService_Pipeline_FullMethodName {
-				return nil, status.Error(codes.Unimplemented, "no pipeline")
-			}
 			s, err := open(ctx, desc, conn, method, opts...)
 			return lossyStream{s, c}, err
 		}))
@@ -64,7 +61,7 @@ func (s lossyStream) RecvMsg(m any) error { return s.client.receive(s.ClientStre
 func wantValue(t *testing.T, c *lossyClient, want string) {
 	t.Helper()
 	if got, err := c.Get(t.Context(), t.Name()); err != nil || string(got) != want {
-		t.Errorf("the value is %q, %v; want %q", got, err, want)
+		t.Errorf("the value is %.20q, %v; want %.20q", got, err, want)
 	}
 }
 
@@ -73,48 +70,49 @@ func TestAnswerIsLost(t *testing.T) {
 	t.Parallel()
 	p := harness.StartDev(t)
 	keyed := client.Options{IdempotentWrites: true}
-	for name, unary := range map[string]bool{"stream": false, "unary": true} {
+	t.Run("increment", func(t *testing.T) {
+		c := dialLossy(t, p.GRPC, keyed)
+		c.lose.Store(true)
+		if n, err := c.Increment(t.Context(), client.IncrementRequest{Key: t.Name(), Delta: 1}); err != nil || n != 1 {
+			t.Errorf("got %d, %v", n, err)
+		}
+		for range 2 {
+			if n, err := c.Increment(t.Context(), client.IncrementRequest{Key: t.Name(), Delta: 1, IdempotencyKey: "own"}); err != nil || n != 2 {
+				t.Errorf("with the caller's idempotency key: got %d, %v", n, err)
+			}
+		}
+		wantValue(t, c, "2")
+	})
+	// The client sends values above 256 KiB as unary RPCs.
+	for name, padding := range map[string]string{"stream": "", "unary": strings.Repeat(".", 300<<10)} {
 		// A caller that takes the error for a refusal would make its change again.
 		t.Run(name+"/change without a key", func(t *testing.T) {
-			c := dialLossy(t, p.GRPC, unary, client.Options{})
+			c := dialLossy(t, p.GRPC, client.Options{})
 			version, err := c.Create(t.Context(), t.Name(), []byte("old"))
 			must(t, err)
 			c.lose.Store(true)
-			_, err = c.PutIf(t.Context(), t.Name(), []byte("new"), version)
+			_, err = c.PutIf(t.Context(), t.Name(), []byte("new"+padding), version)
 			var failed *client.Error
 			if errors.Is(err, client.ErrConditionNotMet) || !errors.As(err, &failed) || failed.Outcome != client.InDoubt || failed.Current != nil {
 				t.Errorf("got %v, want the error of the first attempt", err)
 			}
-			wantValue(t, c, "new")
-		})
-		t.Run(name+"/increment", func(t *testing.T) {
-			c := dialLossy(t, p.GRPC, unary, keyed)
-			c.lose.Store(true)
-			if n, err := c.Increment(t.Context(), client.IncrementRequest{Key: t.Name(), Delta: 1}); err != nil || n != 1 {
-				t.Errorf("got %d, %v", n, err)
-			}
-			for range 2 {
-				if n, err := c.Increment(t.Context(), client.IncrementRequest{Key: t.Name(), Delta: 1, IdempotencyKey: "own"}); err != nil || n != 2 {
-					t.Errorf("with the caller's idempotency key: got %d, %v", n, err)
-				}
-			}
-			wantValue(t, c, "2")
+			wantValue(t, c, "new"+padding)
 		})
 		// Another client is faster, and the answers of both rounds are lost.
 		for own, idempotencyKey := range map[string]string{"created keys": "", "the caller's key": "own"} {
 			t.Run(name+"/update with "+own, func(t *testing.T) {
-				c := dialLossy(t, p.GRPC, unary, keyed)
+				c := dialLossy(t, p.GRPC, keyed)
 				_, err := c.Write(t.Context(), client.WriteRequest{Key: t.Name(), IdempotencyKey: idempotencyKey, Update: func(old []byte) ([]byte, error) {
 					if old == nil {
 						must(t, c.Put(t.Context(), t.Name(), []byte("a")))
 					}
 					c.lose.Store(true)
-					return append(old, 'b'), nil
+					return append(old, "b"+padding...), nil
 				}})
 				if err != nil {
 					t.Error(err)
 				}
-				wantValue(t, c, "ab")
+				wantValue(t, c, "ab"+padding)
 			})
 		}
 	}
