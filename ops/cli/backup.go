@@ -62,7 +62,7 @@ func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string,
 	if r.Incremental {
 		since = ", changed since " + human.Time(r.Since)
 	}
-	return in.answerObject(r, printf("backed up %s of %s, %s%s, to %s\n",
+	return in.outputObject(r, printf("backed up %s of %s, %s%s, to %s\n",
 		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), human.Size(r.Bytes), since, r.File))
 }
 
@@ -126,7 +126,7 @@ func (in *invocation) checkBackups(ctx context.Context, opts backup.RestoreOptio
 		return err
 	}
 	for _, file := range files {
-		if err := in.answerObject(file, func(w io.Writer) error { return printCheck(w, file) }); err != nil {
+		if err := in.outputObject(file, func(w io.Writer) error { return printCheck(w, file) }); err != nil {
 			return err
 		}
 	}
@@ -143,7 +143,7 @@ func (in *invocation) restore(ctx context.Context, conn *remote.Conn, opts backu
 		opts.AsNew, opts.Plan = true, true
 		replace = opts.CommandLine(in.args)
 	}
-	return in.answerObject(result, func(w io.Writer) error { return printRestore(w, result, replace) })
+	return in.outputObject(result, func(w io.Writer) error { return printRestore(w, result, replace) })
 }
 
 // texts is the value of a flag that can be repeated.

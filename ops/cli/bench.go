@@ -21,7 +21,7 @@ func (in *invocation) benchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "bench", Usage: "Measure throughput and latency",
 		Description: `Each worker sends one request after another (a closed loop). With -rate requests
-are sent at fixed times, whether or not earlier ones were answered, and latency
+are sent at fixed times, whether or not earlier ones have completed, and latency
 counts from the time when a request was due. With -pipeline each connection has
 one stream that carries many requests per message. Overwrites the keys bench-0,
 bench-1, ... of the tenant.
@@ -72,7 +72,7 @@ func bench(ctx context.Context, in *invocation, o benchOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := in.answerObject(report, func(w io.Writer) error { return printOperations(w, report.Operations) }); err != nil {
+	if err := in.outputObject(report, func(w io.Writer) error { return printOperations(w, report.Operations) }); err != nil {
 		return err
 	}
 	if failed := report.Failed(); failed > 0 {

@@ -71,7 +71,7 @@ else writes the same keys.`,
 			}
 			result, err := bulk.Load(ctx, conn, input, opts, in.reporter())
 			if result != nil && in.json {
-				return errors.Join(err, in.answerObject(result, nil))
+				return errors.Join(err, in.outputObject(result, nil))
 			}
 			return err
 		}),
@@ -157,7 +157,7 @@ func (in *invocation) imported(result *bulk.ImportResult, err error) error {
 	if result == nil {
 		return err
 	}
-	return errors.Join(in.answerObject(result, func(w io.Writer) error { return printImport(w, result) }), err)
+	return errors.Join(in.outputObject(result, func(w io.Writer) error { return printImport(w, result) }), err)
 }
 
 func printImport(w io.Writer, r *bulk.ImportResult) error {

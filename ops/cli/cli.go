@@ -1,5 +1,5 @@
 // Package cli is the command line: of the processes, and of the client, whose
-// commands call a coordinator over gRPC and print its answers.
+// commands call a coordinator over gRPC and print its responses.
 package cli
 
 import (
@@ -274,5 +274,5 @@ func printVersion(_ context.Context, in *invocation) error {
 		Commit  string `json:"commit"`
 		Go      string `json:"go"`
 	}{in.Version, in.Commit, runtime.Version()}
-	return in.answerObject(v, printf("coordinator %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
+	return in.outputObject(v, printf("coordinator %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
 }

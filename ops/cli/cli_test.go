@@ -32,7 +32,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// server is a coordinator with answers chosen by the test. Calls without a
+// server is a coordinator with responses chosen by the test. Calls without a
 // function return UNIMPLEMENTED.
 type server struct {
 	pb.UnimplementedCoordinatorServiceServer
@@ -81,7 +81,7 @@ func (s *server) ScanKeys(q *pb.ScanKeysRequest, stream grpc.ServerStreamingServ
 	}
 }
 
-// Pipeline gives the same answers as unary calls.
+// Pipeline gives the same responses as unary calls.
 func (s *server) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb.PipelineResponse]) error {
 	var sending sync.Mutex
 	var answering sync.WaitGroup
@@ -94,7 +94,7 @@ func (s *server) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 		s.pipelined.Add(int64(len(request.GetOperations())))
 		for _, op := range request.GetOperations() {
 			answering.Go(func() {
-				a := s.answer(stream.Context(), op)
+				a := s.respond(stream.Context(), op)
 				sending.Lock()
 				defer sending.Unlock()
 				_ = stream.Send(&pb.PipelineResponse{Answers: []*pb.PipelineAnswer{a}}) // the client may have gone
@@ -103,7 +103,7 @@ func (s *server) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 	}
 }
 
-func (s *server) answer(ctx context.Context, op *pb.PipelineOperation) *pb.PipelineAnswer {
+func (s *server) respond(ctx context.Context, op *pb.PipelineOperation) *pb.PipelineAnswer {
 	a := &pb.PipelineAnswer{Id: op.GetId()}
 	var err error
 	if op.GetKind() == pb.PipelineOperation_KIND_READ {
@@ -267,7 +267,7 @@ func TestPutGetDelete(t *testing.T) {
 		expect(t, 1, "", "error: the value on standard input is longer than 10485760 bytes\n")
 }
 
-func TestJSONAnswers(t *testing.T) {
+func TestJSONResponses(t *testing.T) {
 	addr := newStore("k", "\xff\x00").server().start(t)
 	o := run(t, addr, "", "get", "-json", "k")
 	var got map[string]any
@@ -275,7 +275,7 @@ func TestJSONAnswers(t *testing.T) {
 		t.Fatalf("%v: %+v", err, o)
 	}
 	if _, noise := got["error_message"]; noise || got["key"] != "k" || got["value"] != "/wA=" || got["success"] != true || got["updated_at"] != 0.0 {
-		t.Errorf("answer %v", got)
+		t.Errorf("respond %v", got)
 	}
 }
 
@@ -475,7 +475,7 @@ func TestSlowCoordinatorTimesOut(t *testing.T) {
 	}}
 	addr := s.start(t)
 	run(t, addr, "", "put", "-timeout", "50ms", "k", "v").
-		expect(t, 1, "", "error: no answer from "+addr+" within 50ms (-timeout) (DEADLINE_EXCEEDED, outcome in_doubt: a write may or may not have taken effect)\n")
+		expect(t, 1, "", "error: no response from "+addr+" within 50ms (-timeout) (DEADLINE_EXCEEDED, outcome in_doubt: a write may or may not have taken effect)\n")
 }
 
 func TestInterruptedCommand(t *testing.T) {
@@ -597,7 +597,7 @@ func TestAdministration(t *testing.T) {
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%  yes  1.5ms\n" +
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%  yes  -\n" +
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%  no   -\n\n" +
-				"The clock of this coordinator differs from those of most storage nodes. It is\ncorrected by -2h0m0s.\nRedis (idempotency store) does not answer this coordinator: timeout\n" +
+				"The clock of this coordinator differs from those of most storage nodes. It is\ncorrected by -2h0m0s.\nRedis (idempotency store) does not respond to this coordinator: timeout\n" +
 				"Node storage-1 has a clock that is 2h0m0s behind.\nNode storage-1 is down: refused\n"},
 		{"status", &pb.GetStatusResponse{NodeId: "c", Nodes: []*pb.NodeStatus{{Node: &pb.StorageNodeInfo{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"}, Reachable: true}}}, ``,
 			"COORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\ncoordinator-2  8        2026-01-01T00:00:01Z\n\n" +

@@ -54,7 +54,7 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "consistency", Destination: &c.consistency, Usage: "`LEVEL`: one, quorum or all; default: the coordinator's"},
 		&cli.StringFlag{Name: "idempotency-key", Destination: &c.idempotencyKey, Usage: "`KEY` that makes retries of a write safe: it takes effect at most once"},
 		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.addr, Value: defaultAddr, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: the first that can be reached"},
-		&cli.DurationFlag{Name: "timeout", Category: group, Destination: &c.timeout, Value: 15 * time.Second, Usage: "maximum `TIME` to wait for an answer"},
+		&cli.DurationFlag{Name: "timeout", Category: group, Destination: &c.timeout, Value: 15 * time.Second, Usage: "maximum `TIME` to wait for a response"},
 		&cli.StringFlag{Name: "token-file", Category: group, Destination: &c.tokenFile, Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN"},
 		&cli.StringFlag{Name: "ca", Category: group, Destination: &c.ca, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS and trust these certificate authorities"},
 		&cli.StringFlag{Name: "cert", Category: group, Destination: &c.cert, Sources: fromEnv("COORDINATOR_CERT"), Usage: "PEM `FILE`: client certificate; needs -key"},
@@ -76,7 +76,7 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 }
 
 func (c *connection) jsonFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "json", Destination: &c.json, Usage: "print the answer or error as JSON, with bytes in base64"}
+	return &cli.BoolFlag{Name: "json", Destination: &c.json, Usage: "print the response or error as JSON, with bytes in base64"}
 }
 
 // check reports invalid flags before anything is sent.
@@ -130,8 +130,8 @@ func (in *invocation) withConn(ctx context.Context, run func(context.Context, *r
 	return run(ctx, conn)
 }
 
-// ask makes one call on its own connection.
-func ask[Q, A any](
+// call makes one call on its own connection.
+func call[Q, A any](
 	ctx context.Context, in *invocation,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
 ) (*A, error) {

@@ -26,12 +26,12 @@ others), behind (it has missed writes; only at consistency one), silent, down.`,
 }
 
 func explainKey(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.Explain,
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.Explain,
 		&pb.ExplainRequest{TenantId: in.tenant, Key: in.args[0], Consistency: in.consistency})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error { return printExplanation(w, a) })
+	return in.output(a, func(w io.Writer) error { return printExplanation(w, a) })
 }
 
 func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
@@ -97,7 +97,7 @@ func readPlan(a *pb.ExplainResponse) string {
 	if need(a) > 1 {
 		others = ", its value from the first and its version from the others"
 	}
-	return fmt.Sprintf("A read would ask %s%s; after %s without an answer, one more.", asked, others, micros(a.GetHedgeAfterUs()))
+	return fmt.Sprintf("A read would ask %s%s; after %s without a response, one more.", asked, others, micros(a.GetHedgeAfterUs()))
 }
 
 func writePlan(a *pb.ExplainResponse) string {
@@ -112,7 +112,7 @@ func writePlan(a *pb.ExplainResponse) string {
 	if need(a) > 1 {
 		acknowledgements = fmt.Sprintf("%d acknowledgements", need(a))
 	}
-	return fmt.Sprintf("A write would ask %s for the version held, then send to all, and answer after %s.",
+	return fmt.Sprintf("A write would ask %s for the version held, then send to all, and respond after %s.",
 		firstNodes(a, heads), acknowledgements)
 }
 

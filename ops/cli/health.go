@@ -25,10 +25,10 @@ for requests, otherwise 1. Use it as the health check of a container, whose
 image contains no other program.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "ops", Destination: &base, Value: defaultOps, Sources: fromEnv("COORDINATOR_OPS"), Usage: "`URL` of the ops server"},
-			&cli.BoolFlag{Name: "live", Destination: &live, Usage: "check only whether the process answers"},
+			&cli.BoolFlag{Name: "live", Destination: &live, Usage: "check only whether the process responds"},
 			&cli.BoolFlag{Name: "quiet", Destination: &quiet, Usage: "print nothing if the process is healthy"},
 			in.jsonFlag(),
-			&cli.DurationFlag{Name: "timeout", Destination: &timeout, Value: 3 * time.Second, Usage: "maximum `TIME` to wait for the answer"},
+			&cli.DurationFlag{Name: "timeout", Destination: &timeout, Value: 3 * time.Second, Usage: "maximum `TIME` to wait for the response"},
 		},
 		Action: in.does(func(ctx context.Context, in *invocation) error {
 			if timeout <= 0 {
@@ -44,19 +44,19 @@ image contains no other program.`,
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			return askHealth(ctx, in, endpoint.JoinPath(path).String(), quiet)
+			return checkHealth(ctx, in, endpoint.JoinPath(path).String(), quiet)
 		}),
 	}
 }
 
-// maxHealthBytes limits how much of an answer is read.
+// maxHealthBytes limits how much of a response is read.
 const maxHealthBytes = 1 << 20
 
 // defaultOps is the default address of the ops server.
 const defaultOps = "http://127.0.0.1:9090"
 
-// healthAnswer is the answer of the health endpoints.
-type healthAnswer struct {
+// healthResponse is the response of the health endpoints.
+type healthResponse struct {
 	Status string `json:"status"`
 	Reason string `json:"reason"`
 	Checks []struct {
@@ -67,7 +67,7 @@ type healthAnswer struct {
 	} `json:"checks"`
 }
 
-func askHealth(ctx context.Context, in *invocation, endpoint string, quiet bool) error {
+func checkHealth(ctx context.Context, in *invocation, endpoint string, quiet bool) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
 	if err != nil {
 		return fmt.Errorf("ask %s: %w", endpoint, err)
@@ -86,21 +86,21 @@ func askHealth(ctx context.Context, in *invocation, endpoint string, quiet bool)
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxHealthBytes))
 	if err != nil {
-		return fmt.Errorf("read the answer of %s: %w", endpoint, err)
+		return fmt.Errorf("read the response of %s: %w", endpoint, err)
 	}
-	var answer healthAnswer
-	if err := json.Unmarshal(body, &answer); err != nil || answer.Status == "" {
-		return fmt.Errorf("%s answered %s; it is not the ops server of a coordinator or storage node", endpoint, response.Status)
+	var health healthResponse
+	if err := json.Unmarshal(body, &health); err != nil || health.Status == "" {
+		return fmt.Errorf("%s returned %s; it is not the ops server of a coordinator or storage node", endpoint, response.Status)
 	}
 	if response.StatusCode != http.StatusOK {
-		return errors.New(strings.TrimSuffix(answer.Status+": "+answer.Reason, ": "))
+		return errors.New(strings.TrimSuffix(health.Status+": "+health.Reason, ": "))
 	}
 	if quiet {
 		return nil
 	}
-	return in.answerObject(answer, func(w io.Writer) error {
-		rows := [][]string{{answer.Status}}
-		for _, c := range answer.Checks {
+	return in.outputObject(health, func(w io.Writer) error {
+		rows := [][]string{{health.Status}}
+		for _, c := range health.Checks {
 			rows = append(rows, []string{strings.TrimSuffix(fmt.Sprintf("%s %s %.1fms: %s", c.Name, c.State, c.LatencyMillis, c.Error), ": ")})
 		}
 		return table(w, rows)

@@ -72,14 +72,14 @@ func put(ctx context.Context, in *invocation, ttl int64, condition *pb.Condition
 			return fmt.Errorf("the value on standard input is longer than %d bytes", coord.MaxValueBytes)
 		}
 	}
-	a, err := askTraced(ctx, in, pb.CoordinatorServiceClient.WriteKeyValue, &pb.WriteKeyValueRequest{
+	a, err := callTraced(ctx, in, pb.CoordinatorServiceClient.WriteKeyValue, &pb.WriteKeyValueRequest{
 		TenantId: in.tenant, Key: in.args[0], Value: value, Consistency: in.consistency, IdempotencyKey: in.idempotencyKey,
 		TtlSeconds: ttl, Condition: condition,
 	})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, printf("stored %s at %s: %s%s\n", a.GetKey(), a.GetConsistency(), replicas(a.GetReplicaCount()), duplicate(a.GetIsDuplicate())))
+	return in.output(a, printf("stored %s at %s: %s%s\n", a.GetKey(), a.GetConsistency(), replicas(a.GetReplicaCount()), duplicate(a.GetIsDuplicate())))
 }
 
 func (in *invocation) getCommand() *cli.Command {
@@ -90,13 +90,13 @@ func (in *invocation) getCommand() *cli.Command {
 }
 
 func get(ctx context.Context, in *invocation) error {
-	a, err := askTraced(ctx, in, pb.CoordinatorServiceClient.ReadKeyValue, &pb.ReadKeyValueRequest{
+	a, err := callTraced(ctx, in, pb.CoordinatorServiceClient.ReadKeyValue, &pb.ReadKeyValueRequest{
 		TenantId: in.tenant, Key: in.args[0], Consistency: in.consistency,
 	})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error {
+	return in.output(a, func(w io.Writer) error {
 		_, err := w.Write(a.GetValue())
 		return err
 	})
@@ -112,13 +112,13 @@ func (in *invocation) deleteCommand() *cli.Command {
 }
 
 func deleteKey(ctx context.Context, in *invocation, condition *pb.Condition) error {
-	a, err := askTraced(ctx, in, pb.CoordinatorServiceClient.DeleteKeyValue, &pb.DeleteKeyValueRequest{
+	a, err := callTraced(ctx, in, pb.CoordinatorServiceClient.DeleteKeyValue, &pb.DeleteKeyValueRequest{
 		TenantId: in.tenant, Key: in.args[0], Consistency: in.consistency, IdempotencyKey: in.idempotencyKey, Condition: condition,
 	})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, printf("deleted %s at %s: %s%s\n", a.GetKey(), a.GetConsistency(), replicas(a.GetReplicaCount()), duplicate(a.GetIsDuplicate())))
+	return in.output(a, printf("deleted %s at %s: %s%s\n", a.GetKey(), a.GetConsistency(), replicas(a.GetReplicaCount()), duplicate(a.GetIsDuplicate())))
 }
 
 func (in *invocation) incrementCommand() *cli.Command {
@@ -145,11 +145,11 @@ func (in *invocation) incrementCommand() *cli.Command {
 					return wrongUsage("%q is not a whole number", in.args[1])
 				}
 			}
-			a, err := askTraced(ctx, in, pb.CoordinatorServiceClient.IncrementKeyValue, request)
+			a, err := callTraced(ctx, in, pb.CoordinatorServiceClient.IncrementKeyValue, request)
 			if err != nil {
 				return err
 			}
-			return in.answer(a, printf("%d\n", a.GetValue()))
+			return in.output(a, printf("%d\n", a.GetValue()))
 		}),
 	}
 }

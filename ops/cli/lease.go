@@ -62,13 +62,13 @@ func (in *invocation) acquireCommand() *cli.Command {
 another holder has the lease, the exit code is 4.`,
 		Flags: in.flags("tenant", leaseTime(&ttl)),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.AcquireLease, &pb.AcquireLeaseRequest{
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.AcquireLease, &pb.AcquireLeaseRequest{
 				TenantId: in.tenant, Name: in.args[0], TtlMs: ttl.Milliseconds(),
 			})
 			if err != nil {
 				return err
 			}
-			return in.answer(a, printf("%d\n", a.GetFencingToken()))
+			return in.output(a, printf("%d\n", a.GetFencingToken()))
 		}),
 	}
 }
@@ -82,13 +82,13 @@ func (in *invocation) releaseCommand() *cli.Command {
 			if token <= 0 {
 				return wrongUsage("lease release needs -token")
 			}
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.ReleaseLease, &pb.ReleaseLeaseRequest{
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.ReleaseLease, &pb.ReleaseLeaseRequest{
 				TenantId: in.tenant, Name: in.args[0], FencingToken: token,
 			})
 			if err != nil {
 				return err
 			}
-			return in.answer(a, printf("released %s\n", in.args[0]))
+			return in.output(a, printf("released %s\n", in.args[0]))
 		}),
 	}
 }
@@ -108,7 +108,7 @@ if a signal has ended it.
 
 $` + tokenVariable + ` contains the fencing token. COMMAND should send it to
 everything that the lease protects, so that tokens lower than an earlier one can
-be refused there: if this program is paused, COMMAND continues. If this program
+be rejected there: if this program is paused, COMMAND continues. If this program
 is killed, COMMAND gets SIGTERM on Linux, but not the processes that it has
 started. On other systems all continue.`,
 		Flags: in.flags("tenant", leaseTime(&request.TTL),

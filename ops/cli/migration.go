@@ -23,11 +23,11 @@ func (in *invocation) migrationCommands() *cli.Command {
 }
 
 func showMigration(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.GetMigrationStatus, &pb.GetMigrationStatusRequest{MigrationId: in.args[0]})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetMigrationStatus, &pb.GetMigrationStatusRequest{MigrationId: in.args[0]})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error {
+	return in.output(a, func(w io.Writer) error {
 		p := a.GetProgress()
 		all := []string{
 			"migration", a.GetMigrationId(), "type", a.GetType(), "of", a.GetNodeId() + a.GetTenantId(), "status", a.GetStatus(),
@@ -42,11 +42,11 @@ func showMigration(ctx context.Context, in *invocation) error {
 }
 
 func listMigrations(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error {
+	return in.output(a, func(w io.Writer) error {
 		rows := [][]string{{"MIGRATION", "CHANGE", "OF", "STATUS", "DONE", "AGE"}}
 		var notes []string
 		for _, m := range a.GetMigrations() {
@@ -64,20 +64,20 @@ func listMigrations(ctx context.Context, in *invocation) error {
 var changes = map[string]string{"node_addition": "add", "node_deletion": "remove", "replication_change": "replicas", "zone_change": "zones"}
 
 func cancelMigration(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.CancelMigration, &pb.CancelMigrationRequest{MigrationId: in.args[0]})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.CancelMigration, &pb.CancelMigrationRequest{MigrationId: in.args[0]})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, printf("cancelled migration %s\n", in.args[0]))
+	return in.output(a, printf("cancelled migration %s\n", in.args[0]))
 }
 
 // showPlan prints which data a change of members would move.
 func showPlan(ctx context.Context, in *invocation, req *pb.PlanNodeChangeRequest) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.PlanNodeChange, req)
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.PlanNodeChange, req)
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error {
+	return in.output(a, func(w io.Writer) error {
 		if _, err := fmt.Fprintf(w, "%d ranges would move; %d keys (%s) would be copied\n\n", a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes())); err != nil {
 			return err
 		}

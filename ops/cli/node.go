@@ -50,14 +50,14 @@ func (in *invocation) addNodeCommand() *cli.Command {
 			if plan {
 				return showPlan(ctx, in, &pb.PlanNodeChangeRequest{Add: req})
 			}
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.AddStorageNode, req)
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.AddStorageNode, req)
 			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
 				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", in.args[1], err)
 			}
 			if err != nil {
 				return err
 			}
-			return in.answer(a, printf("%s%s\n", cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
+			return in.output(a, printf("%s%s\n", cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
 		}),
 	}
 }
@@ -81,7 +81,7 @@ func (in *invocation) removeNodeCommand() *cli.Command {
 					return err
 				}
 			}
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.RemoveStorageNode, req)
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.RemoveStorageNode, req)
 			if err != nil {
 				return err
 			}
@@ -89,7 +89,7 @@ func (in *invocation) removeNodeCommand() *cli.Command {
 			if !req.Force {
 				next = "\nWhen coordinator migration list shows it as completed, stop the node. With -join it would join again at its next start.\n"
 			}
-			return in.answer(a, printf("%s%s%s", cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next))
+			return in.output(a, printf("%s%s%s", cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next))
 		}),
 	}
 }
@@ -106,24 +106,24 @@ from snapshots, this command gives the nodes their vote back.`,
 			if err := in.confirm(yes, "Writes since the copies were made may be lost, and deleted keys may be back. Accept the disks of "+strings.Join(in.args, ", ")+"?"); err != nil {
 				return err
 			}
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.AcceptOlderDisks, &pb.AcceptOlderDisksRequest{NodeIds: in.args})
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.AcceptOlderDisks, &pb.AcceptOlderDisksRequest{NodeIds: in.args})
 			if err != nil {
 				return err
 			}
 			if len(a.GetAcceptedNodeIds()) == 0 {
-				return in.answer(a, printf("none of these disks is an older copy; nothing was changed\n"))
+				return in.output(a, printf("none of these disks is an older copy; nothing was changed\n"))
 			}
-			return in.answer(a, printf("%s can vote again\n", strings.Join(a.GetAcceptedNodeIds(), ", ")))
+			return in.output(a, printf("%s can vote again\n", strings.Join(a.GetAcceptedNodeIds(), ", ")))
 		}),
 	}
 }
 
 func listNodes(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error {
+	return in.output(a, func(w io.Writer) error {
 		rows, zones := [][]string{nodeHeader}, false
 		for _, n := range a.GetNodes() {
 			rows = append(rows, nodeRow(n))
@@ -170,14 +170,14 @@ Existing data stays where it is until the zones are applied.`,
 			case plan:
 				return showPlan(ctx, in, &pb.PlanNodeChangeRequest{Zones: true})
 			}
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.ApplyZones, &pb.ApplyZonesRequest{})
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.ApplyZones, &pb.ApplyZonesRequest{})
 			if err != nil {
 				return err
 			}
 			if a.GetMigrationId() == "" {
-				return in.answer(a, printf("nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n"))
+				return in.output(a, printf("nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n"))
 			}
-			return in.answer(a, printf("spreading replicas over the recorded zones%s\n", migrationNote(a.GetMigrationId())))
+			return in.output(a, printf("spreading replicas over the recorded zones%s\n", migrationNote(a.GetMigrationId())))
 		}),
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// answer prints a message: as JSON with -json, otherwise with text. The JSON object also
+// output prints a message: as JSON with -json, otherwise with text. The JSON object also
 // has the fields of more.
-func (in *invocation) answer(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
+func (in *invocation) output(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
 	if !in.json {
 		return text(in.screen())
 	}
@@ -24,7 +24,7 @@ func (in *invocation) answer(m proto.Message, text func(io.Writer) error, more .
 	for _, part := range append([]proto.Message{m}, more...) {
 		object, err := appendObject(nil, part.ProtoReflect())
 		if err != nil {
-			return fmt.Errorf("print the answer as JSON: %w", err)
+			return fmt.Errorf("print the response as JSON: %w", err)
 		}
 		if raw != nil {
 			raw[len(raw)-1], object = ',', object[1:]
@@ -33,7 +33,7 @@ func (in *invocation) answer(m proto.Message, text func(io.Writer) error, more .
 	}
 	var out bytes.Buffer
 	if err := json.Indent(&out, raw, "", "  "); err != nil {
-		return fmt.Errorf("print the answer as JSON: %w", err)
+		return fmt.Errorf("print the response as JSON: %w", err)
 	}
 	out.WriteByte('\n')
 	_, err := in.Stdout.Write(out.Bytes())
@@ -49,21 +49,21 @@ func (in *invocation) screen() io.Writer {
 	return in.Stdout
 }
 
-// answerObject prints a value that is not a message: as JSON with -json, otherwise
+// outputObject prints a value that is not a message: as JSON with -json, otherwise
 // with text.
-func (in *invocation) answerObject(v any, text func(io.Writer) error) error {
+func (in *invocation) outputObject(v any, text func(io.Writer) error) error {
 	if !in.json {
 		return text(in.screen())
 	}
 	out := json.NewEncoder(in.Stdout)
 	out.SetIndent("", "  ")
 	if err := out.Encode(v); err != nil {
-		return fmt.Errorf("print the answer as JSON: %w", err)
+		return fmt.Errorf("print the response as JSON: %w", err)
 	}
 	return nil
 }
 
-// printf returns a function that prints text, for answer.
+// printf returns a function that prints text, for output.
 func printf(format string, args ...any) func(io.Writer) error {
 	return func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, format, args...)

@@ -89,7 +89,7 @@ func TestConnectionsThatFail(t *testing.T) {
 	expect("127.0.0.1:1", "is it running there?")
 	page := httptest.NewServer(http.NotFoundHandler())
 	defer page.Close()
-	expect(page.Listener.Addr().String(), "an HTTP server answers there, perhaps the ops port")
+	expect(page.Listener.Addr().String(), "an HTTP server listens there, perhaps the ops port")
 	t.Setenv("HTTPS_PROXY", "http://proxy.example:3128")
 	expect("coordinator.invalid:1", "The proxy proxy.example:3128 of $HTTPS_PROXY is not used")
 

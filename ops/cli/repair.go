@@ -21,7 +21,7 @@ func (in *invocation) repairCommand() *cli.Command {
 		Name: "repair", Usage: "Compare the replicas of all keys and repair differences",
 		Description: `Compares all tenants unless -tenant names one. Coordinators do this slowly in
 the background all the time; this command does it at once. If a replica does not
-answer, the command compares the others and then fails.`,
+respond, the command compares the others and then fails.`,
 		Flags: in.flags("", onlyTenant(&only),
 			&cli.StringFlag{Name: "range", Destination: &tokens, Usage: "only this range of tokens, `FIRST-LAST`, in hexadecimal"}),
 		Action: in.does(func(ctx context.Context, in *invocation) (err error) {
@@ -67,11 +67,11 @@ func repair(ctx context.Context, in *invocation, req *pb.RepairReplicasRequest) 
 		line.Store(progress)
 		if progress.GetDone() {
 			hide()
-			if err := in.answer(progress, printf("%s\n", &line)); err != nil {
+			if err := in.output(progress, printf("%s\n", &line)); err != nil {
 				return err
 			}
 			if progress.GetSkipped() > 0 {
-				return errors.New("not all replicas were compared: `coordinator status` shows the nodes that do not answer; run repair again when they do")
+				return errors.New("not all replicas were compared: `coordinator status` shows the nodes that do not respond; run repair again when they do")
 			}
 			return nil
 		}
@@ -106,7 +106,7 @@ func (l *repairLine) String() string {
 	s := fmt.Sprintf("compared %d of %d ranges, %d differed; repaired %d keys (%s)",
 		p.GetCompared(), p.GetSpans(), p.GetDiffered(), p.GetKeysRepaired(), human.Size(p.GetBytesRepaired()))
 	if n := p.GetSkipped(); n > 0 {
-		s += fmt.Sprintf("; in %d ranges a replica did not answer", n)
+		s += fmt.Sprintf("; in %d ranges a replica did not respond", n)
 	}
 	return s
 }

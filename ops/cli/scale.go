@@ -40,7 +40,7 @@ can be interrupted and repeated.`,
 			if len(removed) > 0 {
 				text = "removed " + strings.Join(removed, ", ")
 			}
-			return in.answerObject(struct {
+			return in.outputObject(struct {
 				Removed []string `json:"removed_node_ids"`
 			}{removed}, printf("%s\n", text))
 		}),
@@ -73,7 +73,7 @@ func scaleDown(ctx context.Context, in *invocation, name string, count int) (rem
 			return removed, err
 		}
 		leaving = fmt.Sprintf("%s-%d", name, last)
-		a, err := ask(ctx, in, pb.CoordinatorServiceClient.RemoveStorageNode, &pb.RemoveStorageNodeRequest{NodeId: leaving})
+		a, err := call(ctx, in, pb.CoordinatorServiceClient.RemoveStorageNode, &pb.RemoveStorageNodeRequest{NodeId: leaving})
 		if err != nil {
 			return removed, fmt.Errorf("remove node %s: %w", leaving, err)
 		}
@@ -86,7 +86,7 @@ func scaleDown(ctx context.Context, in *invocation, name string, count int) (rem
 func migrating(ctx context.Context, in *invocation, removal string, of func(node string) bool) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
 	err = in.endpoint().Retry(ctx, func(ctx context.Context) (err error) {
-		all, err = ask(ctx, in, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
+		all, err = call(ctx, in, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
 		return err
 	})
 	for _, m := range all.GetMigrations() {
@@ -102,11 +102,11 @@ func migrating(ctx context.Context, in *invocation, removal string, of func(node
 	return busy, err
 }
 
-// lastNode returns the greatest number of a node with this name, or -1.
+// lastNode returns the highest number of a node with this name, or -1.
 func lastNode(ctx context.Context, in *invocation, name string) (last int, err error) {
 	last = -1
 	err = in.endpoint().Retry(ctx, func(ctx context.Context) error {
-		all, err := ask(ctx, in, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
+		all, err := call(ctx, in, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
 		for _, n := range all.GetNodes() {
 			last = max(last, number(n.GetNodeId(), name))
 		}

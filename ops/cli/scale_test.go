@@ -19,7 +19,7 @@ type shrinking struct {
 	asked      []string
 }
 
-func (s *shrinking) answer(q any) (any, error) {
+func (s *shrinking) respond(q any) (any, error) {
 	switch q := q.(type) {
 	case *pb.ListStorageNodesRequest:
 		all := new(pb.ListStorageNodesResponse)
@@ -48,7 +48,7 @@ func (s *shrinking) answer(q any) (any, error) {
 func TestScaleDownWaitsForTheData(t *testing.T) {
 	all := []string{"other-9", "storage-0", "storage-1", "storage-10", "storage-2", "storage-x"}
 	s := &shrinking{nodes: slices.Clone(all), ending: "completed"}
-	addr := (&server{other: s.answer}).start(t)
+	addr := (&server{other: s.respond}).start(t)
 	run(t, addr, "", "node", "scale-down", "storage", "2").expect(t, 0, "removed storage-10, storage-2\n", "")
 	if want := []string{"other-9", "storage-0", "storage-1", "storage-x"}; !slices.Equal(s.nodes, want) {
 		t.Errorf("left are %q, want %q", s.nodes, want)
@@ -64,7 +64,7 @@ func TestScaleDownWaitsForTheData(t *testing.T) {
 func TestScaleDownContinues(t *testing.T) {
 	s := &shrinking{nodes: []string{"storage-0", "storage-1"}, ending: "completed",
 		migrations: []*pb.GetMigrationStatusResponse{{MigrationId: "m", NodeId: "storage-1", Status: "in_progress"}}}
-	run(t, (&server{other: s.answer}).start(t), "", "node", "scale-down", "storage", "1").expect(t, 0, "no node had to be removed\n", "")
+	run(t, (&server{other: s.respond}).start(t), "", "node", "scale-down", "storage", "1").expect(t, 0, "no node had to be removed\n", "")
 	if len(s.asked) != 0 {
 		t.Errorf("removals of %q", s.asked)
 	}
@@ -74,7 +74,7 @@ func TestScaleDownContinues(t *testing.T) {
 func TestScaleDownFailsWithItsRemoval(t *testing.T) {
 	for _, ending := range []string{"failed", "cancelled"} {
 		s := &shrinking{nodes: []string{"storage-0", "storage-1"}, ending: ending}
-		run(t, (&server{other: s.answer}).start(t), "", "node", "scale-down", "storage", "1").
+		run(t, (&server{other: s.respond}).start(t), "", "node", "scale-down", "storage", "1").
 			expect(t, 1, "", "error: the removal of node storage-1 was "+ending+"\n")
 	}
 	run(t, "127.0.0.1:1", "", "node", "scale-down", "storage", "0").

@@ -98,7 +98,7 @@ func TestHealthTellsByItsExitCode(t *testing.T) {
 	if o := run(t, "", "", "health", "-quiet", "-ops", ops); o.code != ExitDone || o.out != "" {
 		t.Errorf("quiet: exit %d, stdout %q", o.code, o.out)
 	}
-	var answer healthAnswer
+	var answer healthResponse
 	if o := run(t, "", "", "health", "-json", "-ops", ops); json.Unmarshal([]byte(o.out), &answer) != nil || answer.Status != "ready" {
 		t.Errorf("-json: %+v", o)
 	}
@@ -116,7 +116,7 @@ func TestHealthOfWhatIsNoCoordinator(t *testing.T) {
 		ops, stderr string
 		code        int
 	}{
-		{stranger.URL, "answered 404 Not Found; it is not the ops server", ExitFailed},
+		{stranger.URL, "returned 404 Not Found; it is not the ops server", ExitFailed},
 		{gone.URL, "connection refused", ExitFailed},
 		{"localhost:9090", "is not a URL such as http://127.0.0.1:9090", ExitUsage},
 	} {

@@ -19,17 +19,17 @@ func (in *invocation) statusCommand() *cli.Command {
 }
 
 func showStatus(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.GetStatus, &pb.GetStatusRequest{})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetStatus, &pb.GetStatusRequest{})
 	if err != nil {
 		return err
 	}
-	all, err := ask(ctx, in, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
+	all, err := call(ctx, in, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
 	var notes []string
 	if err != nil { // the metadata store may be down, or the coordinator older
 		all = &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()}}}
 		notes = append(notes, "There may be other coordinators: "+in.explain(err).String())
 	}
-	return in.answer(a, func(w io.Writer) error {
+	return in.output(a, func(w io.Writer) error {
 		coordinators := [][]string{{"COORDINATOR", "VERSION", "STARTED"}}
 		for _, c := range all.GetCoordinators() {
 			coordinators = append(coordinators, []string{c.GetNodeId(), c.GetVersion(), human.Time(c.GetStartedAt())})
@@ -46,7 +46,7 @@ func showStatus(ctx context.Context, in *invocation) error {
 		}
 		for _, s := range a.GetStores() {
 			if !s.GetReachable() {
-				notes = append(notes, fmt.Sprintf("%s (%s store) does not answer this coordinator: %s", s.GetProduct(), s.GetName(), s.GetUnavailableReason()))
+				notes = append(notes, fmt.Sprintf("%s (%s store) does not respond to this coordinator: %s", s.GetProduct(), s.GetName(), s.GetUnavailableReason()))
 			}
 		}
 		var nodes []*pb.StorageNodeInfo

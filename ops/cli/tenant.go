@@ -37,21 +37,21 @@ func (in *invocation) createTenantCommand() *cli.Command {
 			}}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
 			req.TenantId = in.args[0]
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.CreateTenant, req)
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.CreateTenant, req)
 			if err != nil {
 				return err
 			}
-			return in.answer(a, printf("created tenant %s, replication factor %d\n", a.GetTenantId(), a.GetReplicationFactor()))
+			return in.output(a, printf("created tenant %s, replication factor %d\n", a.GetTenantId(), a.GetReplicationFactor()))
 		}),
 	}
 }
 
 func getTenant(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.GetTenant, &pb.GetTenantRequest{TenantId: in.args[0]})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetTenant, &pb.GetTenantRequest{TenantId: in.args[0]})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error { return table(w, tenantRows([]*pb.GetTenantResponse{a})) })
+	return in.output(a, func(w io.Writer) error { return table(w, tenantRows([]*pb.GetTenantResponse{a})) })
 }
 
 func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
@@ -80,7 +80,7 @@ func listTenants(ctx context.Context, in *invocation) error {
 			break
 		}
 	}
-	return in.answer(all, func(w io.Writer) error { return table(w, tenantRows(all.GetTenants())) })
+	return in.output(all, func(w io.Writer) error { return table(w, tenantRows(all.GetTenants())) })
 }
 
 func setReplicationFactor(ctx context.Context, in *invocation) error {
@@ -88,12 +88,12 @@ func setReplicationFactor(ctx context.Context, in *invocation) error {
 	if err != nil {
 		return wrongUsage("N must be an integer, not %q", in.args[1])
 	}
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.UpdateReplicationFactor,
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.UpdateReplicationFactor,
 		&pb.UpdateReplicationFactorRequest{TenantId: in.args[0], NewReplicationFactor: int32(n)})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, printf("tenant %s: replication factor %d, was %d%s\n",
+	return in.output(a, printf("tenant %s: replication factor %d, was %d%s\n",
 		a.GetTenantId(), a.GetNewReplicationFactor(), a.GetOldReplicationFactor(), migrationNote(a.GetMigrationId())))
 }
 
@@ -111,11 +111,11 @@ func (in *invocation) deleteTenantCommand() *cli.Command {
 }
 
 func deleteTenant(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.DeleteTenant, &pb.DeleteTenantRequest{TenantId: in.args[0]})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.DeleteTenant, &pb.DeleteTenantRequest{TenantId: in.args[0]})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, printf("deleted tenant %s\n", in.args[0]))
+	return in.output(a, printf("deleted tenant %s\n", in.args[0]))
 }
 
 func migrationNote(id string) string {
@@ -130,11 +130,11 @@ func (in *invocation) limitsCommand() *cli.Command {
 }
 
 func getLimits(ctx context.Context, in *invocation) error {
-	a, err := ask(ctx, in, pb.CoordinatorServiceClient.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: in.args[0]})
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: in.args[0]})
 	if err != nil {
 		return err
 	}
-	return in.answer(a, func(w io.Writer) error {
+	return in.output(a, func(w io.Writer) error {
 		if err := table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())); err != nil || a.StoredBytes == nil {
 			return err
 		}
@@ -155,7 +155,7 @@ coordinators apply a change within a second.`,
 			&cli.StringFlag{Name: "operations", Destination: &operations, Usage: "`LIMIT` of operations per second"},
 			&cli.StringFlag{Name: "bytes", Destination: &bytes, Usage: "`LIMIT` of value bytes written and read per second"},
 			&cli.StringFlag{Name: "concurrency", Destination: &concurrency, Usage: "`LIMIT` of operations in flight"},
-			&cli.StringFlag{Name: "stored-bytes", Destination: &stored, Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are refused"}),
+			&cli.StringFlag{Name: "stored-bytes", Destination: &stored, Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are rejected"}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
 			req := &pb.SetTenantLimitsRequest{TenantId: in.args[0]}
 			for _, f := range []struct {
@@ -179,11 +179,11 @@ coordinators apply a change within a second.`,
 			if req.OperationsPerSecond == nil && req.BytesPerSecond == nil && req.Concurrency == nil && req.StoredBytes == nil {
 				return wrongUsage("tenant set-limits needs -operations, -bytes, -concurrency or -stored-bytes")
 			}
-			a, err := ask(ctx, in, pb.CoordinatorServiceClient.SetTenantLimits, req)
+			a, err := call(ctx, in, pb.CoordinatorServiceClient.SetTenantLimits, req)
 			if err != nil {
 				return err
 			}
-			return in.answer(a, func(w io.Writer) error { return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())) })
+			return in.output(a, func(w io.Writer) error { return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())) })
 		}),
 	}
 }

@@ -23,7 +23,7 @@ func troubled() *server {
 	return &server{other: func(q any) (any, error) {
 		switch q.(type) {
 		case *pb.ListCoordinatorsRequest:
-			return nil, failure(codes.Unavailable, "METADATA_UNAVAILABLE", "", "the metadata store does not answer")
+			return nil, failure(codes.Unavailable, "METADATA_UNAVAILABLE", "", "the metadata store does not respond")
 		case *pb.ListMigrationsRequest:
 			return &pb.ListMigrationsResponse{Migrations: []*pb.GetMigrationStatusResponse{{MigrationId: "migration-aub5dlqonwit", Type: "replication_change",
 				TenantId: "customer-accounts", Status: "in_progress", CreatedAt: 1767225600, ErrorMessage: reason}}}, nil
@@ -52,7 +52,7 @@ func TestOutputFitsTheScreen(t *testing.T) {
 		}
 	}
 	out := run(t, addr, "", "status").out
-	for _, want := range []string{"1996 writes", "7 ranges", "1m30s ahead", "other coordinators: the metadata store does not answer", "storage-1.stor…:50052"} {
+	for _, want := range []string{"1996 writes", "7 ranges", "1m30s ahead", "other coordinators: the metadata store does not respond", "storage-1.stor…:50052"} {
 		if !strings.Contains(human.OneLine(out), want) {
 			t.Errorf("status lacks %q:\n%s", want, out)
 		}

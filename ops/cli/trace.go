@@ -23,21 +23,21 @@ func (in *invocation) traceFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "trace", Destination: &in.trace, Usage: "draw the steps of the request in the cluster, on standard error"}
 }
 
-// askTraced is like ask. With -trace it also draws the trace of the call,
+// callTraced is like call. With -trace it also draws the trace of the call,
 // even if the call failed.
-func askTraced[Q, A any](
+func callTraced[Q, A any](
 	ctx context.Context, in *invocation,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
 ) (*A, error) {
 	if !in.trace {
-		return ask(ctx, in, method, request)
+		return call(ctx, in, method, request)
 	}
 	var trailer metadata.MD
 	ctx = metadata.AppendToOutgoingContext(ctx, "pairdb-trace", "1")
-	answer, err := ask(ctx, in, func(c pb.CoordinatorServiceClient, ctx context.Context, q *Q, _ ...grpc.CallOption) (*A, error) {
+	response, err := call(ctx, in, func(c pb.CoordinatorServiceClient, ctx context.Context, q *Q, _ ...grpc.CallOption) (*A, error) {
 		return method(c, ctx, q, grpc.Trailer(&trailer))
 	}, request)
-	return answer, errors.Join(err, in.drawTrailer(trailer))
+	return response, errors.Join(err, in.drawTrailer(trailer))
 }
 
 // drawTrailer draws the trace in a trailer.

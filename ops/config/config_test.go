@@ -183,7 +183,7 @@ func TestGoodFiles(t *testing.T) {
 	cluster := &Config{
 		NodeID:   "coordinator-7",
 		DataDir:  "/srv/pairdb",
-		Insecure: true, Warnings: []string{"insecure = true: addresses that others can reach may lack TLS and tokens"},
+		Insecure: true, Warnings: []string{"insecure = true: non-loopback addresses may lack TLS and tokens"},
 		Server: Server{Listen: "[::]:6000", MaxConnections: 2000, ReadTimeout: 250 * time.Millisecond,
 			WriteTimeout: 90 * time.Second, ShutdownTimeout: 0},
 		Metadata: Metadata{Postgres: &Postgres{URL: NewSecret("postgresql://alice:s3cret@db-1:5433/meta?sslmode=require"),

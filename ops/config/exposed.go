@@ -8,12 +8,12 @@ import (
 	"github.com/hashicorp/hcl/v2"
 )
 
-// exposed reports an address that others can reach without TLS or without a token.
+// exposed reports a non-loopback address without TLS or without a token.
 // The ops server is exempt: its health and metrics are public, and package process
 // protects the rest.
 func (d *decoder) exposed(c *Config, f *fileSchema, src Source) {
 	if c.Insecure {
-		c.Warnings = append(c.Warnings, "insecure = true: addresses that others can reach may lack TLS and tokens")
+		c.Warnings = append(c.Warnings, "insecure = true: non-loopback addresses may lack TLS and tokens")
 		return
 	}
 	var server, redis, http *hcl.Attribute
@@ -46,7 +46,7 @@ func (d *decoder) exposed(c *Config, f *fileSchema, src Source) {
 			continue
 		}
 		summary := "Missing " + strings.Join(missing, " and ")
-		detail := fmt.Sprintf("Others can reach %s. Add what is missing, listen on 127.0.0.1, or allow everyone to read and change all data: insecure = true, or the flag -insecure.",
+		detail := fmt.Sprintf("Listening on the non-loopback address %s requires TLS and authentication. Add what is missing, listen on 127.0.0.1, or allow everyone to read and change all data: insecure = true, or the flag -insecure.",
 			l.listen)
 		switch {
 		case l.flag != "" && l.name == "server":

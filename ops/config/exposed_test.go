@@ -52,7 +52,7 @@ func TestAddressesThatOthersReachNeedTLSAndTokens(t *testing.T) {
 // The fault is shown where the file names the address.
 func TestExposedAddressIsShownInTheFile(t *testing.T) {
 	got := mustFail(t, Source{Path: "my.hcl"}, "server {\n  listen = \"0.0.0.0:50051\"\n}\n"+minimal).Error()
-	if !strings.HasPrefix(got, "my.hcl:2,12-27: Missing server { tls { ... } } and auth { ... }; Others can reach 0.0.0.0:50051.") ||
+	if !strings.HasPrefix(got, "my.hcl:2,12-27: Missing server { tls { ... } } and auth { ... }; Listening on the non-loopback address 0.0.0.0:50051 requires TLS and authentication.") ||
 		!strings.HasSuffix(got, "\n     2 | listen = \"0.0.0.0:50051\"") {
 		t.Error(got)
 	}

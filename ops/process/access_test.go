@@ -93,7 +93,7 @@ type tokenKind struct {
 	admin   bool
 }
 
-// countingEngine counts its calls. It answers that metadata is unavailable, and panics
+// countingEngine counts its calls. It reports that metadata is unavailable, and panics
 // for other calls, which the server survives.
 type countingEngine struct {
 	entry.Engine
@@ -325,7 +325,7 @@ func call(ctx context.Context, conn *grpc.ClientConn, method protoreflect.Method
 	if method.IsStreamingClient() || method.IsStreamingServer() {
 		var stream grpc.ClientStream
 		if stream, err = conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, full); err == nil {
-			_ = stream.SendMsg(in) // what went wrong shows in the answer
+			_ = stream.SendMsg(in) // what went wrong shows in the response
 			_ = stream.CloseSend()
 			err = stream.RecvMsg(out)
 		}
@@ -341,7 +341,7 @@ func call(ctx context.Context, conn *grpc.ClientConn, method protoreflect.Method
 		}
 		return s.Code(), ""
 	}
-	// The status of the first operation, if the answer contains operations.
+	// The status of the first operation, if the response contains operations.
 	for _, list := range []protoreflect.Name{"results", "answers"} {
 		f := out.Descriptor().Fields().ByName(list)
 		if f == nil {

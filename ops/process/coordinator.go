@@ -32,7 +32,7 @@ type coordinator struct {
 	requests           *requestLog
 	console            *console.Console
 	traces             *tracing.Tracing // nil: nothing is traced
-	gate               *entry.Gate      // it refuses requests until the engine is ready
+	gate               *entry.Gate      // it rejects requests until the engine is ready
 	stores             *backends.Stores
 	nodes              embedded
 	engine             *engine.Coordinator
@@ -146,7 +146,7 @@ func (c *coordinator) authorizeOperator() func(*http.Request) error {
 	authorize := c.guard.AuthorizeAdmin(console.ErrForbidden)
 	if authorize == nil && !c.cfg.Insecure && !config.IsLoopback(c.cfg.Metrics.Listen) {
 		return func(*http.Request) error {
-			return fmt.Errorf("%w: others can reach this address, so it needs a token; configure auth, or listen on 127.0.0.1", console.ErrForbidden)
+			return fmt.Errorf("%w: a non-loopback address requires a token; configure auth, or listen on 127.0.0.1", console.ErrForbidden)
 		}
 	}
 	return authorize
@@ -165,7 +165,7 @@ func (c *coordinator) opsOptions() opsOptions {
 	return o
 }
 
-// serveClients starts the gRPC server. The gate refuses requests until the engine
+// serveClients starts the gRPC server. The gate rejects requests until the engine
 // is ready, so that clients learn at once why they have to wait.
 func (c *coordinator) serveClients(l net.Listener) (*api.Server, error) {
 	var err error
@@ -188,7 +188,7 @@ func (c *coordinator) serveClients(l net.Listener) (*api.Server, error) {
 }
 
 // openStores opens the metadata and idempotency stores. It waits for stores that
-// do not answer.
+// do not respond.
 func (c *coordinator) openStores(ctx context.Context) error {
 	c.stores = new(backends.Stores)
 	c.onClose("stores", c.stores.Close)

@@ -102,9 +102,9 @@ func (c *coordinator) engineEvents() coord.Events {
 	}
 	e.ClockCorrected = func(by time.Duration) {
 		if by == 0 {
-			c.log.Info("the clock agrees with those of most storage nodes again")
+			c.log.Info("the clock agrees with the median clock of the storage nodes again")
 		} else {
-			c.log.Warn("the clock differs from those of most storage nodes and is corrected; check the time synchronisation of this machine", "by", by.String())
+			c.log.Warn("the clock differs from the median clock of the storage nodes and is corrected; check the time synchronisation of this machine", "by", by.String())
 		}
 	}
 	e.Renamed = func(id string) {

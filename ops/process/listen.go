@@ -38,7 +38,7 @@ func (e *addressInUse) Error() string {
 
 func (e *addressInUse) Unwrap() error { return syscall.EADDRINUSE }
 
-// checkExposure refuses a storage node that others can reach and that does not
+// checkExposure rejects a storage node on a non-loopback address that does not
 // require client certificates. Storage nodes know no tokens, so their profiles must
 // not be reachable at all.
 func checkExposure(o config.StorageProcess) error {
@@ -46,10 +46,10 @@ func checkExposure(o config.StorageProcess) error {
 		return nil
 	}
 	if o.TLS.ClientCAFile == "" && !config.IsLoopback(o.Listen) {
-		return fmt.Errorf("others can reach -listen %s: require client certificates with -tls-cert, -tls-key and -tls-client-ca, or allow everyone to read and change all data with -insecure", o.Listen)
+		return fmt.Errorf("-listen %s is not a loopback address: require client certificates with -tls-cert, -tls-key and -tls-client-ca, or allow everyone to read and change all data with -insecure", o.Listen)
 	}
 	if o.PProf && !config.IsLoopback(o.OpsListen) {
-		return fmt.Errorf("others can reach -ops-listen %s: -pprof needs a loopback address, or -insecure", o.OpsListen)
+		return fmt.Errorf("-ops-listen %s is not a loopback address: -pprof needs a loopback address, or -insecure", o.OpsListen)
 	}
 	return nil
 }

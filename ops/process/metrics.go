@@ -25,13 +25,13 @@ func measureRedis(page *metrics.Set, s *redis.Server) {
 
 // measureHTTP adds the requests of HTTP clients that no RPC counts.
 func measureHTTP(page *metrics.Set, s *http.Server) {
-	page.Counter("coordinator_http_requests_refused_total", "HTTP requests refused because too many bytes of others were in memory.", s.Refused)
+	page.Counter("coordinator_http_requests_refused_total", "HTTP requests rejected because too many bytes of others were in memory.", s.Refused)
 }
 
 // measureLimits adds the admission of client requests to the metrics.
 func measureLimits(page *metrics.Set, l *limit.Limiter) {
-	page.Counter("coordinator_rate_limited_total", "Operations refused because their tenant reached its limits.", func() uint64 { rate, _ := l.Refused(); return rate })
-	page.Counter("coordinator_shed_total", "Operations refused because the coordinator is overloaded.", func() uint64 { _, load := l.Refused(); return load })
+	page.Counter("coordinator_rate_limited_total", "Operations rejected because their tenant reached its limits.", func() uint64 { rate, _ := l.Refused(); return rate })
+	page.Counter("coordinator_shed_total", "Operations rejected because the coordinator is overloaded.", func() uint64 { _, load := l.Refused(); return load })
 	page.Gauge("coordinator_operations_in_flight", "Operations in flight.", func() float64 { return float64(l.InFlight()) })
 	page.Gauge("coordinator_operations_allowed", "Operations that may be in flight now. Below limits.max_in_flight while operations take too long.", func() float64 { return float64(l.Allowed()) })
 	page.Gauge("coordinator_values_held_bytes", "Bytes of values received or waiting to be sent.", func() float64 { return float64(l.Bytes()) })

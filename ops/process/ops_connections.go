@@ -8,7 +8,7 @@ import (
 
 // connectionLimit bounds the open connections of a server. At the limit, a new one takes
 // the place of the one that has been idle for longest, so a health probe is always
-// answered. A new connection is idle until its first request has begun.
+// served. A new connection is idle until its first request has begun.
 type connectionLimit struct {
 	max int
 

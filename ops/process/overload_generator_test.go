@@ -51,14 +51,14 @@ type load struct {
 	For       time.Duration
 }
 
-// sample is one write, in a generator's answer.
+// sample is one write, in a generator's response.
 type sample struct {
 	Began, Took time.Duration
 	OK          bool
 	Code        codes.Code
 }
 
-// patience is how long a client waits for an answer.
+// patience is how long a client waits for a response.
 const patience = time.Second
 
 // generator is a process that makes load.

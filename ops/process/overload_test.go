@@ -216,7 +216,7 @@ func TestOverloadAndFairness(t *testing.T) {
 	sampler.Wait()
 	goodput := succeeded(flood, d)
 	_, shed := l.gate.Limiter().Refused()
-	t.Logf("at ten times as much: %.0f a second (%.0f %%), p99 of those %v; %v, %d refused for load; at most %d MiB; %d may be under way",
+	t.Logf("at ten times as much: %.0f a second (%.0f %%), p99 of those %v; %v, %d rejected for load; at most %d MiB; %d may be under way",
 		goodput, 100*goodput/peak, latencyOfServed(flood), codesOf(flood), shed, grown.Load()>>20, l.gate.Limiter().Allowed())
 	if goodput < least*peak {
 		t.Errorf("goodput falls to %.0f of %.0f", goodput, peak)

@@ -29,7 +29,7 @@ func (l *requestLog) observe(c *entry.Call) {
 	} else {
 		l.metrics.TenantRequest(c.Tenant, operation != entry.OperationRead, code, c.Took)
 	}
-	// Clients send what a coordinator refuses during its shutdown to another one.
+	// Clients send what a coordinator rejects during its shutdown to another one.
 	fault := isFault(c.Code) && !errors.Is(c.Err, coord.ErrShuttingDown)
 	if fault || c.Took >= console.SlowRequest {
 		l.recent.Add(console.Request{At: time.Now(), Operation: c.Method.Operation, Tenant: c.Tenant, Key: c.Key, Code: c.Code.String(), Took: c.Took, Err: c.Err})

@@ -44,7 +44,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		return err
 	}
 	if s.opts.Insecure {
-		s.log.Warn("-insecure: addresses that others can reach may lack TLS and client certificates")
+		s.log.Warn("-insecure: non-loopback addresses may lack TLS and client certificates")
 	}
 	coordinators, err := s.listen(s.opts.Listen, "-listen")
 	if err != nil {

@@ -162,7 +162,7 @@ func TestPostgresOverTLS(t *testing.T) {
 	awaited(t, "connections with the new certificates", func() error {
 		_, err := s.CreateTenant(within(t), "after", 3, 0)
 		if errors.Is(err, coord.ErrTenantExists) {
-			err = nil // an attempt whose answer was lost
+			err = nil // an attempt whose response was lost
 		}
 		return err
 	})
@@ -174,7 +174,7 @@ func TestPostgresOverTLS(t *testing.T) {
 }
 
 // says reports whether err contains text. Retry it, because a server that
-// refuses may close the connection before the client reads the reason.
+// rejects may close the connection before the client reads the reason.
 func says(err error, text string) error {
 	if !strings.Contains(err.Error(), text) {
 		return fmt.Errorf("%w, want it to say %q", err, text)

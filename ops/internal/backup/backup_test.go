@@ -314,7 +314,7 @@ func TestOtherFilesAreNotResumed(t *testing.T) {
 	}
 }
 
-// Every input is either read or refused. Data that was read is written in the
+// Every input is either read or rejected. Data that was read is written in the
 // same form again.
 func FuzzReader(f *testing.F) {
 	whole := written(f, example())
@@ -340,7 +340,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// FuzzVersions is like FuzzReader, but without the checksums, which would refuse most inputs.
+// FuzzVersions is like FuzzReader, but without the checksums, which would reject most inputs.
 func FuzzVersions(f *testing.F) {
 	f.Add(appendVersions(nil, &Versions{Token: "t", Versions: []Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}}}))
 	f.Add([]byte{})

@@ -18,7 +18,7 @@ const (
 )
 
 // Chain reads a full backup and the incremental ones after it like one backup of the time
-// of the last one: each key once, with its greatest version. All files have the tenants in
+// of the last one: each key once, with its highest version. All files have the tenants in
 // the order of their ids, and the keys in the order of their tokens, so it reads them side by
 // side and keeps one block of each in memory.
 type Chain struct {

@@ -18,7 +18,7 @@
 // the end of a tenant. The head is a version without its value, in the binary form
 // of coord.AppendHead, which has a format byte of its own.
 //
-// A reader refuses files with unknown formats, kinds or fields, because they might
+// A reader rejects files with unknown formats, kinds or fields, because they might
 // be important. Each block of an incomplete file is valid by itself,
 // and a writer continues after the last complete one.
 package backup

@@ -58,7 +58,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		}
 		err = r.conn.Retry(ctx, func(ctx context.Context) error {
 			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
-			if status.Code(err) == codes.AlreadyExists { // created by an attempt whose answer was lost
+			if status.Code(err) == codes.AlreadyExists { // created by an attempt whose response was lost
 				return nil
 			}
 			return err

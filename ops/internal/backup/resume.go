@@ -25,7 +25,7 @@ type Progress struct {
 
 // Resume opens an incomplete file, removes everything after its last complete block, and
 // returns a Writer that continues there. A file that does not begin like a backup
-// is refused and not changed. An empty file is started.
+// is rejected and not changed. An empty file is started.
 func Resume(f *os.File) (*Writer, *Progress, error) {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err == nil {

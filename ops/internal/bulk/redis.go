@@ -94,7 +94,7 @@ func (r *redisServer) otherDatabases(ctx context.Context, db int) error {
 	return nil
 }
 
-// redisKey contains the answers about one key.
+// redisKey contains the responses about one key.
 type redisKey struct {
 	kind    *driver.StatusCmd
 	size    *driver.IntCmd
@@ -161,8 +161,8 @@ func (r *redisServer) fetch(ctx context.Context, keys []string, whole bool) ([]r
 		}
 		return nil
 	})
-	// Errors of single commands are in their answers.
-	if answer := driver.Error(nil); err != nil && !errors.As(err, &answer) {
+	// Errors of single commands are in their responses.
+	if reply := driver.Error(nil); err != nil && !errors.As(err, &reply) {
 		return nil, time.Time{}, fmt.Errorf("read from Redis: %w", err)
 	}
 	if now == nil {

@@ -60,7 +60,7 @@ func echo(t *testing.T, c *Credentials) string {
 	return lis.Addr().String()
 }
 
-// connect connects and exchanges a byte. With TLS 1.3, a server's refusal of a
+// connect connects and exchanges a byte. With TLS 1.3, a server's rejection of a
 // client's certificate is visible only when the client reads.
 func connect(t *testing.T, c *Credentials, address string) (net.Conn, error) {
 	t.Helper()
@@ -303,7 +303,7 @@ func TestDevCertificatesExist(t *testing.T) {
 		return err
 	}
 	if err := again("valid until", "*.storage.svc", "10.0.0.1", "localhost"); !errors.Is(err, ErrExist) {
-		t.Error("usable certificates are refused")
+		t.Error("usable certificates are rejected")
 	}
 	if err := again("not valid for elsewhere", "elsewhere"); errors.Is(err, ErrExist) {
 		t.Error("certificates for other hosts are accepted")

@@ -49,7 +49,7 @@ func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine En
 			return nil
 		})
 		if !begun && err != nil {
-			refuseError(w, err)
+			writeEngineError(w, err)
 		}
 	})
 }

@@ -183,7 +183,7 @@ func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, Engine))
 		engine := c.attached()
 		if engine == nil {
 			_, reason := c.options.Health.Ready()
-			refuse(w, http.StatusServiceUnavailable, reason)
+			writeError(w, http.StatusServiceUnavailable, reason)
 			return
 		}
 		h(w, r, engine)
@@ -201,14 +201,14 @@ func (c *Console) authorized(h http.HandlerFunc) http.HandlerFunc {
 				} else {
 					w.Header().Set("WWW-Authenticate", "Bearer")
 				}
-				refuse(w, status, err.Error())
+				writeError(w, status, err.Error())
 				return
 			}
 		}
 		// Protects from DNS rebinding: a page of another site whose name was changed to
 		// resolve to this process would have the same origin.
 		if c.options.Authorize == nil && c.options.ShowKeys && !cannotBeRebound(r.Host) {
-			refuse(w, http.StatusForbidden, "without authentication, use localhost or an IP address, not a host name")
+			writeError(w, http.StatusForbidden, "without authentication, use localhost or an IP address, not a host name")
 			return
 		}
 		h(w, r)

@@ -221,7 +221,7 @@ func TestStreamTellsTheState(t *testing.T) {
 		t.Errorf("got %+v", s)
 	}
 	down := s.Nodes[1]
-	if down.State != "down" || down.Reason != "connection refused" || down.Hints != 7 || down.Owed != 2 || down.OldestSeconds < 59 || down.Address != "10.0.0.1:7001" {
+	if down.State != "down" || down.Reason != "connection refused" || down.Hints != 7 || down.DirtyRanges != 2 || down.OldestSeconds < 59 || down.Address != "10.0.0.1:7001" {
 		t.Errorf("the node that is down: %+v", down)
 	}
 	if s.Migration == nil || *s.Migration != (shownMigration{"storage-4 joins", 3, 10, 0.25}) {
@@ -269,7 +269,7 @@ func TestClosedConsoleEndsItsStreams(t *testing.T) {
 	defer response.Body.Close()
 	c.Close()
 	if _, err := io.ReadAll(response.Body); err != nil {
-		t.Errorf("the stream did not end in good order: %v", err)
+		t.Errorf("the stream did not end gracefully: %v", err)
 	}
 }
 
@@ -323,7 +323,7 @@ func TestKeyIsShownOnEachReplica(t *testing.T) {
 	}
 	base, _ := serve(t, options(), e)
 	status, text := ask(t, base, "application/json", `{"tenant":"shop","key":"cart"}`)
-	var got keyAnswer
+	var got keyResponse
 	if err := json.Unmarshal([]byte(text), &got); err != nil || status != http.StatusOK {
 		t.Fatalf("%d %s: %v", status, text, err)
 	}
@@ -332,7 +332,7 @@ func TestKeyIsShownOnEachReplica(t *testing.T) {
 	}
 	want := []shownCopy{
 		{Node: "a", TookMillis: 1.5, Held: "value", Value: "grüß dich", Size: 11, Timestamp: 1795626910187539238,
-			UpdatedAt: "2026-11-25T17:15:10.187539238Z", Writer: "coordinator-1/2", Clock: "{coordinator-1:4}", Relation: "greatest"},
+			UpdatedAt: "2026-11-25T17:15:10.187539238Z", Writer: "coordinator-1/2", Clock: "{coordinator-1:4}", Relation: "highest"},
 		{Node: "b", Held: "value", Value: "00ff", Binary: true, Size: 2, Timestamp: 5, UpdatedAt: "1970-01-01T00:00:00.000000005Z",
 			Writer: "coordinator-1/2", Clock: "{coordinator-1:4}", Relation: "outdated"},
 		{Node: "c", Held: "deleted", Timestamp: 6, UpdatedAt: "1970-01-01T00:00:00.000000006Z",
@@ -543,7 +543,7 @@ func TestTracedRead(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer response.Body.Close()
-			var got traceAnswer
+			var got traceResponse
 			if err := json.NewDecoder(response.Body).Decode(&got); err != nil || response.StatusCode != http.StatusOK {
 				t.Fatalf("%s: %v", response.Status, err)
 			}

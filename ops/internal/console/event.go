@@ -41,9 +41,9 @@ func changes(before, after *sample) (events []event) {
 			continue // a store that is not open yet is part of the start
 		}
 		if d.State == "up" {
-			add(good, "%s answers again", is.store(d))
+			add(good, "%s responds again", is.store(d))
 		} else {
-			add(bad, "%s does not answer: %s", is.store(d), d.Error)
+			add(bad, "%s does not respond: %s", is.store(d), d.Error)
 		}
 	}
 	if !is.Running {

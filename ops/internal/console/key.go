@@ -21,16 +21,16 @@ const (
 	maxShownBytes = 4 << 10
 )
 
-// keyQuestion is the page's request for a key.
-type keyQuestion struct {
+// keyRequest is the page's request for a key.
+type keyRequest struct {
 	Tenant string `json:"tenant"`
 	Key    string `json:"key"`
 	// Consistency is the level of a read; empty means the default.
 	Consistency string `json:"consistency"`
 }
 
-// keyAnswer describes the replicas of a key and their versions.
-type keyAnswer struct {
+// keyResponse describes the replicas of a key and their versions.
+type keyResponse struct {
 	Ring     *shownRing     `json:"ring"`
 	Place    float64        `json:"place"` // position on the ring, 0 to 1
 	Token    string         `json:"token"`
@@ -57,34 +57,34 @@ type shownCopy struct {
 	UpdatedAt  string  `json:"updated_at"`       // the same, readable
 	Writer     string  `json:"writer"`
 	Clock      string  `json:"clock"`
-	Relation   string  `json:"relation"` // to the greatest version: greatest, outdated or concurrent
+	Relation   string  `json:"relation"` // to the highest version: highest, outdated or concurrent
 }
 
 // question reads the request for a key, or with prefix for the keys that begin with
-// it. If it is not allowed or invalid, question has answered it.
-func (c *Console) question(w http.ResponseWriter, r *http.Request, prefix bool) (q keyQuestion, ok bool) {
+// it. If it is not allowed or invalid, question has sent the error.
+func (c *Console) question(w http.ResponseWriter, r *http.Request, prefix bool) (q keyRequest, ok bool) {
 	if !c.options.showsKeys() {
-		refuse(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
+		writeError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
 		return q, false
 	}
 	// Forms of other sites cannot send this type.
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		refuse(w, http.StatusUnsupportedMediaType, "want application/json")
+		writeError(w, http.StatusUnsupportedMediaType, "want application/json")
 		return q, false
 	}
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&q); err != nil {
-		refuse(w, http.StatusBadRequest, fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
+		writeError(w, http.StatusBadRequest, fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
 		return q, false
 	}
 	if q.Tenant == "" || q.Key == "" && !prefix || strings.Contains(q.Tenant, ":") {
-		refuse(w, http.StatusBadRequest, "a tenant without a colon and a key are required")
+		writeError(w, http.StatusBadRequest, "a tenant without a colon and a key are required")
 		return q, false
 	}
 	return q, true
 }
 
-// answer sends JSON.
-func answer(w http.ResponseWriter, a any) {
+// writeJSON sends JSON.
+func writeJSON(w http.ResponseWriter, a any) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(a) // it fails only if the browser is gone
 }
@@ -97,25 +97,25 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine Engine
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), keyTimeout)
 	defer cancel()
-	found, err := lookAt(ctx, engine, q)
+	found, err := inspectKey(ctx, engine, q)
 	if err != nil {
-		refuseError(w, err)
+		writeEngineError(w, err)
 		return
 	}
 	found.Ring = draw(engine.Status(ctx))
-	answer(w, found)
+	writeJSON(w, found)
 }
 
-func lookAt(ctx context.Context, engine Engine, q keyQuestion) (keyAnswer, error) {
+func inspectKey(ctx context.Context, engine Engine, q keyRequest) (keyResponse, error) {
 	e, err := engine.Explain(ctx, q.Tenant, q.Key, coord.LevelDefault)
 	if err != nil {
-		return keyAnswer{}, err
+		return keyResponse{}, err
 	}
 	copies, err := engine.Inspect(ctx, q.Tenant, q.Key)
 	if err != nil {
-		return keyAnswer{}, err
+		return keyResponse{}, err
 	}
-	a := keyAnswer{Place: fraction(e.Token), Token: fmt.Sprintf("%016x", uint64(e.Token)), Factor: e.ReplicationFactor}
+	a := keyResponse{Place: fraction(e.Token), Token: fmt.Sprintf("%016x", uint64(e.Token)), Factor: e.ReplicationFactor}
 	for i := range e.Replicas {
 		a.Replicas = append(a.Replicas, shownReplica{e.Replicas[i].Node.ID, e.Replicas[i].Place, e.Replicas[i].Standing.String()})
 	}
@@ -146,7 +146,7 @@ func showCopy(held *coord.Copy) shownCopy {
 	shown.Clock = v.Clock.String()
 	switch {
 	case held.Greatest:
-		shown.Relation = "greatest"
+		shown.Relation = "highest"
 	case held.Relation == coord.Concurrent:
 		shown.Relation = "concurrent"
 	default:
@@ -174,8 +174,8 @@ func showValue(value []byte) (text string, binary bool) {
 	return string(head) + more, false
 }
 
-// refuseError answers with an error of the engine.
-func refuseError(w http.ResponseWriter, err error) {
+// writeEngineError responds with an error of the engine.
+func writeEngineError(w http.ResponseWriter, err error) {
 	status := http.StatusServiceUnavailable
 	switch {
 	case errors.Is(err, coord.ErrTenantNotFound):
@@ -183,11 +183,11 @@ func refuseError(w http.ResponseWriter, err error) {
 	case errors.Is(err, coord.ErrInvalidRequest):
 		status = http.StatusBadRequest
 	}
-	refuse(w, status, err.Error())
+	writeError(w, status, err.Error())
 }
 
-// refuse answers with an error, which the page shows.
-func refuse(w http.ResponseWriter, status int, message string) {
+// writeError responds with an error, which the page shows.
+func writeError(w http.ResponseWriter, status int, message string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(struct {

@@ -31,10 +31,10 @@ func (c *Console) serveKeys(w http.ResponseWriter, r *http.Request, engine Engin
 	defer cancel()
 	list, err := listKeys(ctx, engine, coord.KeysRequest{Tenant: q.Tenant, Prefix: q.Key, Limit: maxKeys})
 	if err != nil {
-		refuseError(w, err)
+		writeEngineError(w, err)
 		return
 	}
-	answer(w, list)
+	writeJSON(w, list)
 }
 
 // listKeys returns the first keys of a tenant, sorted. Pages may be empty before the

@@ -11,7 +11,7 @@ import (
 const (
 	// maxGroups limits the remembered groups of requests.
 	maxGroups = 100
-	// sameMoment is the greatest pause between two requests of a group.
+	// sameMoment is the longest gap between two requests of a group.
 	sameMoment = time.Minute
 	// The size of a remembered request is limited, too.
 	maxKeyBytes   = 128
@@ -47,7 +47,7 @@ type requestGroup struct {
 	Count       int     `json:"count"`
 	Operation   string  `json:"operation"`
 	Tenant      string  `json:"tenant"`
-	Outcome     string  `json:"outcome"` // slow, refused, client left, or the code of a failure
+	Outcome     string  `json:"outcome"` // slow, rejected, client left, or the code of a failure
 	Failed      bool    `json:"failed"`
 	TookMillis  float64 `json:"took_ms"`
 	Key         string  `json:"key"`

@@ -54,8 +54,8 @@ type shownNode struct {
 	Keys          int64     `json:"keys"`
 	Disk          float64   `json:"disk"` // used share
 	Hints         int64     `json:"hints"`
-	OldestSeconds float64   `json:"oldest_s"` // age of the oldest hint
-	Owed          int       `json:"owed"`     // ranges
+	OldestSeconds float64   `json:"oldest_s"`     // age of the oldest hint
+	DirtyRanges   int       `json:"dirty_ranges"` // ranges
 	Calls         latencies `json:"calls"`
 	Errors        float64   `json:"errors"`
 }
@@ -174,7 +174,7 @@ func describeState(s span, known catalogue, o *Options) state {
 func (s span) node(n *coord.NodeState) shownNode {
 	shown := shownNode{
 		ID: n.ID, Address: n.Address(), State: "up", ClockSeconds: short(n.ClockOffset.Seconds()), Keys: n.Keys, Disk: short(n.DiskUsedFraction),
-		Hints: n.Backlog.Hints, Owed: n.Backlog.DirtyRanges,
+		Hints: n.Backlog.Hints, DirtyRanges: n.Backlog.DirtyRanges,
 	}
 	if n.Port == 0 {
 		shown.Address = n.Host // embedded

@@ -15,13 +15,13 @@ func (c *Console) stream(w http.ResponseWriter, r *http.Request, serve func(send
 	case c.streams <- struct{}{}:
 		defer func() { <-c.streams }()
 	default:
-		refuse(w, http.StatusServiceUnavailable, "too many open consoles")
+		writeError(w, http.StatusServiceUnavailable, "too many open consoles")
 		return
 	}
 	control := http.NewResponseController(w)
 	// The server's own timeouts are for short requests.
 	if err := control.SetReadDeadline(time.Time{}); err != nil {
-		refuse(w, http.StatusInternalServerError, "this connection does not support streaming: "+err.Error())
+		writeError(w, http.StatusInternalServerError, "this connection does not support streaming: "+err.Error())
 		return
 	}
 	out := &packed{w: w, flush: control.Flush, unpacked: !acceptsGzip(r)}
@@ -38,8 +38,8 @@ func (c *Console) stream(w http.ResponseWriter, r *http.Request, serve func(send
 	})
 }
 
-// packed compresses events. The header of the answer is sent with the first one, so that
-// serve can refuse before that.
+// packed compresses events. The header of the response is sent with the first one, so that
+// serve can reject before that.
 type packed struct {
 	w        http.ResponseWriter
 	flush    func() error

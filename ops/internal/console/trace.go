@@ -10,12 +10,12 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/timeline"
 )
 
-// traceAnswer describes a traced read.
-type traceAnswer struct {
+// traceResponse describes a traced read.
+type traceResponse struct {
 	Found      bool       `json:"found"`
 	Error      string     `json:"error,omitempty"` // why the read failed; an absent key is no failure
 	TookMillis float64    `json:"took_ms"`
-	EndMicros  int64      `json:"end_us"`  // of the last step, which may be after the answer
+	EndMicros  int64      `json:"end_us"`  // of the last step, which may be after the response
 	Version    string     `json:"version"` // the version found, or ""
 	Rows       []traceRow `json:"rows"`
 	LeftOut    int32      `json:"left_out"`
@@ -41,7 +41,7 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine Engi
 	}
 	level, err := coord.ParseLevel(q.Consistency)
 	if err != nil {
-		refuse(w, http.StatusBadRequest, err.Error())
+		writeError(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), keyTimeout)
@@ -49,10 +49,10 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine Engi
 	began := time.Now()
 	recorded := new(coord.Trace)
 	_, err = engine.Read(ctx, coord.ReadRequest{Tenant: q.Tenant, Key: q.Key, Level: level, Deadline: began.Add(keyTimeout), Trace: recorded})
-	a := traceAnswer{Found: err == nil, TookMillis: millis(time.Since(began))}
+	a := traceResponse{Found: err == nil, TookMillis: millis(time.Since(began))}
 	switch {
 	case errors.Is(err, coord.ErrTenantNotFound):
-		refuse(w, http.StatusNotFound, err.Error())
+		writeError(w, http.StatusNotFound, err.Error())
 		return
 	case err != nil && !errors.Is(err, coord.ErrKeyNotFound):
 		a.Error = cut(err.Error(), maxErrorBytes)
@@ -64,5 +64,5 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine Engi
 	for _, row := range rows {
 		a.Rows = append(a.Rows, traceRow(row))
 	}
-	answer(w, a)
+	writeJSON(w, a)
 }

@@ -18,9 +18,9 @@ import (
 const (
 	// clockApart is how far a clock may be from the others without being reported.
 	clockApart = 2 * time.Second
-	// clockRefused is how far the clock of a storage node may be behind before it
-	// refuses new versions.
-	clockRefused = coord.DefaultMaxClockOffset
+	// clockRejected is how far the clock of a storage node may be behind before it
+	// rejects new versions.
+	clockRejected = coord.DefaultMaxClockOffset
 	// diskFilling is the used part of a disk from which it is reported. The alert
 	// StorageDiskFilling uses the same limit.
 	diskFilling = 0.85
@@ -72,20 +72,20 @@ func verdict(f facts) []finding {
 	down := f.down()
 	switch {
 	case strings.HasPrefix(f.Reason, "draining"):
-		add(warning, "This coordinator is shutting down.", "It finishes its requests and refuses new ones. Other coordinators are not affected.", "")
+		add(warning, "This coordinator is shutting down.", "It finishes its requests and rejects new ones. Other coordinators are not affected.", "")
 	case !f.Ready && len(down) > 0:
 		d := down[0]
-		add(bad, fmt.Sprintf("This coordinator cannot start, because %s does not answer.", f.store(d)),
-			"It refuses all requests until then.", check(d))
+		add(bad, fmt.Sprintf("This coordinator cannot start, because %s does not respond.", f.store(d)),
+			"It rejects all requests until then.", check(d))
 	case !f.Ready:
-		add(warning, "This coordinator is starting.", "It refuses all requests until then.", "Wait: "+strings.TrimPrefix(f.Reason, "starting: "))
+		add(warning, "This coordinator is starting.", "It rejects all requests until then.", "Wait: "+strings.TrimPrefix(f.Reason, "starting: "))
 	default:
 		for _, d := range down {
 			if d.Name == "idempotency" {
-				add(bad, fmt.Sprintf("%s does not answer.", f.store(d)), "Writes with an idempotency key are refused. All other requests work.", check(d))
+				add(bad, fmt.Sprintf("%s does not respond.", f.store(d)), "Writes with an idempotency key are rejected. All other requests work.", check(d))
 			} else {
-				add(warning, fmt.Sprintf("%s does not answer.", f.store(d)),
-					"Keys of known tenants can be read and written. Tenants and nodes cannot be changed, and tenants that this coordinator has not seen yet are refused.", check(d))
+				add(warning, fmt.Sprintf("%s does not respond.", f.store(d)),
+					"Keys of known tenants can be read and written. Tenants and nodes cannot be changed, and tenants that this coordinator has not seen yet are rejected.", check(d))
 			}
 		}
 	}
@@ -173,7 +173,7 @@ func (f *facts) judgeNodes(add func(s severity, what, means, do string)) {
 			fmt.Sprintf("It is rebuilt by itself if enough other nodes are up. If the whole cluster was restored from copies: `coordinator node accept-older %s`", strings.Join(older, " ")))
 	}
 	if len(full) > 0 {
-		add(warning, fmt.Sprintf("The disk of %s is filling up.", strings.Join(full, ", ")), "A node refuses writes when less than 1 GiB is free.", "Add a storage node, or enlarge the disk.")
+		add(warning, fmt.Sprintf("The disk of %s is filling up.", strings.Join(full, ", ")), "A node rejects writes when less than 1 GiB is free.", "Add a storage node, or enlarge the disk.")
 	}
 	if m != nil {
 		do := ""
@@ -293,8 +293,8 @@ func (f *facts) judgeClocks(add func(s severity, what, means, do string)) {
 			continue
 		}
 		means := "Reads and writes work."
-		if n.ClockOffset < -clockRefused {
-			means = "It refuses new writes, so these need the other replicas."
+		if n.ClockOffset < -clockRejected {
+			means = "It rejects new writes, so these need the other replicas."
 		}
 		add(warning, fmt.Sprintf("The clock of %s is %s the others.", n.ID, apart(n.ClockOffset, "ahead of", "behind")), means, repair)
 	}

@@ -63,24 +63,24 @@ func TestVerdict(t *testing.T) {
 			stop(2, 5)(f)
 		}), warning, []string{"2 of 6 storage nodes are down: storage-2, storage-5. Nothing is left in zone b. All keys can be read and written"}},
 		{"a tenant without replicas", cluster(3, func(f *facts) { stop(2)(f); f.Factors = []int{3, 1} }), bad, []string{"% of the keys of tenants with 1 replica cannot"}},
-		{"Postgres down", cluster(3, storeDown(0)), warning, []string{"Postgres (metadata store) does not answer.", "Keys of known tenants can be read and written", "no route to host 'h'"}},
-		{"Redis down", cluster(3, storeDown(1)), bad, []string{"Redis (idempotency store) does not answer.", "Writes with an idempotency key are refused. All other requests work."}},
+		{"Postgres down", cluster(3, storeDown(0)), warning, []string{"Postgres (metadata store) does not respond.", "Keys of known tenants can be read and written", "no route to host 'h'"}},
+		{"Redis down", cluster(3, storeDown(1)), bad, []string{"Redis (idempotency store) does not respond.", "Writes with an idempotency key are rejected. All other requests work."}},
 		{"joining", cluster(3, moving(coord.MigrationAdd, "storage-4")), warning, []string{"Data is moving: storage-4 joins.", "All keys can be read and written."}},
 		{"leaving", cluster(3, moving(coord.MigrationRemove, "storage-1")), warning, []string{"storage-1 leaves"}},
 		{"resized", cluster(3, moving(coord.MigrationResize, "")), warning, []string{"tenant shop gets 2 replicas instead of 3"}},
-		// The node whose disk is rebuilt answers, but has no vote.
+		// The node whose disk is rebuilt responds, but has no vote.
 		{"rebuilt and down", cluster(3, func(f *facts) { stop(1)(f); moving(coord.MigrationReplace, "storage-2")(f) }), bad, []string{"No key can be read or written"}},
 		{"clock of the coordinator", cluster(3, func(f *facts) { f.Status.ClockCorrection = -2 * time.Hour }), warning,
 			[]string{"The clock of this coordinator is 2h0m0s ahead of most storage nodes.", "Reads and writes work", "NTP"}},
-		{"clock of a node", cluster(3, func(f *facts) { f.Status.Nodes[2].ClockOffset = -time.Hour }), warning, []string{"The clock of storage-3 is 1h0m0s behind the others.", "refuses new writes"}},
+		{"clock of a node", cluster(3, func(f *facts) { f.Status.Nodes[2].ClockOffset = -time.Hour }), warning, []string{"The clock of storage-3 is 1h0m0s behind the others.", "rejects new writes"}},
 		{"older disk", cluster(3, func(f *facts) {
-			f.Status.Nodes[0].Unavailable = fmt.Errorf("refused: %w", &coord.OlderDiskError{Generation: 1, Known: 2})
+			f.Status.Nodes[0].Unavailable = fmt.Errorf("rejected: %w", &coord.OlderDiskError{Generation: 1, Known: 2})
 		}), warning, []string{"The disk of storage-1 is an older copy", "All keys can be read", "coordinator node accept-older storage-1"}},
 		{"full disk", cluster(3, func(f *facts) { f.Status.Nodes[0].DiskUsedFraction = 0.93 }), warning, []string{"The disk of storage-1 (93 %) is filling up."}},
-		{"draining", cluster(3, func(f *facts) { f.Ready, f.Reason = false, "draining: the process is shutting down" }), warning, []string{"shutting down", "refuses new ones"}},
+		{"draining", cluster(3, func(f *facts) { f.Ready, f.Reason = false, "draining: the process is shutting down" }), warning, []string{"shutting down", "rejects new ones"}},
 		{"starting", facts{Reason: "starting: the ring is not loaded yet"}, warning, []string{"This coordinator is starting.", "Wait: the ring is not loaded yet"}},
 		{"cannot start", facts{Reason: "starting: cannot open the metadata store yet", Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}}},
-			bad, []string{"cannot start, because the metadata store does not answer", "refuses all requests", "no route to host"}},
+			bad, []string{"cannot start, because the metadata store does not respond", "rejects all requests", "no route to host"}},
 		{"insecure", cluster(3, func(f *facts) { f.Insecure = true }), warning, []string{"open to everybody", "read and change all data"}},
 		{"empty", cluster(0, nil), warning, []string{"There are no storage nodes yet.", "coordinator storage"}},
 		{"failures", cluster(3, func(f *facts) { f.Failed = 12 }), warning, []string{"12 requests failed in the last 10 seconds.", "listed under"}},

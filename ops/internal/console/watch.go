@@ -42,10 +42,10 @@ type watcher struct {
 	catalogue  catalogue
 }
 
-// catalogue is what the metadata store knew when it answered last.
+// catalogue is what the metadata store knew when it responded last.
 type catalogue struct {
 	tenants      []coord.Tenant // the first ones
-	stored       []int64        // bytes of each of them; nil if too few storage nodes answer
+	stored       []int64        // bytes of each of them; nil if too few storage nodes respond
 	coordinators []coord.RunningCoordinator
 }
 
@@ -68,7 +68,7 @@ func (w *watcher) run(closed <-chan struct{}) {
 }
 
 // readCatalogue reads the catalogue regularly until closed is closed. A store that
-// does not answer delays only this.
+// does not respond delays only this.
 func (w *watcher) readCatalogue(closed <-chan struct{}) {
 	for {
 		if engine := w.engine(); engine != nil {
@@ -142,7 +142,7 @@ func (s span) point() point {
 	return point{float64(s.to.at.Unix()), r.PerSecond, w.PerSecond, s.rate(s.from.counted.Failed, s.to.counted.Failed), r.P50, r.P99, w.P50, w.P99}
 }
 
-// take takes a sample. It takes a second if a dependency does not answer.
+// take takes a sample. It takes a second if a dependency does not respond.
 func (w *watcher) take(engine Engine, now time.Time) *sample {
 	o := w.options
 	s := &sample{at: now, counted: o.Metrics.Snapshot(), tenants: o.Metrics.Tenants()}
@@ -177,7 +177,7 @@ func outcome(engine Engine, before, after *coord.MigrationState) *coord.Migratio
 	defer cancel()
 	m, err := engine.Migration(ctx, before.ID)
 	if err != nil {
-		return before // the metadata store does not answer
+		return before // the metadata store does not respond
 	}
 	return &m
 }

@@ -85,10 +85,10 @@ func TestEvents(t *testing.T) {
 	expect(good, "this coordinator is ready")
 	expect(good)
 	e.status.Nodes[1].Unavailable, store = down, down
-	expect(bad, "Redis (idempotency store) does not answer: no route to host", "storage-2 is down: no route to host")
+	expect(bad, "Redis (idempotency store) does not respond: no route to host", "storage-2 is down: no route to host")
 	expect(bad)
 	e.status.Nodes[1].Unavailable, store = nil, nil
-	expect(good, "Redis (idempotency store) answers again", "storage-2 is back")
+	expect(good, "Redis (idempotency store) responds again", "storage-2 is back")
 	e.migration = coord.MigrationState{Migration: coord.Migration{ID: "m", Kind: coord.MigrationAdd, Node: "storage-4", Status: coord.MigrationInProgress}}
 	expect(warning, "topology change begun: storage-4 joins")
 	e.migration.Status = coord.MigrationCompleted

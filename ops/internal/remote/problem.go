@@ -50,7 +50,7 @@ func (e *Endpoint) Describe(err error) Problem {
 	case s.Code() == codes.Unavailable:
 		p.Message = fmt.Sprintf("cannot reach the coordinator at %s: %s; %s", e.Addr, p.Message, e.question(p.Message))
 	case s.Code() == codes.DeadlineExceeded:
-		p.Message, p.Outcome = fmt.Sprintf("no answer from %s within %v (-timeout)", e.Addr, e.Timeout), "in_doubt"
+		p.Message, p.Outcome = fmt.Sprintf("no response from %s within %v (-timeout)", e.Addr, e.Timeout), "in_doubt"
 	}
 	return p
 }
@@ -58,7 +58,7 @@ func (e *Endpoint) Describe(err error) Problem {
 // question asks for the likely cause of a connection that failed.
 func (e *Endpoint) question(message string) string {
 	for _, likely := range []struct{ text, question string }{
-		{"looked like an HTTP/1.1 header", "an HTTP server answers there, perhaps the ops port. Is -addr the gRPC port?"},
+		{"looked like an HTTP/1.1 header", "an HTTP server listens there, perhaps the ops port. Is -addr the gRPC port?"},
 		{"error reading server preface", "does it want TLS? See -ca and -tls"},
 		{"does not look like a TLS handshake", "is it without TLS? Then leave out -ca, -cert, -key and -tls, and their variables"},
 		{"tls: certificate required", "does it want a client certificate? See -cert and -key"},

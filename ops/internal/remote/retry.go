@@ -65,8 +65,8 @@ func Transient(err error) bool {
 	return slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Aborted}, status.Code(err)) || overloaded(err)
 }
 
-// overloaded reports whether a call was refused because of load. A message that is too
-// large and a quota have the same code, but no pause would help.
+// overloaded reports whether a call was rejected because of load. A message that is too
+// large and a quota have the same code, but no backoff would help.
 func overloaded(err error) bool {
 	reason, _ := Details(status.Convert(err))
 	return status.Code(err) == codes.ResourceExhausted && reason != "" && reason != "QUOTA_EXCEEDED"
@@ -93,7 +93,7 @@ func (e *Endpoint) Once(ctx context.Context, call func(context.Context) error) e
 	return call(ctx)
 }
 
-// retryAfter returns the pause that the coordinator asked for, or 0.
+// retryAfter returns the backoff that the coordinator asked for, or 0.
 func retryAfter(err error) time.Duration {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.RetryInfo); ok {

@@ -57,7 +57,7 @@ maintenance { bytes_per_second = 4000 }
 	postgres.Stop(t)
 	start(t, "-config", file)
 	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
-	verdict(t, ctx, "bad", "This coordinator cannot start, because Postgres (metadata store) does not answer.")
+	verdict(t, ctx, "bad", "This coordinator cannot start, because Postgres (metadata store) does not respond.")
 	postgres.Start(t)
 
 	verdict(t, ctx, "warn", "There are no storage nodes yet.")
@@ -111,7 +111,7 @@ maintenance { bytes_per_second = 4000 }
 	allIsWell(t, ctx)
 
 	postgres.Stop(t)
-	verdict(t, ctx, "warn", "Postgres (metadata store) does not answer.")
+	verdict(t, ctx, "warn", "Postgres (metadata store) does not respond.")
 	inspect(t, ctx, "postgres-down")
 	postgres.Start(t)
 	allIsWell(t, ctx)
@@ -119,7 +119,7 @@ maintenance { bytes_per_second = 4000 }
 	if err := redis.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	verdict(t, ctx, "bad", "Redis (idempotency store) does not answer.")
+	verdict(t, ctx, "bad", "Redis (idempotency store) does not respond.")
 	inspect(t, ctx, "redis-down")
 	if err := redis.Restart(); err != nil {
 		t.Fatal(err)
@@ -138,7 +138,7 @@ maintenance { bytes_per_second = 4000 }
 		t.Fatal(err)
 	}
 	ctx = browse(t, "http://"+ops+"/", 390, 844, "light")
-	waitFor(t, ctx, `['storage-2 is back', 'Postgres (metadata store) answers again', 'storage-4 joins'].every((text) => document.getElementById('events').textContent.includes(text))`)
+	waitFor(t, ctx, `['storage-2 is back', 'Postgres (metadata store) responds again', 'storage-4 joins'].every((text) => document.getElementById('events').textContent.includes(text))`)
 	// The arrow keys show the values of the points, which are closer together in a longer period.
 	apart := func(seconds int) float64 {
 		var at [2]float64

@@ -102,7 +102,7 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 	}
 	c.Storage[2].Kill()
 	out, errs, code = c.Command("repair")
-	if code != 1 || !strings.Contains(out, "did not answer") || !strings.Contains(errs, "not all replicas were compared") {
+	if code != 1 || !strings.Contains(out, "did not respond") || !strings.Contains(errs, "not all replicas were compared") {
 		t.Errorf("repair with a dead node: exit %d, %q, %q", code, out, errs)
 	}
 }

@@ -9,7 +9,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Coordinator {{ $labels.instance }} does not answer"
+          summary: "Coordinator {{ $labels.instance }} does not respond"
           description: "Prometheus could not reach its ops port for a minute."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatordown
       - alert: CoordinatorNotReady
@@ -60,7 +60,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value | humanizePercentage }} of operations fail without a quorum"
-          description: "Too few replicas of their keys answer."
+          description: "Too few replicas of their keys respond."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorquorumfailures
       - alert: CoordinatorProcessorBusy
         expr: rate(process_cpu_seconds_total{job="coordinator"}[5m]) / on (instance, job) go_available_processors > 0.8
@@ -69,7 +69,7 @@ groups:
           severity: warning
         annotations:
           summary: "Coordinator {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its CPUs"
-          description: "It will soon refuse requests (OVERLOADED)."
+          description: "It will soon reject requests (OVERLOADED)."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorprocessorbusy
       - alert: CoordinatorCacheHitRateLow
         expr: |
@@ -87,7 +87,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Coordinator {{ $labels.instance }} refuses connections"
+          summary: "Coordinator {{ $labels.instance }} rejects connections"
           description: "The limit server.max_connections is reached."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorconnectionsrefused
       - alert: CoordinatorRefusesLoad
@@ -98,7 +98,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Coordinator {{ $labels.instance }} refuses {{ $value | humanizePercentage }} of its requests"
+          summary: "Coordinator {{ $labels.instance }} rejects {{ $value | humanizePercentage }} of its requests"
           description: "They exceed a limit of their tenant, or of the coordinator."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorrefusesload
       - alert: CoordinatorBackgroundErrors
@@ -128,7 +128,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The {{ $labels.dependency }} store does not answer {{ $labels.instance }}"
+          summary: "The {{ $labels.dependency }} store does not respond to {{ $labels.instance }}"
           description: "It is the Redis or Postgres of that name in the configuration. Requests that do not need it are still served."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#dependencydown
       - alert: DependencySlow
@@ -137,7 +137,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.dependency }} takes {{ $value | humanizeDuration }} to answer {{ $labels.instance }}"
+          summary: "{{ $labels.dependency }} takes {{ $value | humanizeDuration }} to respond to {{ $labels.instance }}"
           description: "Measured once per scrape."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#dependencyslow
       - alert: MetadataPoolExhausted
@@ -178,7 +178,7 @@ groups:
           severity: warning
         annotations:
           summary: "The clock of {{ $labels.node }}{{ $labels.instance }} differs from most others by {{ $value | humanizeDuration }}"
-          description: "Coordinators correct their clocks. A storage node that is a minute behind refuses new writes."
+          description: "Coordinators correct their clocks. A storage node that is a minute behind rejects new writes."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#clocksdisagree
       - alert: ReplicaErrorsHigh
         expr: |
@@ -189,7 +189,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanizePercentage }} of calls to {{ $labels.node }} fail"
-          description: "The node is reachable, but refuses calls or answers too late."
+          description: "The node is reachable, but rejects calls or responds too late."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#replicaerrorshigh
       - alert: ReplicaSlow
         expr: histogram_quantile(0.95, sum by (node, le) (rate(coordinator_replica_call_duration_seconds_bucket{kind!="apply"}[5m]))) > 0.05
@@ -273,7 +273,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Storage node {{ with $labels.node }}{{ . }} at {{ end }}{{ $labels.instance }} does not answer"
+          summary: "Storage node {{ with $labels.node }}{{ . }} at {{ end }}{{ $labels.instance }} does not respond"
           description: "Prometheus could not reach its ops port for a minute."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagedown
       - alert: StorageDiskFull
@@ -282,7 +282,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} refuses writes: its disk is full"
+          summary: "{{ $labels.instance }} rejects writes: its disk is full"
           description: "Less than 1 GiB is free."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagediskfull
       - alert: StorageDiskFilling

@@ -592,7 +592,7 @@ tests:
         values: '100 stale'
       - series: 'storage_node_start_time_seconds{instance="s1:9090", job="storage", node="storage-1"}'
         values: '_ 200 stale'
-      - series: 'up{instance="s2:9090", job="storage"}' # it has never answered
+      - series: 'up{instance="s2:9090", job="storage"}' # it has never responded
         values: '0x10'
       - series: 'up{instance="s3:9090", job="storage"}'
         values: '1x10'
@@ -602,12 +602,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: storage, instance: "s1:9090", node: storage-1}
             exp_annotations:
-              summary: "Storage node storage-1 at s1:9090 does not answer"
+              summary: "Storage node storage-1 at s1:9090 does not respond"
               description: "Prometheus could not reach its ops port for a minute."
               runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagedown
           - exp_labels: {severity: critical, job: storage, instance: "s2:9090"}
             exp_annotations:
-              summary: "Storage node s2:9090 does not answer"
+              summary: "Storage node s2:9090 does not respond"
               description: "Prometheus could not reach its ops port for a minute."
               runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagedown
   - name: StorageDown is quiet

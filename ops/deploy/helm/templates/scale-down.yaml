@@ -4,7 +4,7 @@ others. Helm changes nothing until it has succeeded. A preStop hook could not do
 has limited time, and would not know whether the pod only restarts.
 
 Upgrades that remove no nodes do without it, because they must also be possible while no
-coordinator answers. Helm stores the hooks of a rollback long before it happens, when
+coordinator responds. Helm stores the hooks of a rollback long before it happens, when
 nobody knows which nodes it will remove.
 */}}
 {{- $now := lookup "apps/v1" "StatefulSet" .Release.Namespace "storage" }}

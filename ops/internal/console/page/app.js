@@ -81,7 +81,7 @@ function showNodes(nodes) {
     const rows = [row(table, [n.id, [n.state, { up: 'good', down: 'bad' }[n.state] || 'warn'], n.address, n.keys || n.disk ? number(n.keys) : '–',
       [n.disk ? (n.disk * 100).toFixed(0) + ' %' : '–', n.disk > 0.85 ? 'bad' : ''], number(n.calls.per_s), duration(n.calls.p95),
       [number(n.errors), n.errors ? 'bad' : ''], [number(n.hints) + (n.hints ? `, since ${duration(n.oldest_s)}` : ''), n.hints ? 'warn' : ''],
-      [number(n.owed), n.owed ? 'warn' : '']], { 'data-node': n.id, 'data-state': n.state })];
+      [number(n.dirty_ranges), n.dirty_ranges ? 'warn' : '']], { 'data-node': n.id, 'data-state': n.state })];
     if (n.reason) rows.push(line(table, n.reason, 'bad'));
     if (apart) rows.push(line(table, `Its clock is ${duration(Math.abs(n.clock_s))} ${n.clock_s > 0 ? 'ahead' : 'behind'}.`, 'warn'));
     return rows;
@@ -125,7 +125,7 @@ $('requests-tenant').addEventListener('change', showRequests);
 
 // follow reads the stream, and reconnects when it ends.
 async function follow() {
-  for (let pause = 500; ; pause = Math.min(pause * 2, 5000)) {
+  for (let backoff = 500; ; backoff = Math.min(backoff * 2, 5000)) {
     try {
       const response = await fetch('/console/events', { headers: headers() });
       if (response.status === 401 || response.status === 403) {
@@ -147,14 +147,14 @@ async function follow() {
           if (data) show(JSON.parse(data.slice(6)));
         }
         document.body.classList.remove('stale');
-        pause = 500;
+        backoff = 500;
       }
     } catch (error) {
       console.warn(error);
     }
     document.body.classList.add('stale');
     once(showFindings, [{ severity: 2, what: 'This page has no connection to the coordinator.', means: 'It shows the last known state, and tries again.', do: '' }]);
-    await new Promise((resume) => setTimeout(resume, pause));
+    await new Promise((resume) => setTimeout(resume, backoff));
   }
 }
 

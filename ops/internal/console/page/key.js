@@ -13,9 +13,9 @@ const inForm = () => ({ tenant: $('key-tenant').value, key: $('key-key').value }
 async function ask(path, question = inForm()) {
   $('key-error').textContent = '';
   const response = await post(path, question);
-  const answer = await response.json();
-  if (!response.ok) throw new Error(answer.error);
-  return answer;
+  const body = await response.json();
+  if (!response.ok) throw new Error(body.error);
+  return body;
 }
 
 let tenants = [], waiting;
@@ -36,7 +36,7 @@ async function listKeys() {
   if ($('key-form').hidden || !tenants.includes($('key-tenant').value)) return;
   const prefix = $('key-key').value;
   const { keys, more } = await ask('/console/keys').catch((error) => ({ keys: [], more: error.message }));
-  if (prefix !== $('key-key').value) return; // a later answer follows
+  if (prefix !== $('key-key').value) return; // a later response follows
   $('keys').replaceChildren(...keys.map((key) => {
     const button = element('button', { type: 'button', class: 'second' }, key);
     button.addEventListener('click', () => {
@@ -55,7 +55,7 @@ for (const id of ['key-tenant', 'key-key']) {
   });
 }
 
-let shown, watch; // the question whose answer is shown, and what ends the watch of its key
+let shown, watch; // the question whose response is shown, and what ends the watch of its key
 
 function lookAt() {
   shown = inForm();
@@ -66,8 +66,8 @@ function lookAt() {
 async function showAgain() {
   const question = shown;
   try {
-    const answer = await ask('/console/key', question);
-    if (question === shown) showKey(answer);
+    const body = await ask('/console/key', question);
+    if (question === shown) showKey(body);
   } catch (error) {
     if (question !== shown) return;
     $('key-error').textContent = error.message;
@@ -112,7 +112,7 @@ $('key-trace').addEventListener('click', async () => {
   }
 });
 
-const relations = { greatest: ['the newest version', 'good'], outdated: ['outdated', 'warn'], concurrent: ['in conflict, will be replaced', 'bad'] };
+const relations = { highest: ['the newest version', 'good'], outdated: ['outdated', 'warn'], concurrent: ['in conflict, will be replaced', 'bad'] };
 
 function showKey(a) {
   const replicas = a.copies.map((c) => c.node);
@@ -123,13 +123,13 @@ function showKey(a) {
   $('copies').replaceChildren(...a.copies.map((c, i) => {
     const list = element('dl');
     const add = (name, value, style) => value && list.append(element('dt', {}, name), element('dd', { class: style }, value));
-    add('holds', c.error ? 'no answer' : c.held, c.error ? 'bad' : '');
+    add('holds', c.error ? 'no response' : c.held, c.error ? 'bad' : '');
     add('error', c.error, 'bad');
     add('is', ...(relations[c.relation] || []));
     add('written', c.updated_at);
     add('by', c.writer);
     add('clock', c.clock);
-    add('answered in', duration(c.took_ms / 1000));
+    add('responded in', duration(c.took_ms / 1000));
     if (c.held === 'value') add('size', `${c.size} bytes${c.binary ? ', in hexadecimal' : ''}`);
     const card = element('div', { class: 'copy', 'data-copy': c.node, 'data-relation': c.relation }, element('h3', {}, c.node), list);
     card.style.borderLeftColor = nodeColor(i);

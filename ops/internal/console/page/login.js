@@ -5,7 +5,7 @@ let token = sessionStorage.getItem('token') || '', resume;
 
 export const headers = (more = {}) => (token ? { Authorization: `Bearer ${token}`, ...more } : more);
 
-// askForToken shows the form for the token, which is required or was refused, and
+// askForToken shows the form for the token, which is required or was rejected, and
 // calls next when there is one.
 export function askForToken(message, next) {
   resume = next;

@@ -1,7 +1,7 @@
 // The steps of a read over time.
 import { duration, element } from '/console/dom.js';
 
-// drawTrace draws an answer of /console/trace.
+// drawTrace draws a response of /console/trace.
 export function drawTrace(target, a, level) {
   const end = Math.max(a.end_us, 1);
   const rows = (a.rows || []).map((r) => {

@@ -35,7 +35,7 @@ type Health struct {
 }
 
 // New returns the health of a starting process without dependencies. Changed is called
-// when a probe finds that a dependency has stopped to work, with the reason, and with nil
+// when a probe finds that a dependency has failed, with the reason, and with nil
 // when it works again. It is not called before Opened, and may be nil.
 func New(changed func(name string, err error)) *Health {
 	return &Health{changed: changed, now: time.Now}
@@ -90,14 +90,14 @@ func (h *Health) Ready() (ready bool, reason string) {
 	return true, ""
 }
 
-// ServeLive answers that the process is alive.
+// ServeLive reports that the process is alive.
 func (h *Health) ServeLive(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, struct {
+	writeJSON(w, http.StatusOK, struct {
 		Status string `json:"status"`
 	}{"alive"})
 }
 
-// readiness is the answer of ServeReady.
+// readiness is the response of ServeReady.
 type readiness struct {
 	Status string       `json:"status"` // ready or not_ready
 	Reason string       `json:"reason,omitempty"`
@@ -112,15 +112,15 @@ type Dependency struct {
 	Error         string  `json:"error,omitempty"`
 }
 
-// ServeReady answers 200 if the process is ready, and otherwise 503 with the reason. In both
-// cases the answer contains the state of each dependency.
+// ServeReady responds with 200 if the process is ready, and otherwise 503 with the reason. In both
+// cases the response contains the state of each dependency.
 func (h *Health) ServeReady(w http.ResponseWriter, _ *http.Request) {
 	body := readiness{Status: "ready", Checks: h.Dependencies()}
 	status := http.StatusOK
 	if ready, reason := h.Ready(); !ready {
 		status, body.Status, body.Reason = http.StatusServiceUnavailable, "not_ready", reason
 	}
-	answer(w, status, body)
+	writeJSON(w, status, body)
 }
 
 // Dependencies returns the state of all dependencies, in the order in which they were
@@ -138,7 +138,7 @@ func (h *Health) Dependencies() []Dependency {
 	return all
 }
 
-func answer(w http.ResponseWriter, status int, body any) {
+func writeJSON(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
@@ -187,7 +187,7 @@ func (c *check) result(opened bool) Dependency {
 		return c.latest
 	case <-timer.C:
 		return Dependency{Name: c.name, State: "down", LatencyMillis: millis(c.now().Sub(since)),
-			Error: fmt.Sprintf("no answer within %v", probeTimeout)}
+			Error: fmt.Sprintf("no response within %v", probeTimeout)}
 	}
 }
 

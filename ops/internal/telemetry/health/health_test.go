@@ -132,7 +132,7 @@ func TestHangingProbeIsBoundedAndNotRepeated(t *testing.T) {
 		for range 3 {
 			start := time.Now()
 			_, body := get(t, h.ServeReady)
-			if c := body.Checks[0]; c.State != "down" || c.Error != "no answer within 1s" {
+			if c := body.Checks[0]; c.State != "down" || c.Error != "no response within 1s" {
 				t.Errorf("check: %+v", c)
 			}
 			if took := time.Since(start); took > probeTimeout {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// AuditEntry is an operation that has ended or was refused.
+// AuditEntry is an operation that has ended or was rejected.
 type AuditEntry struct {
 	Time      time.Time `json:"time"`
 	Subject   string    `json:"subject"`   // of the token; empty without authentication

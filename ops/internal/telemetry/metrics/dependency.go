@@ -4,7 +4,7 @@ package metrics
 type Dependency struct {
 	Name    string
 	Up      bool
-	Seconds float64 // until it answered or timed out
+	Seconds float64 // until it responded or timed out
 }
 
 // Health adds readiness and dependencies to the page. The names of the metrics begin
@@ -19,8 +19,8 @@ func (p *Page) Health(what string, ready func() bool, dependencies func() []Depe
 			}
 		}})
 	}
-	each(what+"_dependency_up", "1 if a dependency answers, else 0.", func(d Dependency) float64 { return oneIf(d.Up) })
-	each(what+"_dependency_latency_seconds", "Time that a dependency took for its last answer.",
+	each(what+"_dependency_up", "1 if a dependency responds, else 0.", func(d Dependency) float64 { return oneIf(d.Up) })
+	each(what+"_dependency_latency_seconds", "Time that a dependency took for its last response.",
 		func(d Dependency) float64 { return d.Seconds })
 }
 

@@ -7,7 +7,7 @@ import "github.com/pairdb/coordinator/coord"
 func (p *Page) Engine(read func() coord.Counters) {
 	p.Counter("coordinator_hints_replayed_total", "Versions sent to storage nodes that had missed them.",
 		func() uint64 { return read().HintsReplayed })
-	p.Counter("coordinator_hints_given_up_total", "Hints dropped for lack of space. Comparing replicas repairs their ranges instead.",
+	p.Counter("coordinator_hints_given_up_total", "Hints dropped for lack of space. Anti-entropy repairs their ranges instead.",
 		func() uint64 { return read().HintsGivenUp })
 	p.Gauge("coordinator_hints_memory_bytes", "Size of the hints that are only in memory.",
 		func() float64 { return float64(read().HintsInMemory) })

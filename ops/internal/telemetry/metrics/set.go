@@ -85,12 +85,12 @@ func New(version, commit string) *Set {
 	s.waits = s.counter("coordinator_replica_waits_total", "Operations that waited because too few replicas could be reached.")
 	s.counters("coordinator_cache_hits_total", "Lookups that found their entry in a cache.", "cache", s.cacheHits)
 	s.counters("coordinator_cache_misses_total", "Lookups that did not find their entry in a cache.", "cache", s.cacheMisses)
-	s.counters("coordinator_quorum_failures_total", "Operations that failed because too few replicas answered.", "operation", s.quorumFailures)
+	s.counters("coordinator_quorum_failures_total", "Operations that failed because too few replicas responded.", "operation", s.quorumFailures)
 	s.counters("coordinator_background_errors_total", "Failures of background work.", "work", s.background)
 	s.addRequests()
 	s.addReplicas()
 	s.addStatus()
-	s.addChores()
+	s.addMaintenance()
 	s.addTenants()
 	return s
 }
@@ -106,7 +106,7 @@ func (s *Set) addRequests() {
 		})
 	}})
 	const took = "coordinator_request_duration_seconds"
-	s.add(family{took, "histogram", "Time from the arrival of a request to its answer.", func(w *writer) {
+	s.add(family{took, "histogram", "Time from the arrival of a request to its response.", func(w *writer) {
 		s.methods.each(func(method string, m *Method) { m.took.write(w, took, label("method", method)) })
 	}})
 }
@@ -169,7 +169,7 @@ func (s *Set) addStatus() {
 			}
 		}
 	}})
-	s.Gauge("coordinator_clock_correction_seconds", "What this coordinator adds to its wall clock, because the clocks of most storage nodes differ from it.",
+	s.Gauge("coordinator_clock_correction_seconds", "What this coordinator adds to its wall clock, because it differs from the median clock of the storage nodes.",
 		func() float64 { return status().ClockCorrection.Seconds() })
 	perNode("coordinator_hints_pending", "Hints for a storage node: versions that it missed and will be sent.",
 		func(n coord.NodeState) float64 { return float64(n.Backlog.Hints) })
@@ -181,15 +181,15 @@ func (s *Set) addStatus() {
 		}
 		return max(time.Since(n.Backlog.Oldest).Seconds(), 0)
 	})
-	perNode("coordinator_owed_ranges", "Ranges of a storage node whose hints were dropped, so that replicas must be compared.",
+	perNode("coordinator_owed_ranges", "Dirty ranges of a storage node: their hints were dropped, so they need anti-entropy repair.",
 		func(n coord.NodeState) float64 { return float64(n.Backlog.DirtyRanges) })
 	perNode("coordinator_replica_keys", "Estimated number of keys on a storage node.", func(n coord.NodeState) float64 { return float64(n.Keys) })
 	perNode("coordinator_replica_disk_used_ratio", "Used share of a storage node's disk, 0 to 1.",
 		func(n coord.NodeState) float64 { return n.DiskUsedFraction })
 }
 
-func (s *Set) addChores() {
-	s.Gauge("coordinator_housekeeping_leader", "1 if this coordinator does the background work of the cluster, else 0.", func() float64 {
+func (s *Set) addMaintenance() {
+	s.Gauge("coordinator_housekeeping_leader", "1 if this coordinator holds the maintenance lease of the cluster, else 0.", func() float64 {
 		if s.current().Maintenance.LeaseHolder {
 			return 1
 		}
@@ -202,15 +202,15 @@ func (s *Set) addChores() {
 		func(c coord.MaintenanceStats) int64 { return c.KeysCopied })
 	counter("coordinator_migration_bytes_copied_total", "Bytes of values copied by topology changes.",
 		func(c coord.MaintenanceStats) int64 { return c.BytesCopied })
-	counter("coordinator_repair_rounds_total", "Finished comparisons of all replicas.",
+	counter("coordinator_repair_rounds_total", "Finished rounds of anti-entropy repair.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Rounds })
 	counter("coordinator_repair_spans_compared_total", "Ranges in which replicas were compared.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Compared })
 	counter("coordinator_repair_spans_differed_total", "Ranges in which replicas differed.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Differed })
-	counter("coordinator_repair_spans_skipped_total", "Ranges that were not compared completely, because a replica did not answer.",
+	counter("coordinator_repair_spans_skipped_total", "Ranges that were not compared completely, because a replica did not respond.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Skipped })
-	counter("coordinator_repair_keys_total", "Keys repaired by comparing replicas.",
+	counter("coordinator_repair_keys_total", "Keys repaired by anti-entropy.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Repaired })
 	counter("coordinator_tombstones_forgotten_total", "Tombstones and expired values removed from all replicas.",
 		func(c coord.MaintenanceStats) int64 { return c.Collected })

@@ -55,10 +55,10 @@ func (p *Page) Storage(read func() Store) {
 	counter := func(name, help string, of func(Store) uint64) {
 		each(name, "counter", help, func(w *writer, name string, s Store) { w.count(name, "", of(s)) })
 	}
-	gauge("storage_keys", "Keys, including deleted ones that are still remembered.", func(s Store) float64 { return float64(s.Keys) })
+	gauge("storage_keys", "Keys, including deleted ones whose tombstones are still kept.", func(s Store) float64 { return float64(s.Keys) })
 	gauge("storage_disk_used_ratio", "Used part of the file system, 0 to 1.", func(s Store) float64 { return s.DiskUsedFraction })
 	gauge("storage_disk_free_bytes", "Free space of the file system.", func(s Store) float64 { return float64(s.DiskFreeBytes) })
-	gauge("storage_disk_full", "1 while writes are refused because the disk is full, else 0.", func(s Store) float64 { return oneIf(s.DiskFull) })
+	gauge("storage_disk_full", "1 while writes are rejected because the disk is full, else 0.", func(s Store) float64 { return oneIf(s.DiskFull) })
 	each("storage_queued_calls", "gauge", "Waiting calls, by kind.", func(w *writer, name string, s Store) {
 		w.sample(name, label("kind", "apply"), float64(s.QueuedWrites))
 		w.sample(name, label("kind", "read"), float64(s.QueuedReads))

@@ -18,13 +18,13 @@ const (
 	// maxTenants limits the tenants that are counted by name. The others are
 	// counted as "other".
 	maxTenants = 100
-	// tenantSweep is the time between checks for tenants that became busy.
-	tenantSweep = time.Minute
+	// tenantRotation is the time between checks for tenants that became busy.
+	tenantRotation = time.Minute
 	// tenantIdle is how long a tenant without requests keeps its place when
 	// others need it.
 	tenantIdle = 10 * time.Minute
 	// One in tenantSample requests of tenants without a place is
-	// counted, for at most maxCandidates tenants between two sweeps.
+	// counted, for at most maxCandidates tenants between two rotations.
 	tenantSample  = 16
 	maxCandidates = 1000
 )
@@ -37,9 +37,9 @@ type Tenant struct {
 	refused       metrics.Counter // because of a limit
 	micros        metrics.Counter // total duration
 
-	counted uint64    // requests at the last sweep
-	recent  uint64    // requests between the last two sweeps
-	busyAt  time.Time // the last sweep that found new requests
+	counted uint64    // requests at the last rotation
+	recent  uint64    // requests between the last two rotations
+	busyAt  time.Time // the last rotation that found new requests
 }
 
 func (t *Tenant) requests() uint64 { return t.read.Get() + t.written.Get() }
@@ -59,7 +59,7 @@ type tenants struct {
 func newTenants(now func() time.Time) *tenants {
 	t := &tenants{now: now, candidates: map[string]uint64{}}
 	t.places.Store(&map[string]*Tenant{})
-	t.nextSweep.Store(now().Add(tenantSweep).UnixNano())
+	t.nextSweep.Store(now().Add(tenantRotation).UnixNano())
 	return t
 }
 
@@ -102,11 +102,11 @@ func (t *tenants) place(id string) *Tenant {
 	return tenant
 }
 
-// sweep gives places to tenants that became busy, if a sweep is due.
-func (t *tenants) sweep() {
+// rotate gives places to tenants that became busy, if a rotation is due.
+func (t *tenants) rotate() {
 	now := t.now()
 	due := t.nextSweep.Load()
-	if now.UnixNano() < due || !t.nextSweep.CompareAndSwap(due, now.Add(tenantSweep).UnixNano()) {
+	if now.UnixNano() < due || !t.nextSweep.CompareAndSwap(due, now.Add(tenantRotation).UnixNano()) {
 		return
 	}
 	t.mu.Lock()
@@ -148,7 +148,7 @@ func (t *tenants) sweep() {
 
 // each calls f with the tenants by id, and then with other.
 func (t *tenants) each(f func(id string, tenant *Tenant)) {
-	t.sweep()
+	t.rotate()
 	places := *t.places.Load()
 	for _, id := range slices.Sorted(maps.Keys(places)) {
 		f(id, places[id])
@@ -190,7 +190,7 @@ func (s *Set) addTenants() {
 	}
 	each("coordinator_tenant_failures_total", "Reads and writes of a tenant that failed for reasons that the client did not cause.",
 		func(t *Tenant) uint64 { return t.failed.Get() })
-	each("coordinator_tenant_refusals_total", "Reads and writes of a tenant that were refused because of a limit.",
+	each("coordinator_tenant_refusals_total", "Reads and writes of a tenant that were rejected because of a limit.",
 		func(t *Tenant) uint64 { return t.refused.Get() })
 	s.add(family{"coordinator_tenant_request_seconds_total", "counter", "Total duration of a tenant's reads and writes.", func(w *writer) {
 		s.tenants.each(func(id string, t *Tenant) {

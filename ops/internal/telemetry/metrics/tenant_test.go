@@ -66,7 +66,7 @@ func TestBusyTenantsGetPlaces(t *testing.T) {
 	if sum != total || len(names) != maxTenants+1 || names[other] != late+10*maxTenants {
 		t.Fatalf("%d of %d requests counted for %d tenants, other %d", sum, total, len(names), names[other])
 	}
-	now = now.Add(tenantSweep)
+	now = now.Add(tenantRotation)
 	_, names = counted()
 	if _, has := names["late"]; !has || len(names) != maxTenants+1 {
 		t.Errorf("the busiest tenant has no place among %d", len(names))

@@ -52,7 +52,7 @@ func Rows(t *pb.Trace) (rows []Row, end int64) {
 	for i := range rows {
 		if rows[i].Open {
 			rows[i].To = end
-			rows[i].Note += "no answer by then"
+			rows[i].Note += "no response by then"
 		}
 	}
 	return rows, end

@@ -20,7 +20,7 @@ type collector struct {
 	mu      sync.Mutex
 	spans   []*tracepb.Span
 	headers metadata.MD
-	block   chan struct{} // not nil: answers wait for it
+	block   chan struct{} // not nil: responses wait for it
 }
 
 func startCollector(t *testing.T) *collector {
