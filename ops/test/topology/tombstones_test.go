@@ -64,7 +64,7 @@ consistency {
 			return err
 		}
 		for _, n := range l.GetNodes() {
-			if n.GetKeysCount() > 1 { // startCluster writes one key
+			if n.GetKeysCount() > 1 { // StartCluster writes one key
 				return fmt.Errorf("node %s holds %d keys", n.GetNodeId(), n.GetKeysCount())
 			}
 		}
