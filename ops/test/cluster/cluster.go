@@ -1,0 +1,260 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/badger"
+	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/coord/engine"
+)
+
+// Tenant is the tenant that every cluster starts with, and that workloads use.
+const Tenant = "t"
+
+// The settings are shorter than the product's defaults, because idle virtual
+// time still costs CPU time for timers.
+const (
+	HintLifetime   = 10 * time.Second
+	IdempotencyTTL = 20 * time.Second
+	TombstoneGrace = 90 * time.Second
+	RepairInterval = 20 * time.Second
+)
+
+// patience is how long Eventually waits, in virtual time.
+const patience = 5 * time.Minute
+
+// Config describes a cluster. Zero values select the defaults.
+type Config struct {
+	Seed              uint64
+	Nodes             int // named n1, n2, ...; default 3
+	Coordinators      int // named c1, c2, ...; default 2
+	ReplicationFactor int // of Tenant; default 3
+	// Options changes the options of a coordinator before each of its starts.
+	Options func(*engine.Options)
+}
+
+// Cluster is a running cluster. Only the goroutine of the scenario may inject
+// faults, change the membership, or call methods that end the run on failure.
+type Cluster struct {
+	Coordinators []*Coordinator
+	// Metadata is the metadata and hint store, without faults.
+	Metadata *sqlite.Store
+	// Rand is seeded from Config.Seed. It is safe for concurrent use.
+	Rand *rand.Rand
+
+	config      Config
+	ctx         context.Context
+	began       time.Time
+	idempotency *badger.Idempotency
+	network     network
+	clients     clients
+
+	mu       sync.Mutex
+	nodes    []*Node
+	log      []string
+	failures []string
+}
+
+// Run runs a scenario on a new cluster, and fails the test if the scenario fails.
+func Run(t *testing.T, config Config, scenario func(*Cluster)) {
+	t.Helper()
+	if err := Try(t, config, scenario); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Try is like Run, but returns the failures with the seed and the log.
+func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
+	t.Helper()
+	config.Nodes = cmp.Or(config.Nodes, 3)
+	config.Coordinators = cmp.Or(config.Coordinators, 2)
+	config.ReplicationFactor = cmp.Or(config.ReplicationFactor, 3)
+	dir, realTime := t.TempDir(), time.Now().Round(0)
+	synctest.Test(t, func(t *testing.T) {
+		// SQLite stamps hints with the real clock, so virtual time must not lag behind it.
+		time.Sleep(time.Until(realTime))
+		c := &Cluster{config: config, ctx: t.Context(), began: time.Now()}
+		c.Rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 0)})
+		c.network.rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 1)})
+		var running sync.WaitGroup
+		running.Go(func() { // Fatalf ends this goroutine
+			c.open(dir)
+			scenario(c)
+		})
+		running.Wait()
+		c.close()
+		if len(c.failures) > 0 {
+			err = fmt.Errorf("seed %d:\n%s\n\nlog:\n%s", config.Seed, strings.Join(c.failures, "\n"), strings.Join(c.log, "\n"))
+		}
+	})
+	return err
+}
+
+func (c *Cluster) open(dir string) {
+	var err error
+	c.Metadata, err = sqlite.Open(c.ctx, sqlite.Options{Path: filepath.Join(dir, "metadata.db")})
+	c.Must(err)
+	c.idempotency, err = badger.OpenIdempotency(badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency"), TTL: IdempotencyTTL})
+	c.Must(err)
+	for i := range c.config.Coordinators {
+		c.Coordinators = append(c.Coordinators, newCoordinator(c, fmt.Sprint("c", i+1)))
+		c.Coordinators[i].Start()
+	}
+	for range c.config.Nodes {
+		c.Await(c.Add(c.NewNode()))
+	}
+	_, err = c.Engine().CreateTenant(c.ctx, Tenant, c.config.ReplicationFactor)
+	c.Must(err)
+	c.Refresh()
+	// Requests need the first heartbeats, and the first generations of the disks.
+	time.Sleep(time.Second)
+}
+
+func (c *Cluster) close() {
+	c.Stop()
+	c.clients.stopObservers()
+	for _, co := range c.Coordinators {
+		co.Crash()
+	}
+	for _, n := range c.Nodes() {
+		n.Crash()
+	}
+	c.network.inFlight.Wait()
+	var err error
+	if c.idempotency != nil {
+		err = c.idempotency.Close()
+	}
+	if c.Metadata != nil {
+		err = errors.Join(err, c.Metadata.Close())
+	}
+	if err != nil {
+		c.Errorf("close the stores: %v", err)
+	}
+}
+
+// Context returns a context that lasts as long as the cluster.
+func (c *Cluster) Context() context.Context { return c.ctx }
+
+// Now returns the virtual time since the cluster started.
+func (c *Cluster) Now() time.Duration { return time.Since(c.began) }
+
+// Nodes returns all storage nodes that were created, including former members.
+func (c *Cluster) Nodes() []*Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.nodes)
+}
+
+// Node returns the storage node with an id, or nil.
+func (c *Cluster) Node(id string) *Node {
+	for _, n := range c.Nodes() {
+		if n.ID == id {
+			return n
+		}
+	}
+	return nil
+}
+
+// Logf adds a line to the log that a failed run prints. It is safe for concurrent use.
+func (c *Cluster) Logf(format string, args ...any) {
+	line := fmt.Sprintf("%10.4f %s", c.Now().Seconds(), fmt.Sprintf(format, args...))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.log = append(c.log, line)
+}
+
+// Errorf fails the run and continues. It is safe for concurrent use.
+func (c *Cluster) Errorf(format string, args ...any) {
+	line := fmt.Sprintf("at %.4f: %s", c.Now().Seconds(), fmt.Sprintf(format, args...))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failures = append(c.failures, line)
+}
+
+// Fatalf fails the run and ends the scenario.
+func (c *Cluster) Fatalf(format string, args ...any) {
+	c.Errorf(format, args...)
+	runtime.Goexit()
+}
+
+// Must ends the scenario unless err is nil.
+func (c *Cluster) Must(err error) {
+	if err != nil {
+		_, file, line, _ := runtime.Caller(1)
+		c.Fatalf("%s:%d: %v", filepath.Base(file), line, err)
+	}
+}
+
+// Eventually polls until check returns nil. It ends the scenario if that takes
+// more than five virtual minutes.
+func (c *Cluster) Eventually(what string, check func() error) {
+	deadline := time.Now().Add(patience)
+	for pause := 20 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			c.Fatalf("%s: not within %v: %v", what, patience, err)
+		}
+		time.Sleep(pause)
+	}
+}
+
+// Until is Eventually for a condition.
+func (c *Cluster) Until(what string, holds func() bool) {
+	c.Eventually(what, func() error {
+		if !holds() {
+			return errors.New("the condition is false")
+		}
+		return nil
+	})
+}
+
+// Heal ends all faults of routes, clocks and disks, and starts every process that is down.
+func (c *Cluster) Heal() {
+	c.Logf("heal")
+	c.SetLoss(0)
+	c.SetDelay(0)
+	for _, n := range c.Nodes() {
+		n.SetReach(Up)
+		n.SetSkew(0)
+		n.ResumeDisk()
+		n.Start()
+	}
+	for _, co := range c.Coordinators {
+		co.Metadata.Set(Up)
+		co.Idempotency.Set(Up)
+		co.SetSkew(0)
+		co.Start()
+	}
+}
+
+type lockedSource struct {
+	mu     sync.Mutex
+	source rand.Source
+}
+
+func (s *lockedSource) Uint64() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.source.Uint64()
+}
+
+func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
+
+func upTo(r *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(r.Int64N(int64(limit)))
+}

@@ -1,0 +1,164 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+)
+
+// Coordinator is the machine of a coordinator.
+type Coordinator struct {
+	ID string
+	// Metadata is the route to the metadata and hint store, and Idempotency the
+	// route to the idempotency store.
+	Metadata, Idempotency *Route
+
+	cluster *Cluster
+	clock   clock
+	routes  sync.Map                           // *Route by node id
+	running atomic.Pointer[coordinatorProcess] // nil while the coordinator is down
+}
+
+type coordinatorProcess struct {
+	*process
+	engine *engine.Coordinator
+}
+
+func newCoordinator(c *Cluster, id string) *Coordinator {
+	return &Coordinator{ID: id, cluster: c, Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
+}
+
+// Route returns the route from the coordinator to a storage node.
+func (co *Coordinator) Route(n *Node) *Route {
+	r, _ := co.routes.LoadOrStore(n.ID, newRoute(co.cluster, co.ID, n.ID))
+	return r.(*Route)
+}
+
+// Start starts the coordinator, unless it is running. It needs the metadata store.
+func (co *Coordinator) Start() {
+	if co.running.Load() != nil {
+		return
+	}
+	c, p := co.cluster, newProcess()
+	c.Logf("%s starts", co.ID)
+	identity, err := c.Metadata.AcquireIdentity(c.ctx, co.ID)
+	c.Must(err)
+	metadata := storeLink{p, co.Metadata, coord.ErrMetadataUnavailable}
+	options := engine.Options{
+		Identity:    identity,
+		Metadata:    metadataLink{metadata, c.Metadata},
+		Hints:       hintsLink{metadata, c.Metadata},
+		Idempotency: idempotencyLink{storeLink{p, co.Idempotency, coord.ErrIdempotencyUnavailable}, c.idempotency},
+		Connect: func(target coord.StorageNode) (coord.Replica, error) {
+			n := c.Node(target.Host)
+			if n == nil {
+				return nil, fmt.Errorf("unknown host %q", target.Host)
+			}
+			return newLink(p, co.Route(n), n, target.UUID), nil
+		},
+		Wall:         co.clock.now,
+		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,
+		RepairInterval: RepairInterval, SweepDelay: time.Second,
+		Events: coord.Events{
+			Background:     func(what string, err error) { c.Logf("%s: %s: %v", co.ID, what, err) },
+			ClockCorrected: func(by time.Duration) { c.Logf("%s corrects its clock by %v", co.ID, by) },
+		},
+	}
+	if c.config.Options != nil {
+		c.config.Options(&options)
+	}
+	e, err := engine.New(c.ctx, options)
+	if err != nil {
+		c.Must(errors.Join(err, identity.Release()))
+	}
+	co.running.Store(&coordinatorProcess{p, e})
+	e.AwaitNodes(c.ctx)
+}
+
+// Crash kills the coordinator: it sends nothing more, so it loses the hints in
+// its memory and keeps its leases. Requests that it has sent may still arrive.
+func (co *Coordinator) Crash() { co.stop("crashes", (*process).kill) }
+
+const shutdownGrace = 6 * time.Second
+
+// Shutdown stops the coordinator gracefully. Operations get six seconds to end.
+func (co *Coordinator) Shutdown() { co.stop("shuts down", func(*process) {}) }
+
+func (co *Coordinator) stop(how string, before func(*process)) {
+	p := co.running.Swap(nil)
+	if p == nil {
+		return
+	}
+	co.cluster.Logf("%s %s", co.ID, how)
+	before(p.process)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
+	defer cancel()
+	if err := p.engine.Close(ctx); err != nil {
+		report := co.cluster.Errorf
+		if errors.Is(err, context.DeadlineExceeded) { // operations may wait for a ring that is out of reach
+			report = co.cluster.Logf
+		}
+		report("close %s: %v", co.ID, err)
+	}
+	p.kill()
+	p.calls.Wait()
+}
+
+// SetSkew sets how far the coordinator's wall clock is ahead.
+func (co *Coordinator) SetSkew(skew time.Duration) {
+	if co.clock.set(skew) {
+		co.cluster.Logf("%s has clock skew %v", co.ID, skew)
+	}
+}
+
+// Engine returns the running engine. It ends the scenario if the coordinator is
+// down. Clients use Call instead.
+func (co *Coordinator) Engine() *engine.Coordinator {
+	p := co.running.Load()
+	if p == nil {
+		co.cluster.Fatalf("%s is down", co.ID)
+		return nil
+	}
+	return p.engine
+}
+
+// Call runs a client's request, whose context ends if the coordinator stops. If
+// the coordinator is down, the request fails as not applied. Call is safe for
+// concurrent use.
+func (co *Coordinator) Call(ctx context.Context, request func(context.Context, *engine.Coordinator) error) error {
+	var err error = &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrShuttingDown}
+	if p := co.running.Load(); p != nil {
+		p.run(ctx, func(ctx context.Context) { err = request(ctx, p.engine) })
+	}
+	return err
+}
+
+// Engine returns the engine of the first coordinator that is running.
+func (c *Cluster) Engine() *engine.Coordinator {
+	for _, co := range c.Coordinators {
+		if p := co.running.Load(); p != nil {
+			return p.engine
+		}
+	}
+	c.Fatalf("all coordinators are down")
+	return nil
+}
+
+// LeaseHolder waits until a coordinator holds the maintenance lease, and returns it.
+func (c *Cluster) LeaseHolder() (holder *Coordinator) {
+	c.Until("a coordinator holds the maintenance lease", func() bool {
+		for _, co := range c.Coordinators {
+			if p := co.running.Load(); p != nil && p.engine.Status(c.ctx).Maintenance.LeaseHolder {
+				holder = co
+			}
+		}
+		return holder != nil
+	})
+	return holder
+}

@@ -1,0 +1,122 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// expectNoStaleRead reads keys whose only intact copy is out of reach.
+func expectNoStaleRead(c *cluster.Cluster, keys []string) {
+	for _, key := range keys {
+		if got, err := readKey(c, key); err == nil || errors.Is(err, coord.ErrKeyNotFound) {
+			c.Errorf("read of %s without an intact quorum: got %q, %v", key, got.Value, err)
+		}
+	}
+}
+
+var rebuildWaitsForIntactReplica = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	keys := missWrites(c, n3, 3, "v")
+	n2.SetReach(cluster.Rejected)
+	n3.SetReach(cluster.Up)
+	n1.LoseDisk()
+	m := c.Add(n1)
+	time.Sleep(10 * time.Second)
+	expectNoStaleRead(c, keys)
+	state, err := c.LeaseHolder().Engine().Migration(c.Context(), m.ID)
+	c.Must(err)
+	expect(c, "status of the rebuild", state.Status, coord.MigrationInProgress)
+	expect(c, "the rebuild says what it waits for", strings.Contains(state.Waiting, n2.ID), true)
+	c.Heal()
+	c.Await(m)
+	n2.Crash()
+	expectValues(c, keys, "v")
+}}
+
+func TestRebuildWaitsForIntactReplica(t *testing.T) { rebuildWaitsForIntactReplica.run(t) }
+
+var olderDiskIsRebuilt = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	c.Fill("k", 3, "old")
+	snapshot := n1.Snapshot()
+	keys := missWrites(c, n3, 3, "new")
+	n2.SetReach(cluster.Rejected)
+	n3.SetReach(cluster.Up)
+	before := c.Topology().Nodes[0]
+	n1.Revert(snapshot)
+	expectNoStaleRead(c, keys)
+	c.Heal()
+	c.AwaitRebuild(before)
+	c.Refresh()
+	n2.Crash()
+	expectValues(c, keys, "new")
+}}
+
+func TestOlderDiskIsRebuilt(t *testing.T) { olderDiskIsRebuilt.run(t) }
+
+func olderDisks(e *engine.Coordinator) (count int64) {
+	for _, n := range e.Status(context.Background()).Nodes {
+		if older := new(coord.OlderDiskError); errors.As(n.Unavailable, &older) {
+			count++
+		}
+	}
+	return count
+}
+
+func TestOlderMajorityNeedsOperator(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n1, n2 := c.Node("n1"), c.Node("n2")
+		keys := c.Fill("k", 3, "v")
+		c.Converge()
+		s1, s2 := n1.Snapshot(), n2.Snapshot()
+		// While n3 is down, neither disk can be cleared before the other is recognised.
+		c.Node("n3").Crash()
+		n1.Revert(s1)
+		n2.Revert(s2)
+		c.Until("all coordinators have recognised both disks", func() bool { return total(c, olderDisks) == 4 })
+		c.Node("n3").Start()
+		time.Sleep(5 * time.Second)
+		expectNoStaleRead(c, keys)
+		expect(c, "keys that n1 keeps", len(n1.Contents()), 3)
+		accepted, err := c.Engine().AcceptOlder(c.Context(), []string{"n1", "n2", "n3"})
+		c.Must(err)
+		expect(c, "accepted nodes", fmt.Sprint(accepted), "[n1 n2]")
+		expectValues(c, keys, "v")
+		c.Verify()
+	}}.run(t)
+}
+
+func TestCrashLosesOnlyUnacknowledgedWrites(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		c.Put("k", "synced")
+		for _, n := range c.Nodes() {
+			n.StallDisk()
+		}
+		_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("unsynced")})
+		expectOutcome(c, err, coord.InDoubt)
+		for _, n := range c.Nodes() {
+			n.Restart()
+		}
+		expect(c, "value after the power cut", c.Get("k"), "synced")
+	}}.run(t)
+}
+
+func TestWritesAvoidStalledDisk(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n3 := c.Node("n3")
+		n3.StallDisk()
+		c.Fill("k", 10, "v")
+		c.Until("n3 has missed the writes", func() bool { return backlog(c, n3).Hints > 0 })
+		c.Start(cluster.Registers(3, 4), cluster.Counter(2))
+		time.Sleep(3 * time.Second)
+		c.Verify()
+	}}.run(t)
+}

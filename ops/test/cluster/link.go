@@ -1,0 +1,207 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+var (
+	errNoConnection = fmt.Errorf("%w: %w: no connection", coord.ErrReplicaRejected, coord.ErrReplicaUnavailable)
+	errNoResponse   = fmt.Errorf("%w: no response", coord.ErrReplicaUnavailable)
+)
+
+// link is a coordinator's connection to a storage node. It does not embed the
+// node, so that a new method of coord.Replica cannot bypass the faults.
+type link struct {
+	ctx   context.Context // ends with Close, or with the coordinator's process
+	close context.CancelFunc
+	route *Route
+	node  *Node
+	uuid  string // of the expected disk; empty: any
+
+	session   atomic.Pointer[nodeProcess] // whose disk was checked
+	heartbeat atomic.Pointer[coord.Heartbeat]
+}
+
+func newLink(owner *process, route *Route, node *Node, uuid string) *link {
+	l := &link{route: route, node: node, uuid: uuid}
+	l.ctx, l.close = context.WithCancel(owner.ctx)
+	l.heartbeat.Store(new(coord.Heartbeat))
+	return l
+}
+
+// connect returns the process at the other end, or nil. Like the real
+// transport, it checks the disk's UUID once per connection.
+func (l *link) connect() *nodeProcess {
+	p := l.node.running.Load()
+	reach, _ := l.route.state()
+	if p == nil || reach == Rejected || l.ctx.Err() != nil {
+		l.session.Store(nil)
+		return nil
+	}
+	if l.session.Load() == p {
+		return p
+	}
+	expected := false
+	p.run(l.ctx, func(ctx context.Context) {
+		who, err := p.store.Describe(ctx)
+		expected = err == nil && (l.uuid == "" || l.uuid == who.UUID)
+	})
+	if !expected {
+		return nil
+	}
+	l.session.Store(p)
+	return p
+}
+
+// exchange sends a request and waits for its response. The request travels on
+// after ctx has ended, so it may take effect after its caller has given up.
+func exchange[T any](ctx context.Context, l *link, a access, serve func(context.Context, coord.Replica) (T, error)) (T, error) {
+	var none, result T
+	p := l.connect()
+	if p == nil {
+		return none, errNoConnection
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.ctx, cancel)()
+	var err error
+	arrived := make(chan bool, 1)
+	net := &l.route.cluster.network
+	net.inFlight.Go(func() {
+		arrived <- l.route.carry(ctx, request) && !net.loses() &&
+			p.run(ctx, func(ctx context.Context) {
+				p.disk.admit(a)
+				result, err = serve(ctx, p.store)
+			}) &&
+			!p.dead() && l.route.carry(ctx, response) && !net.loses()
+	})
+	select {
+	case ok := <-arrived:
+		if ok && ctx.Err() == nil {
+			return result, err
+		}
+		return none, errNoResponse
+	case <-ctx.Done():
+		return none, fmt.Errorf("%w: %w", errNoResponse, ctx.Err())
+	}
+}
+
+// finished receives a call from a node.
+type finished chan struct{}
+
+func (f finished) Done(*coord.Call) { close(f) }
+
+func (l *link) Do(call *coord.Call) {
+	sent, done := *call, make(finished)
+	sent.Version.Value, sent.Version.Clock = bytes.Clone(call.Version.Value), slices.Clone(call.Version.Clock)
+	sent.Owned, sent.Caller = true, done
+	a := access{writes: call.Key}
+	if call.Kind == coord.CallHead || call.Kind == coord.CallRead {
+		a = access{reads: call.Key}
+	}
+	l.route.cluster.network.inFlight.Go(func() {
+		ctx := context.Background()
+		if !sent.Deadline.IsZero() {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithDeadline(ctx, sent.Deadline)
+			defer cancel()
+		}
+		got, err := exchange(ctx, l, a, func(_ context.Context, r coord.Replica) (*coord.Call, error) {
+			r.Do(&sent)
+			<-done
+			return &sent, sent.Err
+		})
+		if got != nil {
+			call.Held, call.Valued, call.Age, call.LowWaterMark = got.Held, got.Valued, got.Age, got.LowWaterMark
+		}
+		call.Finish(err)
+	})
+}
+
+func (l *link) Unavailable() error {
+	if l.connect() == nil {
+		return errNoConnection
+	}
+	return nil
+}
+
+func (l *link) Heartbeat() coord.Heartbeat {
+	if reach, _ := l.route.state(); reach == Up {
+		if p := l.connect(); p != nil {
+			h := p.store.Heartbeat()
+			l.heartbeat.Store(&h)
+		}
+	}
+	return *l.heartbeat.Load()
+}
+
+func (l *link) Close() error {
+	l.close()
+	return nil
+}
+
+func (l *link) Describe(ctx context.Context) (coord.NodeDescription, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.NodeDescription, error) {
+		return r.Describe(ctx)
+	})
+}
+
+func (l *link) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) ([]int64, error) {
+		return r.Sizes(ctx, keyspaces)
+	})
+}
+
+func (l *link) Adopt(ctx context.Context, epoch uint64, topology []byte) error {
+	_, err := exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (any, error) {
+		return nil, r.Adopt(ctx, epoch, topology)
+	})
+	return err
+}
+
+func (l *link) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	if req.After != nil {
+		req.After = new(*req.After)
+	}
+	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) {
+		return r.Scan(ctx, req)
+	})
+}
+
+func (l *link) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	req.Spans = slices.Clone(req.Spans)
+	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) ([]coord.SpanChecksums, error) {
+		return r.Checksums(ctx, req)
+	})
+}
+
+func (l *link) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
+	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (coord.ChangesPage, error) {
+		return r.Changes(ctx, req)
+	})
+}
+
+func (l *link) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+	raise = slices.Clone(raise)
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) ([]coord.LowWaterMark, error) {
+		return r.LowWaterMarks(ctx, epoch, generation, raise)
+	})
+}
+
+func (l *link) Advance(ctx context.Context, known, least uint64) (uint64, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (uint64, error) {
+		return r.Advance(ctx, known, least)
+	})
+}
+
+func (l *link) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (bool, error) {
+		return r.Clear(ctx, below, uuid)
+	})
+}

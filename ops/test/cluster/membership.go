@@ -1,0 +1,97 @@
+package cluster
+
+import (
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Topology returns the topology that the metadata store holds.
+func (c *Cluster) Topology() coord.Topology {
+	t, err := c.Metadata.Topology(c.ctx)
+	c.Must(err)
+	return t
+}
+
+// Members returns the storage nodes that are registered in the topology.
+func (c *Cluster) Members() (members []*Node) {
+	for _, n := range c.Topology().Nodes {
+		members = append(members, c.Node(n.ID))
+	}
+	return members
+}
+
+// Refresh makes every running coordinator read the topology.
+func (c *Cluster) Refresh() {
+	for _, co := range c.Coordinators {
+		if p := co.running.Load(); p != nil {
+			c.Must(p.engine.Refresh(c.ctx))
+		}
+	}
+}
+
+// Registration returns the node as an operator would register it.
+func (n *Node) Registration() coord.StorageNode {
+	return coord.StorageNode{ID: n.ID, Host: n.ID, Port: 1, VirtualNodes: 4, Zone: n.Zone}
+}
+
+// Add starts to add a node, or to rebuild a member that has lost its disk.
+func (c *Cluster) Add(n *Node) coord.Migration {
+	return c.change("add "+n.ID, func() (coord.Migration, error) { return c.Engine().AddNode(c.ctx, n.Registration()) })
+}
+
+// Remove starts to remove a member.
+func (c *Cluster) Remove(n *Node, how coord.Removal) coord.Migration {
+	return c.change(fmt.Sprintf("remove %s %+v", n.ID, how), func() (coord.Migration, error) { return c.Engine().RemoveNode(c.ctx, n.ID, how) })
+}
+
+// Resize starts to change the replication factor of Tenant.
+func (c *Cluster) Resize(replicationFactor int) coord.Migration {
+	return c.change(fmt.Sprint("set the replication factor to ", replicationFactor), func() (coord.Migration, error) {
+		_, m, err := c.Engine().SetReplicationFactor(c.ctx, Tenant, replicationFactor)
+		return m, err
+	})
+}
+
+// change submits a topology change. Other coordinators are not told, so they
+// keep using the old ring until they learn of the new one.
+func (c *Cluster) change(what string, submit func() (coord.Migration, error)) coord.Migration {
+	c.Logf("%s", what)
+	c.Must(c.Engine().Refresh(c.ctx))
+	m, err := submit()
+	if err != nil {
+		c.Fatalf("%s: %v", what, err)
+	}
+	return m
+}
+
+// Await waits until a migration has completed. It returns at once if m has no id.
+func (c *Cluster) Await(m coord.Migration) { c.AwaitStatus(m, coord.MigrationCompleted) }
+
+// AwaitStatus waits until a migration has a status, and Engine knows the ring
+// that goes with it.
+func (c *Cluster) AwaitStatus(m coord.Migration, want coord.MigrationStatus) {
+	if m.ID == "" {
+		return
+	}
+	c.Eventually(fmt.Sprintf("migration (%s %s) is %s", m.Kind, m.Node, want), func() error {
+		state, err := c.Engine().Migration(c.ctx, m.ID)
+		if err == nil && state.Status != want {
+			err = fmt.Errorf("it is %s: %s%s", state.Status, state.Waiting, state.Error)
+		}
+		if err != nil {
+			return err
+		}
+		return c.Engine().Refresh(c.ctx)
+	})
+	c.Logf("migration (%s %s) is %s", m.Kind, m.Node, want)
+}
+
+// AwaitRebuild waits until the cluster has replaced the older disk that a node
+// was just reverted to. Before is the node's registration before Node.Revert.
+func (c *Cluster) AwaitRebuild(before coord.StorageNode) {
+	c.Until(before.ID+" is rebuilt", func() bool {
+		t := c.Topology()
+		return t.Node(before.ID).UUID != before.UUID && migrating(&t) == nil
+	})
+}

@@ -1,0 +1,110 @@
+package cluster
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Reach is the state of a Route.
+type Reach string
+
+// The states of a route.
+const (
+	Up       Reach = "up"
+	Rejected Reach = "rejected" // calls fail at once, and the caller knows that the peer is unavailable
+	Silent   Reach = "silent"   // requests vanish: calls neither succeed nor fail
+	OneWay   Reach = "one-way"  // requests take effect, but responses vanish
+)
+
+// Route is the network path from a coordinator to a storage node or a store.
+// It is safe for concurrent use.
+type Route struct {
+	cluster  *Cluster
+	from, to string
+
+	mu      sync.Mutex
+	reach   Reach
+	changed chan struct{} // closed and replaced when reach changes
+}
+
+func newRoute(c *Cluster, from, to string) *Route {
+	return &Route{cluster: c, from: from, to: to, reach: Up, changed: make(chan struct{})}
+}
+
+// Set changes the state of the route. Calls whose messages have vanished fail
+// then, as if their connection was reset.
+func (r *Route) Set(reach Reach) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.reach != reach {
+		r.cluster.Logf("%s -> %s is %s", r.from, r.to, reach)
+		close(r.changed)
+		r.reach, r.changed = reach, make(chan struct{})
+	}
+}
+
+func (r *Route) state() (Reach, <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.reach, r.changed
+}
+
+type direction bool
+
+const (
+	request  direction = false
+	response direction = true
+)
+
+// carry delays a message, and reports whether it arrives. If the message
+// vanishes, carry returns when ctx ends or the route changes.
+func (r *Route) carry(ctx context.Context, d direction) bool {
+	time.Sleep(r.cluster.network.latency())
+	reach, changed := r.state()
+	if reach == Silent || reach == OneWay && d == response {
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+		return false
+	}
+	return reach != Rejected
+}
+
+// network holds what all routes have in common.
+type network struct {
+	rand     *rand.Rand
+	loss     atomic.Int64 // percent
+	delay    atomic.Int64 // nanoseconds
+	inFlight sync.WaitGroup
+}
+
+// latency has a long tail, so that messages overtake each other.
+func (n *network) latency() time.Duration {
+	d := 100*time.Microsecond + upTo(n.rand, 2*time.Millisecond+time.Duration(n.delay.Load()))
+	if n.rand.IntN(20) == 0 {
+		d *= 20
+	}
+	return d
+}
+
+func (n *network) loses() bool { return n.rand.Int64N(100) < n.loss.Load() }
+
+// SetLoss sets the percentage of messages to and from storage nodes that are
+// lost. Their calls fail as if the connection had broken.
+func (c *Cluster) SetLoss(percent int) {
+	if c.network.loss.Swap(int64(percent)) != int64(percent) {
+		c.Logf("%d %% of messages are lost", percent)
+	}
+}
+
+// SetDelay adds a random delay to every message: up to limit, and for one in
+// twenty up to twenty times that.
+func (c *Cluster) SetDelay(limit time.Duration) {
+	if c.network.delay.Swap(int64(limit)) != int64(limit) {
+		c.Logf("messages are delayed by up to %v", limit)
+	}
+}

@@ -1,0 +1,180 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/pairdb/coordinator/backends/pebble"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Node is the machine of a storage node.
+type Node struct {
+	ID   string
+	Zone string // used by Cluster.Add
+
+	cluster *Cluster
+	clock   clock
+	files   *vfs.MemFS
+	running atomic.Pointer[nodeProcess] // nil while the node is down
+}
+
+type nodeProcess struct {
+	*process
+	store *pebble.Node
+	disk  *disk
+}
+
+// NewNode starts a storage node with an empty disk. It is not a member yet.
+func (c *Cluster) NewNode() *Node {
+	c.mu.Lock()
+	n := &Node{ID: fmt.Sprint("n", len(c.nodes)+1), cluster: c, files: vfs.NewCrashableMem()}
+	c.nodes = append(c.nodes, n)
+	c.mu.Unlock()
+	n.Start()
+	return n
+}
+
+// Start starts the node, unless it is running.
+func (n *Node) Start() {
+	if n.running.Load() != nil {
+		return
+	}
+	n.cluster.Logf("%s starts", n.ID)
+	d := &disk{FS: n.files}
+	store, err := pebble.OpenNode(pebble.NodeOptions{
+		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: pebble.MinMemoryBytes, Wall: n.clock.now,
+		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
+	})
+	n.cluster.Must(err)
+	n.running.Store(&nodeProcess{process: newProcess(), store: store, disk: d})
+}
+
+// Crash cuts the node's power, so that it loses all data that was not synced.
+func (n *Node) Crash() {
+	p := n.running.Swap(nil)
+	if p == nil {
+		return
+	}
+	n.cluster.Logf("%s crashes", n.ID)
+	// A dead process sends no responses, so the clone has all that was acknowledged.
+	p.kill()
+	n.files = n.files.CrashClone(vfs.CrashCloneCfg{})
+	p.disk.resume()
+	p.calls.Wait()
+	if err := p.store.Close(); err != nil {
+		n.cluster.Errorf("close %s: %v", n.ID, err)
+	}
+}
+
+// Restart crashes the node and starts it again.
+func (n *Node) Restart() {
+	n.Crash()
+	n.Start()
+}
+
+// SetReach sets the routes from all coordinators to the node.
+func (n *Node) SetReach(reach Reach) {
+	for _, co := range n.cluster.Coordinators {
+		co.Route(n).Set(reach)
+	}
+}
+
+// SetSkew sets how far the node's wall clock is ahead.
+func (n *Node) SetSkew(skew time.Duration) {
+	if n.clock.set(skew) {
+		n.cluster.Logf("%s has clock skew %v", n.ID, skew)
+	}
+}
+
+// StallDisk makes syncs of the write-ahead log hang until ResumeDisk or Crash.
+// The node stays connected, and serves reads that do not depend on them.
+func (n *Node) StallDisk() {
+	if p := n.running.Load(); p != nil && p.disk.stall() {
+		n.cluster.Logf("%s has a stalled disk", n.ID)
+	}
+}
+
+// ResumeDisk ends StallDisk.
+func (n *Node) ResumeDisk() {
+	if p := n.running.Load(); p != nil && p.disk.resume() {
+		n.cluster.Logf("%s has a working disk", n.ID)
+	}
+}
+
+// LoseDisk restarts the node with an empty disk. Cluster.Add rebuilds it.
+func (n *Node) LoseDisk() {
+	n.Crash()
+	n.cluster.Logf("%s loses its disk", n.ID)
+	n.files = vfs.NewCrashableMem()
+	n.Start()
+}
+
+// Snapshot is a copy of a node's disk.
+type Snapshot struct{ files *vfs.MemFS }
+
+// Snapshot copies the node's disk. It then restarts the node, which makes the
+// cluster raise the disk's generation, and waits until every coordinator would
+// recognise the copy as older.
+func (n *Node) Snapshot() Snapshot {
+	c := n.cluster
+	n.Crash()
+	s := Snapshot{n.files.CrashClone(vfs.CrashCloneCfg{})}
+	n.Start()
+	who, err := n.Store().Describe(c.ctx)
+	c.Must(err)
+	c.Until("the generation of "+n.ID+" rises", func() bool {
+		t := c.Topology()
+		return t.Node(n.ID).Generation > who.Generation
+	})
+	c.Refresh()
+	return s
+}
+
+// Revert restarts the node with an older copy of its disk.
+func (n *Node) Revert(s Snapshot) {
+	n.Crash()
+	n.cluster.Logf("%s gets an older disk", n.ID)
+	n.files = s.files.CrashClone(vfs.CrashCloneCfg{})
+	n.Start()
+}
+
+// Store returns the running node, bypassing the network. It ends the scenario
+// if the node is down.
+func (n *Node) Store() *pebble.Node {
+	p := n.running.Load()
+	if p == nil {
+		n.cluster.Fatalf("%s is down", n.ID)
+		return nil
+	}
+	return p.store
+}
+
+// Contents lists everything that the node holds, including tombstones. The
+// node must be running, and its disk must not be stalled.
+func (n *Node) Contents() (items []coord.ScanItem) {
+	req := coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage}
+	for {
+		page, err := n.Store().Scan(context.Background(), req)
+		n.cluster.Must(err)
+		items = append(items, page.Items...)
+		if req.After = page.Next; req.After == nil {
+			return items
+		}
+	}
+}
+
+// Head returns the version of a key of Tenant that the node holds, or the zero Head.
+func (n *Node) Head(key string) coord.Head {
+	for _, item := range n.Contents() {
+		if item.Position.Keyspace == Tenant && item.Position.Key == key {
+			return item.Head
+		}
+	}
+	return coord.Head{}
+}

@@ -1,0 +1,50 @@
+//go:build mutant
+
+package cluster_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// TestPlantedBugs shows that scenarios which pass on the product fail with a
+// planted bug. It must not be parallel, because the bug is planted in the whole process.
+func TestPlantedBugs(t *testing.T) {
+	// A bug may need a certain order of messages, so it gets several seeds.
+	const seeds = 40
+	for _, tc := range []struct {
+		name string
+		bug  mutant.Bug
+		scenario
+	}{
+		{"CollectAtMajority", mutant.CollectAtMajority, tombstonesWaitForAllReplicas},
+		{"FloorsLeft", mutant.FloorsLeft, lowWaterMarksMove},
+		{"JoinUnswept", mutant.JoinUnswept, formerOwnerIsCleaned},
+		{"SharedCheckpoint", mutant.SharedCheckpoint, cancelledMigrationStartsAfresh},
+		{"StaleFactor", mutant.StaleFactor, resizeReachesCachedTenants},
+		{"ReplacementVotes", mutant.ReplacementVotes, rebuildWaitsForIntactReplica},
+		{"NoFence", mutant.NoFence, rebuildWaitsForIntactReplica},
+		{"CopyFromOne", mutant.CopyFromOne, rebuildWaitsForIntactReplica},
+		{"OlderDiskVotes", mutant.OlderDiskVotes, olderDiskIsRebuilt},
+		{"OwnClock", mutant.OwnClock, coordinatorUsesMedianClock},
+		{"ProposalUnreported", mutant.ProposalUnreported, watchSeesUpdates},
+		{"TokenAhead", mutant.TokenAhead, tokenCoversOnlySentChanges},
+		{"GapsIgnored", mutant.GapsIgnored, watchResyncsAfterGap},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			mutant.Planted = tc.bug
+			defer func() { mutant.Planted = mutant.None }()
+			for seed := range uint64(seeds) {
+				tc.config.Seed = seed
+				if err := cluster.Try(t, tc.config, tc.script); err != nil {
+					t.Logf("found with %.200s", strings.Join(strings.SplitN(err.Error(), "\n", 3)[:2], " "))
+					return
+				}
+			}
+			t.Errorf("not found with %d seeds", seeds)
+		})
+	}
+}

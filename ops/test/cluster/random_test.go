@@ -1,0 +1,142 @@
+package cluster_test
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+var (
+	runs      = flag.Int("cluster.runs", 20, "number of runs of TestRandomFaults")
+	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
+)
+
+func TestRandomFaults(t *testing.T) {
+	for i := range uint64(*runs) {
+		seed := *firstSeed + i
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Parallel()
+			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4}, randomFaults(seed))
+		})
+	}
+}
+
+// randomFaults runs all workloads through rounds of one topology change and up
+// to three faults. A round ends when its change has completed, so that no two
+// disks are lost at the same time.
+func randomFaults(seed uint64) func(*cluster.Cluster) {
+	const rounds, minSucceeded = 4, 100
+	return func(c *cluster.Cluster) {
+		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2))}
+		c.Start(cluster.Listings(12), cluster.Registers(4, 6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups())
+		for range rounds {
+			n.pause(time.Second)
+			await := n.changeTopology()
+			for range 1 + n.rand.IntN(3) {
+				n.injectFault()
+				n.pause(time.Second)
+			}
+			c.Heal()
+			await()
+		}
+		if succeeded, failed := c.Requests(); succeeded < minSucceeded {
+			c.Errorf("invalid run: only %d requests succeeded, and %d failed", succeeded, failed)
+		}
+		c.Verify()
+	}
+}
+
+// nemesis chooses faults. It has its own generator, so that a seed selects the
+// same faults under every schedule.
+type nemesis struct {
+	c    *cluster.Cluster
+	rand *rand.Rand
+}
+
+func oneOf[T any](n *nemesis, from ...T) T { return from[n.rand.IntN(len(from))] }
+
+func (n *nemesis) pause(about time.Duration) {
+	time.Sleep(about/4 + time.Duration(n.rand.Int64N(int64(about))))
+}
+
+func (n *nemesis) injectFault() {
+	c := n.c
+	node, co := oneOf(n, c.Members()...), oneOf(n, c.Coordinators...)
+	reach := oneOf(n, cluster.Rejected, cluster.Silent, cluster.OneWay)
+	skew := oneOf(n, -90*time.Second, -time.Second, time.Second, 30*time.Second, 90*time.Second)
+	oneOf(n,
+		func() { node.SetReach(reach) },
+		func() { co.Route(node).Set(reach) },
+		func() { co.Metadata.Set(reach) },
+		func() { co.Idempotency.Set(reach) },
+		func() { c.SetLoss(10) },
+		func() { c.SetDelay(30 * time.Millisecond) },
+		func() { node.SetSkew(skew) },
+		func() { co.SetSkew(skew) },
+		node.Crash,
+		node.StallDisk,
+		co.Crash,
+		co.Shutdown,
+		func() { // a power cut with unsynced data everywhere
+			for _, member := range c.Members() {
+				member.StallDisk()
+			}
+			n.pause(100 * time.Millisecond)
+			for _, member := range c.Members() {
+				member.Restart()
+			}
+		},
+	)()
+}
+
+// changeTopology starts a change, and returns a function that waits for its end.
+func (n *nemesis) changeTopology() (await func()) {
+	c := n.c
+	members := c.Members()
+	node := oneOf(n, members...)
+	tenant, err := c.Metadata.Tenant(c.Context(), cluster.Tenant)
+	c.Must(err)
+	spare := len(members) > max(tenant.ReplicationFactor, 3)
+	var m coord.Migration
+	switch kind := n.rand.IntN(7); {
+	case kind == 0 && spare:
+		m = c.Remove(node, coord.Removal{})
+	case kind == 1 && spare:
+		n.settle()
+		node.Crash()
+		m = c.Remove(node, coord.Removal{Force: true})
+	case kind <= 2:
+		m = c.Add(c.NewNode())
+	case kind == 3:
+		m = c.Resize(2 + n.rand.IntN(min(len(members), 5)-1))
+	case kind == 4:
+		node.LoseDisk()
+		m = c.Add(node)
+	case kind == 5:
+		snapshot := node.Snapshot()
+		n.pause(time.Second)
+		topology := c.Topology()
+		node.Revert(snapshot)
+		return func() { c.AwaitRebuild(*topology.Node(node.ID)) }
+	}
+	return func() { c.Await(m) }
+}
+
+// settle waits until every member has a vote, which a forced removal requires.
+func (n *nemesis) settle() {
+	n.c.Refresh()
+	n.c.Eventually("all members are available", func() error {
+		nodes, err := n.c.Engine().Nodes(n.c.Context())
+		for _, node := range nodes {
+			if node.Unavailable != nil {
+				return node.Unavailable
+			}
+		}
+		return err
+	})
+}

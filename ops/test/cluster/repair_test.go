@@ -1,0 +1,86 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
+)
+
+func TestHintsAreReplayed(t *testing.T) {
+	scenario{cluster.Config{Options: withoutAntiEntropy}, func(c *cluster.Cluster) {
+		n3 := c.Node("n3")
+		n3.Crash()
+		c.Fill("k", 20, "v")
+		c.Until("the hints are stored", func() bool { return backlog(c, n3).Hints == 20 })
+		c.Verify()
+		expect(c, "hints replayed", total(c, hintsReplayed) >= 20, true)
+	}}.run(t)
+}
+
+func TestHintsOutliveTheirCoordinator(t *testing.T) {
+	longLived := func(o *engine.Options) {
+		withoutAntiEntropy(o)
+		o.HintLifetime, o.TombstoneGrace = time.Hour, 0
+	}
+	scenario{cluster.Config{Options: longLived}, func(c *cluster.Cluster) {
+		missWrites(c, c.Node("n3"), 20, "v")
+		c.Coordinators[0].Shutdown()
+		c.Node("n3").SetReach(cluster.Up)
+		c.Converge()
+		expect(c, "hints replayed by c2", hintsReplayed(c.Engine()), 20)
+	}}.run(t)
+}
+
+func TestExpiredHintsBecomeDirtyRanges(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n3 := c.Node("n3")
+		missWrites(c, n3, 20, "v")
+		c.Until("only dirty ranges are left", func() bool {
+			b := backlog(c, n3)
+			return b.Hints == 0 && b.DirtyRanges > 0
+		})
+		c.Verify()
+		expect(c, "hints replayed", total(c, hintsReplayed), 0)
+		c.Until("anti-entropy has counted the keys", func() bool { return total(c, keysRepaired) >= 20 })
+	}}.run(t)
+}
+
+func TestAntiEntropyNeedsNoHints(t *testing.T) {
+	scenario{cluster.Config{Nodes: 4, Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
+		missWrites(c, c.Node("n3"), 100, "v")
+		expect(c, "keys on n3", len(c.Node("n3").Contents()), 0)
+		c.Verify()
+		c.Until("anti-entropy has counted the keys", func() bool { return total(c, keysRepaired) > 0 })
+	}}.run(t)
+}
+
+func TestRepairOnDemand(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		missWrites(c, c.Node("n3"), 30, "v")
+		repair := func() (last coord.RepairProgress) {
+			req := coord.RepairRequest{Tenant: cluster.Tenant, Span: ring.Everything()}
+			c.Must(c.Engine().Repair(c.Context(), req, func(p coord.RepairProgress) { last = p }))
+			return last
+		}
+		expect(c, "spans are skipped while n3 is cut off", repair().Skipped > 0, true)
+		c.Heal()
+		expect(c, "keys repaired", repair().Keys, 30)
+		expect(c, "keys on n3", len(c.Node("n3").Contents()), 30)
+		expect(c, "spans that still differ", repair().Differed, 0)
+	}}.run(t)
+}
+
+func TestReadRepairsStaleReplica(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		n3 := c.Node("n3")
+		keys := missWrites(c, n3, 5, "v")
+		n3.SetReach(cluster.Up)
+		c.Node("n1").Crash()
+		expectValues(c, keys, "v")
+		expect(c, "keys on n3", len(n3.Contents()), 5)
+	}}.run(t)
+}

@@ -1,0 +1,100 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// scenario is a directed test. Those that find a planted bug are variables, so
+// that TestPlantedBugs can run them too.
+type scenario struct {
+	config cluster.Config
+	script func(*cluster.Cluster)
+}
+
+func (s scenario) run(t *testing.T) {
+	t.Helper()
+	t.Parallel()
+	s.config.Seed = *firstSeed
+	cluster.Run(t, s.config, s.script)
+}
+
+// withoutAntiEntropy leaves replicas to hints, reads and migrations.
+func withoutAntiEntropy(o *engine.Options) { o.RepairInterval = 1000 * time.Hour }
+
+// withoutHealing keeps a replica stale until a read or migration reaches it.
+func withoutHealing(o *engine.Options) {
+	withoutAntiEntropy(o)
+	o.Hints = nil
+}
+
+func expect[T comparable](c *cluster.Cluster, what string, got, want T) {
+	if got != want {
+		c.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func expectError(c *cluster.Cluster, what string, got, want error) {
+	if !errors.Is(got, want) {
+		c.Errorf("%s: got error %v, want %v", what, got, want)
+	}
+}
+
+func expectValues(c *cluster.Cluster, keys []string, want string) {
+	for _, key := range keys {
+		expect(c, "value of "+key, c.Get(key), want)
+	}
+}
+
+// total adds up a counter of all coordinators.
+func total(c *cluster.Cluster, counter func(*engine.Coordinator) int64) (sum int64) {
+	for _, co := range c.Coordinators {
+		sum += counter(co.Engine())
+	}
+	return sum
+}
+
+func hintsReplayed(e *engine.Coordinator) int64 { return int64(e.Counters().HintsReplayed) }
+
+func maintenance(e *engine.Coordinator) coord.MaintenanceStats {
+	return e.Status(context.Background()).Maintenance
+}
+
+func keysRepaired(e *engine.Coordinator) int64  { return maintenance(e).Repairs.Repaired }
+func keysCopied(e *engine.Coordinator) int64    { return maintenance(e).KeysCopied }
+func keysCollected(e *engine.Coordinator) int64 { return maintenance(e).Collected }
+
+func backlog(c *cluster.Cluster, n *cluster.Node) coord.HintBacklog {
+	backlogs, err := c.Metadata.Backlogs(c.Context())
+	c.Must(err)
+	for _, b := range backlogs {
+		if b.Node == n.ID {
+			return b
+		}
+	}
+	return coord.HintBacklog{}
+}
+
+func explain(c *cluster.Cluster, key string) coord.Explanation {
+	x, err := c.Engine().Explain(c.Context(), cluster.Tenant, key, coord.Quorum)
+	c.Must(err)
+	return x
+}
+
+func readKey(c *cluster.Cluster, key string) (coord.ReadResult, error) {
+	return c.Engine().Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+}
+
+// missWrites writes keys while a node is cut off, and leaves it cut off.
+func missWrites(c *cluster.Cluster, n *cluster.Node, count int, value string) []string {
+	n.SetReach(cluster.Rejected)
+	keys := c.Fill("k", count, value)
+	time.Sleep(6 * time.Second) // writes retry a replica until their timeout
+	return keys
+}

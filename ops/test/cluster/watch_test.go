@@ -1,0 +1,77 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+var errEnough = errors.New("the test has seen enough")
+
+// watchUntil watches from a token until enough returns true, and returns the last token.
+func watchUntil(c *cluster.Cluster, token []byte, what string, enough func(coord.WatchUpdate) bool) []byte {
+	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
+	defer cancel()
+	err := c.Engine().Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error {
+		if token = u.Token; enough(u) {
+			return errEnough
+		}
+		return nil
+	})
+	if !errors.Is(err, errEnough) {
+		c.Fatalf("watch until %s: %v", what, err)
+	}
+	return token
+}
+
+func currentToken(c *cluster.Cluster) []byte {
+	return watchUntil(c, nil, "it has a token", func(u coord.WatchUpdate) bool { return u.Token != nil })
+}
+
+var watchSeesUpdates = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	token := currentToken(c)
+	_, err := c.Engine().Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+		return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
+	}})
+	c.Must(err)
+	watchUntil(c, token, "the update arrives", func(u coord.WatchUpdate) bool { return len(u.Keys) > 0 })
+	expect(c, "resyncs", c.Engine().Counters().WatchResyncs, 0)
+}}
+
+func TestWatchSeesConditionalUpdates(t *testing.T) { watchSeesUpdates.run(t) }
+
+var tokenCoversOnlySentChanges = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	token := currentToken(c)
+	keys := c.Fill("k", 100, "v")
+	seen := map[string]bool{}
+	atLeast := func(count int) func(coord.WatchUpdate) bool {
+		return func(u coord.WatchUpdate) bool {
+			for _, k := range u.Keys {
+				seen[k.Key] = true
+			}
+			return len(seen) >= count
+		}
+	}
+	token = watchUntil(c, token, "the first key arrives", atLeast(1))
+	c.Coordinators[0].Crash()
+	watchUntil(c, token, "all keys have arrived", atLeast(len(keys)))
+}}
+
+func TestWatchResumesAtAnotherCoordinator(t *testing.T) { tokenCoversOnlySentChanges.run(t) }
+
+var watchResyncsAfterGap = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	token := currentToken(c)
+	c.Put("k", "v")
+	for _, n := range c.Nodes() {
+		n.LoseDisk()
+		c.Await(c.Add(n))
+	}
+	c.Refresh()
+	watchUntil(c, token, "a resync sends the key", func(u coord.WatchUpdate) bool { return u.Resync && len(u.Keys) > 0 })
+}}
+
+func TestWatchResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterGap.run(t) }
