@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -86,16 +87,19 @@ func (a postgresAddress) plain() (Secret, error) {
 	return NewSecret(u.String()), nil
 }
 
-func (d *decoder) backendLabel(kind string, blocks []backendBlock, known ...string) {
-	ranges := make([]hcl.Range, len(blocks))
-	for i, b := range blocks {
-		ranges[i] = b.Range
-		if oneOf(known...)(b.Backend) != nil {
-			d.report(b.LabelRange, "Unknown "+kind+" backend",
-				fmt.Sprintf("%q is unknown; use %s.", b.Backend, alternatives(known)))
+// backend decodes a block whose label selects one of the known stores.
+func (b *block) backend(kind string, known []string, decode func(*block)) {
+	found := b.blocks(kind, "backend")
+	for _, store := range found {
+		if !slices.Contains(known, store.label) {
+			b.report(store.labelAt, "Unknown "+kind+" backend",
+				fmt.Sprintf("%q is unknown; use %s.", store.label, alternatives(known)))
+			continue
 		}
+		decode(store)
+		store.close()
 	}
-	block{d, ""}.only(kind, ranges)
+	b.rejectDuplicates(found)
 }
 
 // alternatives formats names as "a", "b" or "c".
@@ -110,44 +114,40 @@ func alternatives(names []string) string {
 
 // metadata decodes into dst. It returns the address of Postgres separately, because
 // the environment may override it.
-func (d *decoder) metadata(dst *Metadata, blocks []backendBlock) (address postgresAddress) {
-	d.backendLabel("metadata", blocks, "postgres", "sqlite")
-	for _, raw := range blocks {
-		b := block{d, "metadata"}
-		switch raw.Backend {
+func (b *block) metadata(dst *Metadata) (address postgresAddress) {
+	b.backend("metadata", []string{"postgres", "sqlite"}, func(b *block) {
+		switch b.label {
 		case "postgres":
-			var body postgresBody
-			d.decode(raw.Body, &body)
 			p := defaultPostgres()
-			address = b.postgresAddress(&body)
-			b.postgresURL(&p.SessionURL, body.SessionURL)
-			b.integer(&p.MaxConnections, body.MaxConnections, 1, maxPoolSize)
-			b.integer(&p.MinConnections, body.MinConnections, 0, maxPoolSize)
-			b.duration(&p.ConnMaxLifetime, body.ConnMaxLifetime, time.Second, 24*time.Hour)
-			address.tls = d.postgresTLS("metadata.tls", body.TLS, &p.SessionURL)
+			address = b.postgresAddress()
+			b.postgresURL(&p.SessionURL, "session_url")
+			b.integer(&p.MaxConnections, "max_connections", 1, maxPoolSize)
+			b.integer(&p.MinConnections, "min_connections", 0, maxPoolSize)
+			b.duration(&p.ConnMaxLifetime, "conn_max_lifetime", time.Second, 24*time.Hour)
+			address.tls = b.postgresTLS(&p.SessionURL)
 			if p.MinConnections > p.MaxConnections {
-				b.report(firstRange(raw.Range, body.MinConnections, body.MaxConnections),
+				b.report(firstRange(b.at, b.attr("min_connections"), b.attr("max_connections")),
 					"Min connections above max connections",
 					fmt.Sprintf("metadata.min_connections is %d, metadata.max_connections %d.", p.MinConnections, p.MaxConnections))
 			}
 			*dst = Metadata{Postgres: p}
 		case "sqlite":
-			var body sqliteBody
-			d.decode(raw.Body, &body)
 			s := &SQLite{}
-			b.text(&s.Path, body.Path, checkPath)
+			b.text(&s.Path, "path", checkPath)
 			*dst = Metadata{SQLite: s}
 		}
-	}
+	})
 	return address
 }
 
-func (b block) postgresAddress(body *postgresBody) postgresAddress {
+func (b *block) postgresAddress() postgresAddress {
 	a := defaultPostgresAddress()
-	if body.URL != nil {
+	full := b.attr("url")
+	parts := []*hcl.Attribute{b.attr("host"), b.attr("port"), b.attr("database"), b.attr("user"), b.attr("password")}
+	if full != nil {
 		a = postgresAddress{}
-		b.postgresURL(&a.url, body.URL)
-		for _, attr := range []*hcl.Attribute{body.Host, body.Port, body.Database, body.User, body.Password} {
+		b.postgresURL(&a.url, "url")
+		for _, attr := range parts {
 			if attr != nil {
 				b.report(attr.Range, "Address given twice",
 					fmt.Sprintf("metadata.url contains it already; remove %s, or url.", attr.Name))
@@ -155,22 +155,23 @@ func (b block) postgresAddress(body *postgresBody) postgresAddress {
 		}
 		return a
 	}
-	b.text(&a.host, body.Host, checkHost)
-	b.integer(&a.port, body.Port, 1, 65535)
-	b.text(&a.database, body.Database, checkID)
-	b.text(&a.user, body.User, checkID)
-	b.secret(&a.password, body.Password)
+	b.text(&a.host, "host", checkHost)
+	b.integer(&a.port, "port", 1, 65535)
+	b.text(&a.database, "database", checkID)
+	b.text(&a.user, "user", checkID)
+	b.secret(&a.password, "password")
 	return a
 }
 
-func (b block) postgresURL(dst *Secret, attr *hcl.Attribute) {
+func (b *block) postgresURL(dst *Secret, name string) {
+	attr := b.attr(name)
 	if attr == nil {
 		return
 	}
-	b.secret(dst, attr)
+	b.secret(dst, name)
 	if !isPostgresURL(dst.Reveal()) {
 		b.report(attr.Expr.Range(), "Invalid "+words(attr.Name),
-			fmt.Sprintf("%s must have the form postgres://USER:PASSWORD@HOST:PORT/DATABASE.", b.name(attr)))
+			fmt.Sprintf("%s must have the form postgres://USER:PASSWORD@HOST:PORT/DATABASE.", b.qualify(attr.Name)))
 	}
 }
 
@@ -198,77 +199,70 @@ func isPostgresURL(s string) bool {
 	return true
 }
 
-func (d *decoder) idempotency(dst *Idempotency, blocks []backendBlock) {
-	d.backendLabel("idempotency", blocks, "redis", "badger", "postgres")
+func (b *block) idempotency(dst *Idempotency) {
 	const minTTL, maxTTL = time.Second, 30 * 24 * time.Hour
-	for _, raw := range blocks {
-		b := block{d, "idempotency"}
-		switch raw.Backend {
+	b.backend("idempotency", []string{"redis", "badger", "postgres"}, func(b *block) {
+		switch b.label {
 		case "redis":
-			var body redisBody
-			d.decode(raw.Body, &body)
 			r := defaultRedis()
-			b.redisAddress(r, &body)
-			b.text(&r.Username, body.Username, checkID)
-			b.secret(&r.Password, body.Password)
-			b.integer(&r.WaitReplicas, body.WaitReplicas, 0, 16)
-			b.secret(&r.SentinelPassword, body.SentinelPassword)
-			d.clientTLS(&r.TLS, "idempotency.tls", body.TLS)
-			b.integer(&r.DB, body.DB, 0, 1<<20)
-			b.integer(&r.MaxRetries, body.MaxRetries, 0, 100)
-			b.integer(&r.PoolSize, body.PoolSize, 1, maxPoolSize)
-			b.integer(&r.MinIdleConns, body.MinIdleConns, 0, maxPoolSize)
+			b.redisAddress(r)
+			b.text(&r.Username, "username", checkID)
+			b.secret(&r.Password, "password")
+			b.integer(&r.WaitReplicas, "wait_replicas", 0, 16)
+			b.secret(&r.SentinelPassword, "sentinel_password")
+			b.clientTLS(&r.TLS)
+			b.integer(&r.DB, "db", 0, 1<<20)
+			b.integer(&r.MaxRetries, "max_retries", 0, 100)
+			b.integer(&r.PoolSize, "pool_size", 1, maxPoolSize)
+			b.integer(&r.MinIdleConns, "min_idle_conns", 0, maxPoolSize)
 			if r.MinIdleConns > r.PoolSize {
-				b.report(firstRange(raw.Range, body.MinIdleConns, body.PoolSize), "Min idle conns above pool size",
+				b.report(firstRange(b.at, b.attr("min_idle_conns"), b.attr("pool_size")), "Min idle conns above pool size",
 					fmt.Sprintf("idempotency.min_idle_conns is %d, idempotency.pool_size %d.", r.MinIdleConns, r.PoolSize))
 			}
 			*dst = Idempotency{Redis: r, TTL: dst.TTL}
-			b.duration(&dst.TTL, body.TTL, minTTL, maxTTL)
+			b.duration(&dst.TTL, "ttl", minTTL, maxTTL)
 		case "badger":
-			var body badgerBody
-			d.decode(raw.Body, &body)
 			*dst = Idempotency{Badger: &Badger{}, TTL: dst.TTL}
-			b.text(&dst.Badger.Path, body.Path, checkPath)
-			b.duration(&dst.TTL, body.TTL, minTTL, maxTTL)
+			b.text(&dst.Badger.Path, "path", checkPath)
+			b.duration(&dst.TTL, "ttl", minTTL, maxTTL)
 		case "postgres":
-			var body postgresIdempotencyBody
-			d.decode(raw.Body, &body)
 			*dst = Idempotency{Postgres: &PostgresIdempotency{MaxConnections: 20}, TTL: dst.TTL}
-			b.postgresURL(&dst.Postgres.URL, body.URL)
-			b.integer(&dst.Postgres.MaxConnections, body.MaxConnections, 1, maxPoolSize)
-			b.duration(&dst.TTL, body.TTL, minTTL, maxTTL)
-			if t := d.postgresTLS("idempotency.tls", body.TLS, &dst.Postgres.URL); t != nil && body.URL == nil {
-				b.report(body.TLS[0].Range, "TLS without url", "idempotency.tls needs idempotency.url; the metadata database is configured by metadata.tls.")
+			b.postgresURL(&dst.Postgres.URL, "url")
+			b.integer(&dst.Postgres.MaxConnections, "max_connections", 1, maxPoolSize)
+			b.duration(&dst.TTL, "ttl", minTTL, maxTTL)
+			if t := b.postgresTLS(&dst.Postgres.URL); t != nil && b.attr("url") == nil {
+				b.report(b.opened["idempotency.tls"][0].at, "TLS without url", "idempotency.tls needs idempotency.url; the metadata database is configured by metadata.tls.")
 			}
 		}
-	}
+	})
 }
 
 // redisAddress decodes the address, which can be given as HOST:PORT, as separate
 // parts, or as a list.
-func (b block) redisAddress(dst *Redis, body *redisBody) {
-	b.text(&dst.MasterName, body.MasterName, checkID)
+func (b *block) redisAddress(dst *Redis) {
+	address, addresses, hostAttr, portAttr := b.attr("address"), b.attr("addresses"), b.attr("host"), b.attr("port")
+	b.text(&dst.MasterName, "master_name", checkID)
 	given := 0
-	for _, one := range []bool{body.Address != nil, body.Addresses != nil, body.Host != nil || body.Port != nil} {
+	for _, one := range []bool{address != nil, addresses != nil, hostAttr != nil || portAttr != nil} {
 		if one {
 			given++
 		}
 	}
 	if given > 1 {
-		b.report(firstRange(hcl.Range{}, body.Host, body.Port, body.Addresses, body.Address), "Address given twice",
+		b.report(firstRange(hcl.Range{}, hostAttr, portAttr, addresses, address), "Address given twice",
 			"Keep one of idempotency.address, idempotency.addresses, and host with port.")
 		return
 	}
 	switch {
-	case body.Addresses != nil:
-		b.texts(&dst.Addresses, body.Addresses, checkAddress)
-	case body.Host != nil || body.Port != nil:
+	case addresses != nil:
+		b.texts(&dst.Addresses, "addresses", checkAddress)
+	case hostAttr != nil || portAttr != nil:
 		host, port := "localhost", 6379
-		b.text(&host, body.Host, checkHost)
-		b.integer(&port, body.Port, 1, 65535)
+		b.text(&host, "host", checkHost)
+		b.integer(&port, "port", 1, 65535)
 		dst.Addresses = []string{net.JoinHostPort(host, strconv.Itoa(port))}
 	default:
-		b.text(&dst.Addresses[0], body.Address, checkAddress)
+		b.text(&dst.Addresses[0], "address", checkAddress)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -271,26 +273,53 @@ func TestEverySettingIsDocumented(t *testing.T) {
 	documented := func(pattern string) bool {
 		return regexp.MustCompile(`(?m)^[ #]*` + pattern).Match(text)
 	}
-	var walk func(reflect.Type)
-	walk = func(ty reflect.Type) {
-		for i := range ty.NumField() {
-			f := ty.Field(i)
-			name, kind, _ := strings.Cut(f.Tag.Get("hcl"), ",")
-			switch kind {
-			case "optional":
-				if !documented(name + ` += `) {
-					t.Errorf("coordinator.hcl does not mention %s of %s", name, ty.Name())
+	// The settings of a store depend on its label.
+	for _, stores := range []string{
+		`metadata "sqlite" {}` + "\n" + `idempotency "badger" {}`,
+		`metadata "postgres" {}` + "\n" + `idempotency "postgres" {}`,
+		`metadata "postgres" {}` + "\n" + `idempotency "redis" {}`,
+	} {
+		file, diags := hclsyntax.ParseConfig([]byte(stores), "test.hcl", hcl.InitialPos)
+		if diags.HasErrors() {
+			t.Fatal(diags)
+		}
+		for _, b := range declared(file.Body.(*hclsyntax.Body)) {
+			for _, s := range b.schema.Attributes {
+				if !documented(s.Name + ` += `) {
+					t.Errorf("coordinator.hcl does not mention %s", b.qualify(s.Name))
 				}
-			case "block":
-				if !documented(name + `( "[^"]+")? \{`) {
-					t.Errorf("coordinator.hcl does not mention the block %s of %s", name, ty.Name())
+			}
+			for _, s := range b.schema.Blocks {
+				if !documented(s.Type + `( "[^"]+")? \{`) {
+					t.Errorf("coordinator.hcl does not mention the block %s", b.qualify(s.Type))
 				}
-				walk(f.Type.Elem())
 			}
 		}
 	}
-	for _, schema := range []any{fileSchema{}, postgresBody{}, sqliteBody{}, redisBody{}, badgerBody{}} {
-		walk(reflect.TypeOf(schema))
+}
+
+// declared adds each kind of block that body lacks, at any depth, and returns all decoded blocks.
+func declared(body *hclsyntax.Body) []*block {
+	for {
+		top := &block{decoder: &decoder{opened: map[string][]*block{}}, body: body}
+		top.file(defaults(false))
+		all, complete := []*block{top}, true
+		for _, found := range top.opened {
+			all = append(all, found...)
+		}
+		for _, b := range all {
+			for _, s := range b.schema.Blocks {
+				if len(top.opened[b.qualify(s.Type)]) == 0 {
+					complete = false
+					b.body.Blocks = append(b.body.Blocks, &hclsyntax.Block{
+						Type: s.Type, Labels: s.LabelNames, LabelRanges: make([]hcl.Range, len(s.LabelNames)), Body: new(hclsyntax.Body),
+					})
+				}
+			}
+		}
+		if complete {
+			return all
+		}
 	}
 }
 

@@ -11,29 +11,18 @@ import (
 // exposed reports a non-loopback address without TLS or without a token.
 // The ops server is exempt: its health and metrics are public, and package process
 // protects the rest.
-func (d *decoder) exposed(c *Config, f *fileSchema, src Source) {
+func (d *decoder) exposed(c *Config, src Source) {
 	if c.Insecure {
 		c.Warnings = append(c.Warnings, "insecure = true: non-loopback addresses may lack TLS and tokens")
 		return
 	}
-	var server, redis, http *hcl.Attribute
-	for _, b := range f.Server {
-		server = b.Listen
-	}
-	for _, b := range f.Redis {
-		redis = b.Listen
-	}
-	for _, b := range f.HTTP {
-		http = b.Listen
-	}
 	for _, l := range []struct {
 		name, listen, flag string
 		tls                bool
-		at                 *hcl.Attribute
 	}{
-		{"server", c.Server.Listen, src.Flags.Listen, c.Server.TLS != nil, server},
-		{"redis", c.Redis.Listen, src.Flags.RedisListen, c.Redis.TLS != nil, redis},
-		{"http", c.HTTP.Listen, src.Flags.HTTPListen, c.HTTP.TLS != nil, http},
+		{"server", c.Server.Listen, src.Flags.Listen, c.Server.TLS != nil},
+		{"redis", c.Redis.Listen, src.Flags.RedisListen, c.Redis.TLS != nil},
+		{"http", c.HTTP.Listen, src.Flags.HTTPListen, c.HTTP.TLS != nil},
 	} {
 		var missing []string
 		if !l.tls {
@@ -48,13 +37,17 @@ func (d *decoder) exposed(c *Config, f *fileSchema, src Source) {
 		summary := "Missing " + strings.Join(missing, " and ")
 		detail := fmt.Sprintf("Listening on the non-loopback address %s requires TLS and authentication. Add what is missing, listen on 127.0.0.1, or allow everyone to read and change all data: insecure = true, or the flag -insecure.",
 			l.listen)
+		var at *hcl.Attribute
+		for _, b := range d.opened[l.name] {
+			at = b.attr("listen")
+		}
 		switch {
 		case l.flag != "" && l.name == "server":
 			d.reportSetting("flag -listen", summary, detail)
 		case l.flag != "":
 			d.reportSetting("flag -"+l.name+"-listen", summary, detail)
-		case l.at != nil:
-			d.report(l.at.Expr.Range(), summary, detail)
+		case at != nil:
+			d.report(at.Expr.Range(), summary, detail)
 		}
 	}
 }

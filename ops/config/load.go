@@ -50,8 +50,8 @@ func Load(src Source) (*Config, error) {
 }
 
 func parse(src Source, text []byte) (*Config, error) {
-	d := &decoder{text: newSourceText(text, src.Path)}
-	var f fileSchema
+	d := &decoder{text: newSourceText(text, src.Path), opened: map[string][]*block{}}
+	top := &block{decoder: d, body: new(hclsyntax.Body)}
 	var end hcl.Range // where missing blocks could be added
 	present := map[string]bool{}
 	if src.Path != "" {
@@ -61,9 +61,9 @@ func parse(src Source, text []byte) (*Config, error) {
 			d.faults.sort()
 			return nil, d.faults
 		}
-		d.decode(file.Body, &f)
 		end = file.Body.MissingItemRange()
 		if body, ok := file.Body.(*hclsyntax.Body); ok {
+			top.body = body
 			for _, b := range body.Blocks {
 				present[b.Type] = true
 			}
@@ -71,14 +71,14 @@ func parse(src Source, text []byte) (*Config, error) {
 	}
 
 	c := defaults(src.Dev)
-	address := d.file(c, &f)
+	address := top.file(c)
 	d.stores(c, present, src, end)
 	if src.Env != nil {
 		d.environment(c, &address, src.Env)
 	}
 	d.flags(c, src.Flags)
-	d.finish(c, &f, address)
-	d.exposed(c, &f, src)
+	d.finish(c, address)
+	d.exposed(c, src)
 	if len(d.faults) > 0 {
 		d.faults.sort()
 		return nil, d.faults
@@ -117,7 +117,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 
 // finish derives settings from several others, and checks what only
 // a combination of settings shows.
-func (d *decoder) finish(c *Config, f *fileSchema, address postgresAddress) {
+func (d *decoder) finish(c *Config, address postgresAddress) {
 	if c.Metadata.Postgres != nil {
 		url, err := address.complete()
 		if err != nil {
@@ -126,8 +126,8 @@ func (d *decoder) finish(c *Config, f *fileSchema, address postgresAddress) {
 		c.Metadata.Postgres.URL = url
 	}
 	if p := c.Idempotency.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
-		for _, b := range f.Idempotency {
-			d.report(b.Range, "Missing url", "idempotency.url may be omitted only if metadata is in postgres, too.")
+		for _, b := range d.opened["idempotency"] {
+			d.report(b.at, "Missing url", "idempotency.url may be omitted only if metadata is in postgres, too.")
 		}
 	}
 	if c.DataDir != "" {
@@ -136,9 +136,9 @@ func (d *decoder) finish(c *Config, f *fileSchema, address postgresAddress) {
 	if sameListener(c.Server.Listen, c.Metrics.Listen) {
 		summary, detail := "Address used twice",
 			fmt.Sprintf("server.listen and metrics.listen are both %q.", c.Metrics.Listen)
-		for _, m := range f.Metrics {
-			if m.Listen != nil {
-				d.report(m.Listen.Expr.Range(), summary, detail)
+		for _, m := range d.opened["metrics"] {
+			if listen := m.attr("listen"); listen != nil {
+				d.report(listen.Expr.Range(), summary, detail)
 				return
 			}
 		}

@@ -7,15 +7,15 @@ import (
 
 // postgresTLS decodes a tls block and adds it to address, a URL to
 // which it also applies, unless that is empty.
-func (d *decoder) postgresTLS(path string, blocks []clientTLSBlock, address *Secret) *ClientTLS {
+func (b *block) postgresTLS(address *Secret) *ClientTLS {
 	var t *ClientTLS
-	d.clientTLS(&t, path, blocks)
+	blocks := b.clientTLS(&t)
 	if t == nil {
 		return nil
 	}
 	with, err := withTLS(*address, t)
 	if err != nil {
-		d.report(blocks[0].Range, "Cannot add TLS to the url", err.Error()+".")
+		b.report(blocks[0].at, "Cannot add TLS to the url", err.Error()+".")
 		return t
 	}
 	*address = with

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/hcl/v2"
 	"github.com/zclconf/go-cty/cty"
 )
 
@@ -29,31 +28,32 @@ func DefaultTracing() *Tracing {
 	return &Tracing{Endpoint: "localhost:4317", SampleRatio: 0.01, QueueSize: 4096, Timeout: 10 * time.Second}
 }
 
-func (d *decoder) tracing(c *Config, blocks []tracingBlock) {
-	each(d, "tracing", blocks, func(t *tracingBlock) hcl.Range { return t.Range }, func(b block, t *tracingBlock) {
+func (b *block) tracing(c *Config) {
+	b.single("tracing", func(b *block) {
 		to := DefaultTracing()
 		c.Tracing = to
-		b.text(&to.Endpoint, t.Endpoint, checkAddress)
-		b.boolean(&to.Insecure, t.Insecure)
-		b.secrets(&to.Headers, t.Headers)
-		b.fraction(&to.SampleRatio, t.SampleRatio)
-		b.boolean(&to.RecordKeys, t.RecordKeys)
-		b.integer(&to.QueueSize, t.QueueSize, 1, 1_000_000)
-		b.duration(&to.Timeout, t.Timeout, minTimeout, maxTimeout)
+		b.text(&to.Endpoint, "endpoint", checkAddress)
+		b.boolean(&to.Insecure, "insecure")
+		b.secrets(&to.Headers, "headers")
+		b.fraction(&to.SampleRatio, "sample_ratio")
+		b.boolean(&to.RecordKeys, "record_keys")
+		b.integer(&to.QueueSize, "queue_size", 1, 1_000_000)
+		b.duration(&to.Timeout, "timeout", minTimeout, maxTimeout)
 		var tls *ClientTLS
-		d.clientTLS(&tls, "tracing.tls", t.TLS)
+		blocks := b.clientTLS(&tls)
 		if tls == nil {
 			return
 		}
 		to.TLS = *tls
 		if to.Insecure {
-			b.report(t.TLS[0].Range, "TLS of an insecure connection", "tracing.insecure is true; remove it, or tracing.tls.")
+			b.report(blocks[0].at, "TLS of an insecure connection", "tracing.insecure is true; remove it, or tracing.tls.")
 		}
 	})
 }
 
 // fraction decodes a number between 0 and 1.
-func (b block) fraction(dst *float64, attr *hcl.Attribute) {
+func (b *block) fraction(dst *float64, name string) {
+	attr := b.attr(name)
 	v, ok := b.constant(attr, cty.Number, "a number between 0 and 1")
 	if !ok {
 		return
@@ -61,7 +61,7 @@ func (b block) fraction(dst *float64, attr *hcl.Attribute) {
 	f, _ := v.AsBigFloat().Float64()
 	if f < 0 || f > 1 {
 		b.report(attr.Expr.Range(), capital(words(attr.Name))+" must be between 0 and 1",
-			fmt.Sprintf("%s is %s.", b.name(attr), v.AsBigFloat().Text('g', -1)))
+			fmt.Sprintf("%s is %s.", b.qualify(attr.Name), v.AsBigFloat().Text('g', -1)))
 		return
 	}
 	*dst = f
@@ -71,7 +71,8 @@ func (b block) fraction(dst *float64, attr *hcl.Attribute) {
 var headerName = regexp.MustCompile(`^[0-9a-z_.-]+$`)
 
 // secrets decodes an object of strings, which are never shown.
-func (b block) secrets(dst *map[string]Secret, attr *hcl.Attribute) {
+func (b *block) secrets(dst *map[string]Secret, name string) {
+	attr := b.attr(name)
 	if attr == nil {
 		return
 	}
@@ -84,7 +85,7 @@ func (b block) secrets(dst *map[string]Secret, attr *hcl.Attribute) {
 		return
 	}
 	if !v.Type().IsObjectType() {
-		b.report(attr.Expr.Range(), "Wrong type", b.name(attr)+` must be an object such as { "x-api-key" = "SECRET" }.`)
+		b.report(attr.Expr.Range(), "Wrong type", b.qualify(attr.Name)+` must be an object such as { "x-api-key" = "SECRET" }.`)
 		return
 	}
 	all := map[string]Secret{}
@@ -92,10 +93,10 @@ func (b block) secrets(dst *map[string]Secret, attr *hcl.Attribute) {
 		name, value := it.Element()
 		switch {
 		case !headerName.MatchString(name.AsString()) || strings.HasPrefix(name.AsString(), "grpc-"):
-			b.report(attr.Expr.Range(), "Invalid header name", fmt.Sprintf("%s contains %q; names consist of lower-case letters, digits and _.- and do not begin with grpc-.", b.name(attr), name.AsString()))
+			b.report(attr.Expr.Range(), "Invalid header name", fmt.Sprintf("%s contains %q; names consist of lower-case letters, digits and _.- and do not begin with grpc-.", b.qualify(attr.Name), name.AsString()))
 			return
 		case value.IsNull() || value.Type() != cty.String:
-			b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("the value of %[2]q in %[1]s must be a string.", b.name(attr), name.AsString()))
+			b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("the value of %[2]q in %[1]s must be a string.", b.qualify(attr.Name), name.AsString()))
 			return
 		}
 		all[name.AsString()] = NewSecret(value.AsString())

@@ -21,6 +21,7 @@ import (
 type decoder struct {
 	text   sourceText
 	faults Faults
+	opened map[string][]*block // by path, for checks that span several blocks
 }
 
 func (d *decoder) report(subject hcl.Range, summary, detail string) {
@@ -47,20 +48,6 @@ func (d *decoder) add(diags hcl.Diagnostics) {
 	}
 }
 
-// block decodes the attributes of one block. Each method leaves its target
-// unchanged if the attribute is absent, null or invalid.
-type block struct {
-	*decoder
-	path string // such as "server.tls"; "" at the top of the file
-}
-
-func (b block) name(attr *hcl.Attribute) string {
-	if b.path == "" {
-		return attr.Name
-	}
-	return b.path + "." + attr.Name
-}
-
 // words converts max_connections to "max connections".
 func words(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
@@ -68,7 +55,7 @@ func capital(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
 // constant evaluates an attribute. It does not convert types: a number in
 // quotes is usually a mistake.
-func (b block) constant(attr *hcl.Attribute, want cty.Type, expected string) (cty.Value, bool) {
+func (b *block) constant(attr *hcl.Attribute, want cty.Type, expected string) (cty.Value, bool) {
 	if attr == nil {
 		return cty.NilVal, false
 	}
@@ -82,13 +69,14 @@ func (b block) constant(attr *hcl.Attribute, want cty.Type, expected string) (ct
 	}
 	if v.Type() != want {
 		b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("%s must be %s, not %s.",
-			b.name(attr), expected, v.Type().FriendlyName()))
+			b.qualify(attr.Name), expected, v.Type().FriendlyName()))
 		return cty.NilVal, false
 	}
 	return v, true
 }
 
-func (b block) integer(dst *int, attr *hcl.Attribute, lo, hi int) {
+func (b *block) integer(dst *int, name string, lo, hi int) {
+	attr := b.attr(name)
 	v, ok := b.constant(attr, cty.Number, "an integer")
 	if !ok {
 		return
@@ -96,25 +84,26 @@ func (b block) integer(dst *int, attr *hcl.Attribute, lo, hi int) {
 	f := v.AsBigFloat()
 	if !f.IsInt() {
 		b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("%s must be an integer, not %s.",
-			b.name(attr), f.Text('g', -1)))
+			b.qualify(attr.Name), f.Text('g', -1)))
 		return
 	}
 	if f.Cmp(big.NewFloat(float64(lo))) < 0 || f.Cmp(big.NewFloat(float64(hi))) > 0 {
 		b.report(attr.Expr.Range(), fmt.Sprintf("%s must be between %d and %d", capital(words(attr.Name)), lo, hi),
-			fmt.Sprintf("%s is %s.", b.name(attr), f.Text('f', 0)))
+			fmt.Sprintf("%s is %s.", b.qualify(attr.Name), f.Text('f', 0)))
 		return
 	}
 	n, _ := f.Int64()
 	*dst = int(n)
 }
 
-func (b block) integer64(dst *int64, attr *hcl.Attribute, lo, hi int) {
+func (b *block) integer64(dst *int64, name string, lo, hi int) {
 	n := int(*dst)
-	b.integer(&n, attr, lo, hi)
+	b.integer(&n, name, lo, hi)
 	*dst = int64(n)
 }
 
-func (b block) boolean(dst *bool, attr *hcl.Attribute) {
+func (b *block) boolean(dst *bool, name string) {
+	attr := b.attr(name)
 	if v, ok := b.constant(attr, cty.Bool, "true or false"); ok {
 		*dst = v.True()
 	}
@@ -122,7 +111,8 @@ func (b block) boolean(dst *bool, attr *hcl.Attribute) {
 
 const durationHint = `rite it as "250ms" or "2s".`
 
-func (b block) duration(dst *time.Duration, attr *hcl.Attribute, lo, hi time.Duration) {
+func (b *block) duration(dst *time.Duration, name string, lo, hi time.Duration) {
+	attr := b.attr(name)
 	if attr == nil {
 		return
 	}
@@ -141,13 +131,13 @@ func (b block) duration(dst *time.Duration, attr *hcl.Attribute, lo, hi time.Dur
 			b.report(attr.Expr.Range(), "Duration needs a unit", "W"+durationHint)
 			return
 		}
-		b.report(attr.Expr.Range(), "Not a duration", fmt.Sprintf("%s is %q: w%s", b.name(attr), s, durationHint))
+		b.report(attr.Expr.Range(), "Not a duration", fmt.Sprintf("%s is %q: w%s", b.qualify(attr.Name), s, durationHint))
 		return
 	}
 	if value < lo || value > hi {
 		b.report(attr.Expr.Range(),
 			fmt.Sprintf("%s must be between %s and %s", capital(words(attr.Name)), shortDuration(lo), shortDuration(hi)),
-			fmt.Sprintf("%s is %s.", b.name(attr), s))
+			fmt.Sprintf("%s is %s.", b.qualify(attr.Name), s))
 		return
 	}
 	*dst = value
@@ -166,7 +156,8 @@ func shortDuration(v time.Duration) string {
 }
 
 // text decodes a string. The function check, if there is one, validates it.
-func (b block) text(dst *string, attr *hcl.Attribute, check func(string) error) {
+func (b *block) text(dst *string, name string, check func(string) error) {
+	attr := b.attr(name)
 	v, ok := b.constant(attr, cty.String, "a string")
 	if !ok {
 		return
@@ -174,7 +165,7 @@ func (b block) text(dst *string, attr *hcl.Attribute, check func(string) error) 
 	s := v.AsString()
 	if check != nil {
 		if err := check(s); err != nil {
-			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name), fmt.Sprintf("%s is %q: %v.", b.name(attr), s, err))
+			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name), fmt.Sprintf("%s is %q: %v.", b.qualify(attr.Name), s, err))
 			return
 		}
 	}
@@ -182,25 +173,29 @@ func (b block) text(dst *string, attr *hcl.Attribute, check func(string) error) 
 }
 
 // texts decodes a list with at least one string.
-func (b block) texts(dst *[]string, attr *hcl.Attribute, check func(string) error) {
+func (b *block) texts(dst *[]string, name string, check func(string) error) {
+	attr := b.attr(name)
+	if attr == nil {
+		return
+	}
 	v, diags := attr.Expr.Value(nil)
 	if diags.HasErrors() {
 		b.add(diags)
 		return
 	}
 	if v.IsNull() || !v.CanIterateElements() || v.LengthInt() == 0 {
-		b.report(attr.Expr.Range(), "Wrong type", b.name(attr)+" must be a list with at least one string.")
+		b.report(attr.Expr.Range(), "Wrong type", b.qualify(attr.Name)+" must be a list with at least one string.")
 		return
 	}
 	var list []string
 	for it := v.ElementIterator(); it.Next(); {
 		_, e := it.Element()
 		if e.IsNull() || e.Type() != cty.String {
-			b.report(attr.Expr.Range(), "Wrong type", b.name(attr)+" must be a list of strings.")
+			b.report(attr.Expr.Range(), "Wrong type", b.qualify(attr.Name)+" must be a list of strings.")
 			return
 		}
 		if err := check(e.AsString()); err != nil {
-			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name), fmt.Sprintf("%s contains %q: %v.", b.name(attr), e.AsString(), err))
+			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name), fmt.Sprintf("%s contains %q: %v.", b.qualify(attr.Name), e.AsString(), err))
 			return
 		}
 		list = append(list, e.AsString())
@@ -208,16 +203,10 @@ func (b block) texts(dst *[]string, attr *hcl.Attribute, check func(string) erro
 	*dst = list
 }
 
-func (b block) secret(dst *Secret, attr *hcl.Attribute) {
+func (b *block) secret(dst *Secret, name string) {
+	attr := b.attr(name)
 	if v, ok := b.constant(attr, cty.String, "a string"); ok {
 		*dst = NewSecret(v.AsString())
-	}
-}
-
-// only reports additional blocks where only one is allowed.
-func (b block) only(what string, ranges []hcl.Range) {
-	for _, r := range ranges[min(1, len(ranges)):] {
-		b.report(r, "Duplicate "+what+" block", fmt.Sprintf("Only one is allowed; the first is at line %d.", ranges[0].Start.Line))
 	}
 }
 

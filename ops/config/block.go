@@ -1,0 +1,116 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+)
+
+// Summaries of the HCL library's errors about unexpected attributes and blocks.
+const (
+	unknownAttribute = "Unsupported argument"
+	unknownBlock     = "Unsupported block type"
+)
+
+// block decodes one block of the file, or the file itself.
+//
+// There is no separate schema. Looking up an attribute or a nested block declares it,
+// and close rejects everything else, so a decoder must look up all of its names on
+// every path. Methods that decode a value leave their target unchanged if the attribute
+// is absent, null or invalid.
+type block struct {
+	*decoder
+	path    string // such as "server.tls"; "" at the top of the file
+	body    *hclsyntax.Body
+	at      hcl.Range // of the header
+	label   string
+	labelAt hcl.Range
+	schema  hcl.BodySchema // the names looked up so far
+}
+
+// qualify returns the full name of an attribute or a nested block.
+func (b *block) qualify(name string) string {
+	if b.path == "" {
+		return name
+	}
+	return b.path + "." + name
+}
+
+// attr declares an attribute and returns it, or nil if it is absent.
+func (b *block) attr(name string) *hcl.Attribute {
+	if s := (hcl.AttributeSchema{Name: name}); !slices.Contains(b.schema.Attributes, s) {
+		b.schema.Attributes = append(b.schema.Attributes, s)
+	}
+	if a := b.body.Attributes[name]; a != nil {
+		return a.AsHCLAttribute()
+	}
+	return nil
+}
+
+// blocks declares a kind of nested block and returns its occurrences, which the caller
+// must close. Label names the label of such a block, if it has one.
+func (b *block) blocks(kind string, label ...string) (found []*block) {
+	b.schema.Blocks = append(b.schema.Blocks, hcl.BlockHeaderSchema{Type: kind, LabelNames: label})
+	for _, raw := range b.body.Blocks {
+		if raw.Type != kind || len(raw.Labels) != len(label) { // close reports wrong labels
+			continue
+		}
+		nested := &block{decoder: b.decoder, path: b.qualify(kind), body: raw.Body, at: raw.DefRange()}
+		if len(label) > 0 {
+			nested.label, nested.labelAt = raw.Labels[0], raw.LabelRanges[0]
+		}
+		found = append(found, nested)
+	}
+	b.opened[b.qualify(kind)] = found
+	return found
+}
+
+// single decodes a kind of block that may occur once, and returns its occurrences.
+// Duplicates are reported and decoded too, so that one run finds all faults.
+func (b *block) single(kind string, decode func(*block)) []*block {
+	found := b.blocks(kind)
+	for _, nested := range found {
+		decode(nested)
+		nested.close()
+	}
+	b.rejectDuplicates(found)
+	return found
+}
+
+func (d *decoder) rejectDuplicates(blocks []*block) {
+	for _, b := range blocks[min(1, len(blocks)):] {
+		d.report(b.at, "Duplicate "+b.path+" block", fmt.Sprintf("Only one is allowed; the first is at line %d.", blocks[0].at.Start.Line))
+	}
+}
+
+// close reports the attributes and nested blocks that were not declared.
+func (b *block) close() {
+	_, diags := b.body.Content(&b.schema)
+	for _, diag := range diags {
+		if diag.Summary == unknownAttribute || diag.Summary == unknownBlock {
+			diag.Detail += " " + b.expected()
+		}
+	}
+	b.add(diags)
+}
+
+// expected lists the declared names.
+func (b *block) expected() string {
+	var attributes, blocks, parts []string
+	for _, s := range b.schema.Attributes {
+		attributes = append(attributes, s.Name)
+	}
+	for _, s := range b.schema.Blocks {
+		blocks = append(blocks, s.Type)
+	}
+	if len(attributes) > 0 {
+		parts = append(parts, "the attributes "+strings.Join(attributes, ", "))
+	}
+	if len(blocks) > 0 {
+		parts = append(parts, "the blocks "+strings.Join(blocks, ", "))
+	}
+	return "Expected " + strings.Join(parts, "; ") + "."
+}
