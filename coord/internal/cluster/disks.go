@@ -30,7 +30,7 @@ import (
 
 // Disk is what a coordinator knows about the disk of a node.
 type Disk struct {
-	Known    atomic.Uint64                        // its highest known generation
+	known    atomic.Uint64                        // its highest known generation
 	Older    atomic.Pointer[coord.OlderDiskError] // set while it is an older copy
 	compared atomic.Uint64                        // incarnation of the node in which it was compared last; 0: must be compared
 	raisedIn atomic.Uint64                        // incarnation of the node in which it was raised last
@@ -42,33 +42,33 @@ func (d *Disk) Generation() uint64 {
 	if mutant.Planted == mutant.OlderDiskVotes {
 		return 0
 	}
-	return d.Known.Load()
+	return d.known.Load()
 }
 
-// Know records a generation that the disk has, or had.
-func (d *Disk) Know(generation uint64) {
-	if d.Rise(generation) {
+// know records a generation that the disk has, or had.
+func (d *Disk) know(generation uint64) {
+	if d.rise(generation) {
 		d.compared.Store(0)
 	}
 }
 
-// Rise raises the known generation, and reports whether it was lower.
-func (d *Disk) Rise(generation uint64) bool {
+// rise raises the known generation, and reports whether it was lower.
+func (d *Disk) rise(generation uint64) bool {
 	for {
-		known := d.Known.Load()
+		known := d.known.Load()
 		if generation <= known {
 			return false
 		}
-		if d.Known.CompareAndSwap(known, generation) {
+		if d.known.CompareAndSwap(known, generation) {
 			return true
 		}
 	}
 }
 
-// Compare processes a generation that the node has reported. Known is what was
+// compare processes a generation that the node has reported. Known is what was
 // known of it before the node was asked.
-func (d *Disk) Compare(generation, known uint64) {
-	d.Rise(generation)
+func (d *Disk) compare(generation, known uint64) {
+	d.rise(generation)
 	if generation < known {
 		d.Older.Store(&coord.OlderDiskError{Generation: generation, Known: known})
 	} else {
@@ -171,7 +171,7 @@ func (c *Cluster) Advance(ctx context.Context, peers []*Peer) error {
 	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) { return p.Replica.Advance(asking, p.Disk.Generation(), 0) })
 	for i, p := range peers {
 		if errs[i] == nil {
-			p.Disk.Rise(raised[i])
+			p.Disk.rise(raised[i])
 		}
 	}
 	recording, cancel := context.WithTimeout(ctx, BackgroundTimeout)
@@ -195,13 +195,13 @@ func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) 
 	for i := range t.Nodes {
 		n := t.Nodes[i]
 		p := v.Peers[n.ID]
-		if p == nil || p.Node.UUID != n.UUID || p.Disk.Known.Load() <= n.Generation {
+		if p == nil || p.Node.UUID != n.UUID || p.Disk.known.Load() <= n.Generation {
 			continue
 		}
 		if next.Version == t.Version {
 			next = topology.NextVersion(t)
 		}
-		next.Nodes[i].Generation = p.Disk.Known.Load()
+		next.Nodes[i].Generation = p.Disk.known.Load()
 	}
 	if next.Version == t.Version {
 		return coord.TopologyStep{}, ErrUnchanged

@@ -87,7 +87,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 
 // note records what the topology says about a node and may change.
 func (c *Cluster) note(p *Peer, n *coord.StorageNode) {
-	p.Disk.Know(n.Generation)
+	p.Disk.know(n.Generation)
 	p.far.Store(c.options.Zone != "" && c.options.Zone != n.Zone)
 }
 

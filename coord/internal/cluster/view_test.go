@@ -25,7 +25,7 @@ func TestMissedRemovalEndsWhatIsKnownOfADisk(t *testing.T) {
 	n := coord.StorageNode{ID: "a", UUID: "uuid-a", Host: "h", Port: 1, VirtualNodes: 8}
 	member := topology.WithMember(&coord.Topology{}, n)
 	p := adopt(member)
-	p.Disk.Know(27)
+	p.Disk.know(27)
 	updated := topology.WithNode(&member, *member.Node("a"))
 	if same := adopt(updated); same.Disk.Generation() != 27 {
 		t.Errorf("during the membership, generation %d is known, want 27", same.Disk.Generation())

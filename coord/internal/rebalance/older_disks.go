@@ -60,7 +60,7 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 		for _, id := range older {
 			if err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 				m := r.newMigration(coord.MigrationReplace, id)
-				if step.Next, err = QueueOlder(t, m, v.Peers[id], uuid.NewString()); err != nil {
+				if step.Next, err = queueOlder(t, m, v.Peers[id], uuid.NewString()); err != nil {
 					return step, err
 				}
 				if err := r.rebuildable(step.Next, m.ID, factors); err != nil {
@@ -81,10 +81,10 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 	return nil
 }
 
-// QueueOlder returns t with a waiting migration that clears a node's older disk
+// queueOlder returns t with a waiting migration that clears a node's older disk
 // and rebuilds it. The disk gets a new UUID. If the node waits to join or to
 // leave, that migration fails first.
-func QueueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
+func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
 	n, older := t.Node(m.Node), p.Disk.Older.Load()
 	other := topology.Unfinished(t, func(u *coord.Migration) bool { return u.Node == m.Node })
 	switch {

@@ -34,9 +34,7 @@ type sim struct {
 	byPosition     []*simEntry
 	holder         *simCoordinator // who holds the lease
 	clients        []*simClient
-	watches        []*simWatch
-	position       uint64 // the highest in the change logs
-	idle           int    // clients that have stopped
+	idle           int // clients that have stopped
 	healed         bool
 
 	asked    int   // attempts that clients have made
@@ -89,14 +87,11 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	s.swarm = newSwarm(s.dice, operations)
 	s.swarm.edits = s.pick(0, 0, 0.3, 0.7)
 	s.swarm.leases = s.swarm.edits > 0 && seed%3 == 0
-	if seed%4 == 0 {
-		s.swarm.watches = 2
-	}
 	if seed%5 == 0 {
 		s.swarm.zones = 3
 	}
 	if direct != nil {
-		s.swarm.leases, s.swarm.watches, s.swarm.zones = false, 0, 0
+		s.swarm.leases, s.swarm.zones = false, 0
 		direct(&s.swarm, s.dice)
 	}
 	w := &s.swarm
@@ -143,12 +138,10 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		s.clients = append(s.clients, c)
 		c.next(nil)
 	}
-	s.startWatches()
 	s.replayHints()
 	s.operate()
 	s.keepHouse()
 	s.collect()
-	s.lookAfterDisks()
 	for k := firstTimedFault; k < faultKinds; k++ {
 		s.haunt(k)
 	}
@@ -164,7 +157,7 @@ const (
 // addNode creates a storage node with an empty data directory.
 func (s *sim) addNode(id, uuid string) *simReplica {
 	n := &simReplica{
-		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys), dropped: make([]int64, s.swarm.keys), logs: map[string]*simLog{}, clock: s.newClock(),
+		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys), dropped: make([]int64, s.swarm.keys), clock: s.newClock(),
 	}
 	n.rate = n.clock.drift
 	s.nodes = append(s.nodes, n)

@@ -51,14 +51,9 @@ func (c *simCoordinator) collectKey(k *simEntry) {
 			if !gc.Collectable(f, natural) {
 				continue
 			}
-			c.advance(natural, func(err error) {
-				if err != nil {
-					return
-				}
-				for _, p := range natural {
-					c.dropAll(v, p, []coord.ScanItem{{Position: f.Position, Head: f.Newest}}, func(error) {})
-				}
-			})
+			for _, p := range natural {
+				c.dropAll(v, p, []coord.ScanItem{{Position: f.Position, Head: f.Newest}}, func(error) {})
+			}
 		}
 	})
 }

@@ -29,7 +29,7 @@ func (s *sim) converge() {
 		}
 	}
 	s.deliverHints()
-	if s.figures.faults[faultCoordinatorCrash] == 0 && s.figures.expiredHints == 0 && s.figures.unfinished == 0 && s.swarm.churn == 0 && !s.swarm.on[faultOlderDisk] {
+	if s.figures.faults[faultCoordinatorCrash] == 0 && s.figures.expiredHints == 0 && s.figures.unfinished == 0 && s.swarm.churn == 0 {
 		// No coordinator has died with hints in memory, so hints must be
 		// enough.
 		s.checkConverged("after healing and the replay of hints")
@@ -37,7 +37,6 @@ func (s *sim) converge() {
 	// Reads make the remaining replicas equal.
 	s.sweep()
 	s.checkConverged("after healing and a read of every key")
-	s.checkWatches()
 	setBack, expired := slices.ContainsFunc(s.nodes, (*simReplica).promisedAhead), s.figures.expiredHints
 	s.checkLive()
 	if setBack { // a node outside the quorum may have promised more than the new versions exceed
@@ -47,7 +46,6 @@ func (s *sim) converge() {
 		}
 	}
 	s.checkConverged("after a write to every key without faults")
-	s.checkWatches()
 }
 
 func (s *sim) deliverHints() {

@@ -329,7 +329,7 @@ func (a *simAttempt) send(send protocol.Send, hold time.Duration) {
 	n := p.Replica.(*simLink).n
 	call := s.newCall(&simCall{
 		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process, n: n, key: a.key,
-		epoch: a.subject().Epoch, generation: p.Disk.Generation(), heard: a.heard[send.Target],
+		epoch: a.subject().Epoch, heard: a.heard[send.Target],
 		kind: send.Kind, intent: send.Intent, hold: hold, phase: send.Phase, target: send.Target,
 		learn: send.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
 	})

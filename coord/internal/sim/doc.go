@@ -6,6 +6,6 @@
 // after every event, and Porcupine checks the clients' histories. With the build
 // tag mutant, it must find the bugs of package mutant.
 //
-// Its drivers of migrations, hints and watches are models that call the product's
+// Its drivers of migrations, hints and garbage collection are models that call the product's
 // decisions. The real drivers run in ops/test/cluster.
 package sim

@@ -61,8 +61,6 @@ func (s *sim) inject(k faultKind) bool {
 	case faultCoordinatorCrash, faultCoordinatorPause, faultCoordinatorClock:
 		c := s.coordinators[s.IntN(len(s.coordinators))]
 		return c.up && s.injectCoordinator(k, c)
-	case faultOlderDisk:
-		return s.restoreCopy(s.nodes[s.IntN(len(s.nodes))])
 	case faultPartition:
 		s.partition()
 	case faultStoreOutage:

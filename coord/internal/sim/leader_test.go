@@ -31,9 +31,6 @@ type simLeader struct {
 // keepHouse makes coordinators lead, again and again.
 func (s *sim) keepHouse() {
 	every := s.swarm.churn / 4
-	if every == 0 && s.swarm.on[faultOlderDisk] {
-		every = simDiskLook
-	}
 	if every == 0 {
 		return
 	}
@@ -85,9 +82,6 @@ func (l *simLeader) next(err error) {
 		l.prepare(v)
 		return
 	}
-	if l.replaceOlder(v) {
-		return
-	}
 	next := topology.Next(&v.Topology)
 	if next == nil {
 		for i := range v.Topology.Nodes {
@@ -101,10 +95,6 @@ func (l *simLeader) next(err error) {
 	}
 	if must := topology.NodesToClean(&v.Topology, next); len(must) > 0 {
 		l.sweep(v, must[0])
-		return
-	}
-	if next.Older != 0 {
-		l.clear(v, next)
 		return
 	}
 	l.begin(next.ID)
@@ -357,16 +347,10 @@ func (l *simLeader) sweep(v *cluster.View, id string) {
 				case next != nil:
 					page(next)
 				default:
-					c.advance([]*cluster.Peer{p}, func(err error) {
-						if err != nil {
-							l.rest(err)
-							return
-						}
-						c.change(func(t *coord.Topology) (step coord.TopologyStep, err error) {
-							step.Next, err = topology.WithCleaned(t, id, v.Topology.Epoch)
-							return step, err
-						}, l.rest)
-					})
+					c.change(func(t *coord.Topology) (step coord.TopologyStep, err error) {
+						step.Next, err = topology.WithCleaned(t, id, v.Topology.Epoch)
+						return step, err
+					}, l.rest)
 				}
 			})
 		})

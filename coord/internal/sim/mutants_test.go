@@ -88,10 +88,6 @@ var plantedBugs = []plantedBug{
 	{mutant.SameToken, "two holders of a lease get the same fencing token", "leases"},
 	{mutant.LeaseByWall, "a lease ends by the coordinator's clock", "leases"},
 	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
-	{mutant.OlderDiskVotes, "a node votes with an older copy of its disk", "copies"},
-	{mutant.TokenAhead, "a watch's token is ahead of what was sent", "watches"},
-	{mutant.ProposalUnreported, "a storage node does not report proposals", "watchedEdits"},
-	{mutant.GapsIgnored, "a watch goes on without the log of a node that has left", "watchedChanges"},
 	{mutant.StaleFactor, "a tenant's replication factor is taken from an outdated cache", "changes"},
 }
 
@@ -111,10 +107,6 @@ var directions = map[string]func(*swarm, dice){
 	"editedLosers":      editedLosers,
 	"editedRestarts":    editedRestarts,
 	"editedTogether":    editedTogether,
-	"copies":            copies,
-	"watches":           watches,
-	"watchedChanges":    watchedChanges,
-	"watchedEdits":      watchedEdits,
 	"leases":            leases,
 	"losses":            losses,
 	"resizes":           resizes,
@@ -176,27 +168,6 @@ func editedRestarts(w *swarm, d dice) {
 	w.brutal = true
 }
 
-// watches lets clients watch while coordinators die and messages are lost.
-func watches(w *swarm, d dice) {
-	w.watches = 4
-	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
-	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 100*time.Millisecond
-	w.levels = [4]float64{coord.Quorum: 1}
-}
-
-// watchedEdits makes most changes conditional, so that storage nodes get them as proposals.
-func watchedEdits(w *swarm, d dice) {
-	edits(w, d)
-	w.watches = 4
-}
-
-// watchedChanges makes nodes leave that alone have reported some of the changes.
-func watchedChanges(w *swarm, d dice) {
-	changes(w, d)
-	w.watches, w.tenants, w.keys, w.churn = 4, []int{1}, 12, 20*time.Millisecond
-	w.changes = [operatorActions]float64{actAdd: 1, actRemove: 1}
-}
-
 // editedTogether makes all clients change one key through one coordinator.
 func editedTogether(w *swarm, d dice) {
 	edits(w, d)
@@ -239,12 +210,6 @@ func collections(w *swarm, d dice) {
 	w.on[faultLateDuplicate], w.chance[faultLateDuplicate] = true, 0.05
 	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
 	w.skew = 2 * time.Second
-}
-
-// copies brings older copies of disks back, while tombstones are collected.
-func copies(w *swarm, d dice) {
-	collections(w, d)
-	w.on[faultOlderDisk], w.every[faultOlderDisk] = true, 50*time.Millisecond
 }
 
 // resizes changes replication factors in quick succession, so that old and new

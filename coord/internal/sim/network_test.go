@@ -36,27 +36,26 @@ type simCall struct {
 	copied  bool // there are several copies of the call
 	learn   bool
 
-	kind       coord.CallKind
-	hold       time.Duration
-	valued     bool
-	age        time.Duration
-	settled    bool // the replica has decided on it
-	admitted   bool // the replica decided before it synced
-	intent     coord.Intent
-	phase      protocol.Phase
-	target     uint8
-	sentAt     protocol.Instant
-	deadline   protocol.Instant
-	key        *simEntry
-	epoch      uint64
-	generation uint64            // known of the disk of the disk of n
-	heard      cluster.NodeClock // by n, before version was decided on
-	version    coord.Version
-	record     *record // of version
-	held       coord.Version
-	told       cluster.NodeClock // by n, with the response
-	floor      int64
-	err        error
+	kind     coord.CallKind
+	hold     time.Duration
+	valued   bool
+	age      time.Duration
+	settled  bool // the replica has decided on it
+	admitted bool // the replica decided before it synced
+	intent   coord.Intent
+	phase    protocol.Phase
+	target   uint8
+	sentAt   protocol.Instant
+	deadline protocol.Instant
+	key      *simEntry
+	epoch    uint64
+	heard    cluster.NodeClock // by n, before version was decided on
+	version  coord.Version
+	record   *record // of version
+	held     coord.Version
+	told     cluster.NodeClock // by n, with the response
+	floor    int64
+	err      error
 }
 
 // newCall takes a call from the free list, as a copy of like.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -168,7 +167,7 @@ func (s *sim) operatorRemoves(t *coord.Topology) {
 // yet.
 func (s *sim) lossPending() bool {
 	t := &s.metadata.topology
-	return s.hasOlderDisk() || topology.Unfinished(t, func(m *coord.Migration) bool { return topology.LostNode(m) != "" }) != nil
+	return topology.Unfinished(t, func(m *coord.Migration) bool { return topology.LostNode(m) != "" }) != nil
 }
 
 // operatorLoses makes a node die for good, which requires a forced removal, or
@@ -234,8 +233,7 @@ func (s *sim) nobodyToLose() bool {
 func (s *sim) finishMigrations() {
 	for round := 0; s.violation == nil; round++ {
 		t := &s.metadata.topology
-		if topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil && !topology.NeedsCleanup(t) &&
-			(!s.hasOlderDisk() || mutant.Planted == mutant.OlderDiskVotes) {
+		if topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil && !topology.NeedsCleanup(t) {
 			break
 		}
 		if round == 400 {
@@ -250,8 +248,6 @@ func (s *sim) finishMigrations() {
 				s.take(coord.TopologyStep{Next: next})
 			}
 		}
-		c.tendDisks()
-		s.settleAll()
 		c.lead()
 		s.settleAll()
 	}
@@ -267,3 +263,6 @@ func (s *sim) finishMigrations() {
 
 // churnEvery returns how often the topology changes.
 func churnEvery(d dice) time.Duration { return d.spread(50*time.Millisecond, 400*time.Millisecond) }
+
+// full reports whether no other data directory can be created.
+func (s *sim) full() bool { return len(s.nodes) >= maxSimNodes }

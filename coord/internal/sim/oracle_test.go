@@ -279,7 +279,7 @@ func (s *sim) checkHeld(a *simAttempt, h *coord.Head) {
 // does not own, and what all replicas have held for long enough.
 func (s *sim) dropping(n *simReplica, k *simEntry, held *simHeld) {
 	places := s.natural(k)
-	if !places.has(n) || s.hasOlder(n) { // an older disk will be cleared
+	if !places.has(n) {
 		return
 	}
 	h := &held.version.Head
@@ -288,7 +288,7 @@ func (s *sim) dropping(n *simReplica, k *simEntry, held *simHeld) {
 		return
 	}
 	for _, r := range places.old {
-		if compareIdentity(&r.data[k.index].version.Head, h) < 0 && r.floor(k) < h.Timestamp && !s.hasOlder(r) {
+		if compareIdentity(&r.data[k.index].version.Head, h) < 0 && r.floor(k) < h.Timestamp {
 			s.violate(k, "P6", "%s drops %s, of which %s has never heard", n.uuid, s.name(h), r.uuid)
 		}
 	}

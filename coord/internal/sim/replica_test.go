@@ -34,17 +34,12 @@ type simReplica struct {
 	data        []simHeld           // by simEntry.index; durable
 	floors      rebalance.MarkTable // its low-water marks; durable
 	promises    *coord.Promises
-	promised    int64              // all ballots that were promised before the current epoch are below it; durable
-	dropped     []int64            // highest timestamps that it dropped for any reason
-	epoch       uint64             // the highest it knows; durable
-	told        *coord.Topology    // the newest topology that it received; durable
-	generation  uint64             // of its disk; durable
-	changed     bool               // something has changed on its disk since the generation was raised
-	logs        map[string]*simLog // change logs by tenant; durable
-	copy        *simDisk           // an older copy of its disk, or nil
-	cleared     *simReplica        // what is left of it after its disk was cleared
-	incarnation uint64             // its incarnation
-	rate        int64              // of its own clock: too fast by this many parts per million
+	promised    int64           // all ballots that were promised before the current epoch are below it; durable
+	dropped     []int64         // highest timestamps that it dropped for any reason
+	epoch       uint64          // the highest it knows; durable
+	told        *coord.Topology // the newest topology that it received; durable
+	incarnation uint64          // its incarnation
+	rate        int64           // of its own clock: too fast by this many parts per million
 	startedAt   protocol.Instant
 	up          bool
 	dead        bool // for good
@@ -95,7 +90,6 @@ func (n *simReplica) knows(epoch uint64) error {
 	if epoch < n.epoch && mutant.Planted != mutant.LowEpochs {
 		return &coord.StaleRingError{Epoch: n.epoch}
 	}
-	n.changed = n.changed || epoch > n.epoch
 	if epoch > n.epoch {
 		n.promised = n.promises.Stored()
 	}
@@ -125,10 +119,6 @@ func (n *simReplica) arrive(call *simCall) {
 		return
 	case !n.up:
 		call.err = errSimRefused
-		call.answer()
-		return
-	case n.generation < call.generation:
-		call.err = coord.CheckGeneration(n.generation, call.generation)
 		call.answer()
 		return
 	}
@@ -259,7 +249,6 @@ func (n *simReplica) keep(call *simCall) {
 			}
 			n.dropped[call.key.index] = max(n.dropped[call.key.index], call.version.Timestamp)
 			*held = simHeld{}
-			n.changed = true
 		}
 		call.held = coord.Version{Head: held.version.Head}
 		return
@@ -286,10 +275,6 @@ func (n *simReplica) keep(call *simCall) {
 			held.changed = n.elapsed()
 		}
 		held.version, held.record, held.since = call.version, call.record, n.elapsed()
-		if call.intent.Reported() {
-			n.report(call.key, &call.version.Head)
-		}
-		n.changed = true
 		if mutant.Planted == mutant.DroppedTombstone && call.version.Tombstone {
 			*held = simHeld{}
 		}
@@ -305,7 +290,6 @@ func (n *simReplica) floor(k *simEntry) int64 { return n.floors[coord.RangeOf(k.
 
 func (n *simReplica) raise(at uint16, timestamp int64) {
 	n.floors[at] = max(n.floors[at], timestamp)
-	n.changed = true
 }
 
 // crash takes the node down. What it was syncing may or may not be durable,

@@ -15,7 +15,7 @@ import (
 func (c *simCoordinator) newCall(l *simLink, kind coord.CallKind, k *simEntry, epoch uint64, v coord.Version, r *record) *simCall {
 	s := c.s
 	call := s.newCall(&simCall{
-		s: s, c: c, process: c.process, n: l.n, key: k, kind: kind, intent: coord.IntentRepair, epoch: epoch, generation: c.peers[l.n.index].Disk.Generation(),
+		s: s, c: c, process: c.process, n: l.n, key: k, kind: kind, intent: coord.IntentRepair, epoch: epoch,
 		version: v, record: r, sentAt: s.now, deadline: s.now.Add(simReplayTimeout),
 	})
 	call.heard = c.peers[l.n.index].NodeClock()
@@ -59,9 +59,6 @@ func (c *simCoordinator) tell(l *simLink, do func() error, then func(error)) {
 
 // scan returns a node's response to a scan.
 func (n *simReplica) scan(req *coord.ScanRequest) (page coord.ScanPage, err error) {
-	if err := coord.CheckGeneration(n.generation, req.Generation); err != nil {
-		return page, err
-	}
 	if req.Epoch != 0 {
 		if err := n.knows(req.Epoch); err != nil {
 			return page, err
@@ -93,12 +90,8 @@ func (n *simReplica) scan(req *coord.ScanRequest) (page coord.ScanPage, err erro
 
 // scanAll asks peers for the same page, as the engine's scanAll does.
 func (c *simCoordinator) scanAll(peers []*cluster.Peer, req coord.ScanRequest, then func([]cluster.ScanResponse)) {
-	pages, requests := make([]coord.ScanPage, len(peers)), make([]coord.ScanRequest, len(peers))
-	for i, p := range peers {
-		requests[i] = req
-		requests[i].Generation = p.Disk.Generation()
-	}
-	c.tellAll(peers, func(i int, n *simReplica) (err error) { pages[i], err = n.scan(&requests[i]); return err }, func(answered []int) {
+	pages := make([]coord.ScanPage, len(peers))
+	c.tellAll(peers, func(i int, n *simReplica) (err error) { pages[i], err = n.scan(&req); return err }, func(answered []int) {
 		var answers []cluster.ScanResponse
 		for _, i := range answered {
 			answers = append(answers, cluster.ScanResponse{Peer: peers[i], Page: pages[i]})
@@ -125,13 +118,13 @@ func (c *simCoordinator) raiseFloors(epoch uint64, raises []rebalance.MarkRaise,
 			then(answers)
 			return
 		}
-		peers, known := make([]*cluster.Peer, len(left)), make([]uint64, len(left))
+		peers := make([]*cluster.Peer, len(left))
 		for i := range left {
-			peers[i], known[i] = left[i].Peer, left[i].Peer.Disk.Generation()
+			peers[i] = left[i].Peer
 		}
 		floors := make([][]coord.LowWaterMark, len(left))
 		c.tellAll(peers, func(i int, n *simReplica) (err error) {
-			floors[i], err = n.tellFloors(epoch, known[i], left[i].Marks)
+			floors[i], err = n.tellFloors(epoch, left[i].Marks)
 			return err
 		}, func(answered []int) {
 			for _, i := range answered {
@@ -143,11 +136,8 @@ func (c *simCoordinator) raiseFloors(epoch uint64, raises []rebalance.MarkRaise,
 	ask(0)
 }
 
-// tellFloors does what Replica.Low-water marks does.
-func (n *simReplica) tellFloors(epoch, generation uint64, raise []coord.LowWaterMark) (floors []coord.LowWaterMark, err error) {
-	if err := coord.CheckGeneration(n.generation, generation); err != nil {
-		return nil, err
-	}
+// tellFloors does what Replica.LowWaterMarks does.
+func (n *simReplica) tellFloors(epoch uint64, raise []coord.LowWaterMark) (floors []coord.LowWaterMark, err error) {
 	if err := n.knows(epoch); err != nil {
 		return nil, err
 	}

@@ -36,7 +36,6 @@ const (
 	faultPartition
 	faultStoreOutage
 	faultMetadataOutage
-	faultOlderDisk
 	faultKinds
 )
 
@@ -47,7 +46,7 @@ func (k faultKind) String() string {
 		"loss", "duplicate", "late_duplicate", "delay", "reset", "refusal",
 		"store_loss", "store_duplicate", "store_delay", "client_gone", "answer_lost",
 		"node_crash", "node_pause", "disk_full", "node_clock",
-		"coordinator_crash", "coordinator_pause", "coordinator_clock", "partition", "store_outage", "metadata_outage", "older_disk",
+		"coordinator_crash", "coordinator_pause", "coordinator_clock", "partition", "store_outage", "metadata_outage",
 	}[k]
 }
 
@@ -61,7 +60,6 @@ type swarm struct {
 	tenants      []int // their replication factors
 	keys         int   // of all tenants together
 	clients      int
-	watches      int // clients that watch a tenant
 	zones        int // of storage nodes; the operator changes them
 
 	timeout     time.Duration // of an operation

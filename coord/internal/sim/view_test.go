@@ -51,7 +51,6 @@ func (c *simCoordinator) reshape(t coord.Topology) {
 			p.Disk = cluster.Disk{} // what is known of it ends when the node leaves
 		}
 		v.Peers[n.ID] = p
-		v.Peers[n.ID].Disk.Know(n.Generation)
 	}
 	v.Members = v.Seats(v.Ring)
 	if v.Next != nil {

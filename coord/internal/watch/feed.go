@@ -36,7 +36,7 @@ type feed struct {
 	mu       sync.Mutex
 	version  uint64 // of the topology whose logs are followed
 	watches  map[*watch]struct{}
-	tails    map[uint64]*tail    // by DiskKey
+	tails    map[uint64]*tail    // by diskKey
 	reads    map[string]*keyRead // by key
 	finished []*keyRead          // oldest first
 	bytes    int                 // of their values
@@ -109,7 +109,7 @@ func (f *feed) current(logs map[uint64]*followedLog, quorum int) bool {
 	defer f.mu.Unlock()
 	missing := 0
 	for id, t := range f.tails {
-		if l := logs[id]; l == nil || t.begin == 0 || l.At < t.end || time.Since(t.heard) > coord.WatchLag {
+		if l := logs[id]; l == nil || t.begin == 0 || l.at < t.end || time.Since(t.heard) > coord.WatchLag {
 			missing++
 		}
 	}

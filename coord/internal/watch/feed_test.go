@@ -25,19 +25,19 @@ func TestReadSettlesNothingLater(t *testing.T) {
 	}
 }
 
-// A change that is reported while its key is being read is still owed after the read.
+// A change that is reported while its key is being read is still pending after the read.
 func TestChangeDuringRead(t *testing.T) {
 	first, second := coord.Ballot{Timestamp: 1}, coord.Ballot{Timestamp: 2}
-	var f Follower
-	f.MarkPending("a", first)
-	f.MarkPending("a", second)
-	if !f.Found("a", &coord.Head{Timestamp: first.Timestamp}, first) {
+	var f follower
+	f.markPending("a", first)
+	f.markPending("a", second)
+	if !f.found("a", &coord.Head{Timestamp: first.Timestamp}, first) {
 		t.Error("what was found is not sent")
 	}
-	if _, owed := f.Pending["a"]; !owed {
+	if _, pending := f.pending["a"]; !pending {
 		t.Error("the later change is forgotten")
 	}
-	if !f.Found("a", &coord.Head{Timestamp: second.Timestamp}, coord.Ballot{}) || len(f.Pending) != 0 {
-		t.Errorf("after the later change was found, %v are owed", f.Pending)
+	if !f.found("a", &coord.Head{Timestamp: second.Timestamp}, coord.Ballot{}) || len(f.pending) != 0 {
+		t.Errorf("after the later change was found, %v are pending", f.pending)
 	}
 }

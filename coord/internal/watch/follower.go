@@ -5,7 +5,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Follower decides which keys a watch must look at, and what it may forget. Like the state
+// follower decides which keys a watch must look at, and what it may forget. Like the state
 // machines of operations it does no I/O.
 //
 // Each storage node has a log of the keys that it has stored new versions of. A committed
@@ -13,23 +13,23 @@ import (
 // logs. For each change it wants a read of the key that finds this version or a higher one:
 // then the client has seen the change, or its successor. What a quorum read returns is
 // committed, and never older than what was returned before.
-type Follower struct {
+type follower struct {
 	epoch   uint64                   // of the ring whose logs are followed
-	Logs    map[uint64]*followedLog  // by DiskKey
+	logs    map[uint64]*followedLog  // by diskKey
 	alone   bool                     // each key has one replica
-	Pending map[string]pendingKey    // keys to look at
+	pending map[string]pendingKey    // keys to look at
 	sent    [2]map[string]coord.Head // versions that were sent last, newest in the first map
-	Token   []byte                   // everything before it was sent
+	token   []byte                   // everything before it was sent
 }
 
 // pendingKey is what is known of a key that a watch must look at.
 type pendingKey struct {
-	Least   coord.Ballot // the version that must be found at least
+	least   coord.Ballot // the version that must be found at least
 	reports int          // logs that contain it
 }
 
 type followedLog struct {
-	At uint64 // the position up to which it was read
+	at uint64 // the position up to which it was read
 	// leaving is set while a change of the ring removes the node. Done is set once everything that
 	// only this log reports was read: later versions are also on nodes that stay.
 	leaving, done bool
@@ -53,21 +53,21 @@ const (
 // followedRing is what a follower must know about a ring.
 type followedRing struct {
 	epoch  uint64
-	disks  map[uint64]diskRole // by DiskKey
+	disks  map[uint64]diskRole // by diskKey
 	quorum int                 // the least number of replicas that store a committed version
 }
 
-// Follow continues with the logs of a ring. Ends are the ends of logs that are new to the
+// follow continues with the logs of a ring. Ends are the ends of logs that are new to the
 // follower, from nodes that responded. It reports false if changes may have been missed. Then
 // the watch must begin again. It may begin while some nodes do not respond, but begins again when
 // they do.
-func (f *Follower) Follow(r *followedRing, ends map[uint64]coord.ChangesPage) bool {
-	begins := f.Logs == nil
+func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bool {
+	begins := f.logs == nil
 	if begins {
-		f.Logs = make(map[uint64]*followedLog, len(r.disks))
+		f.logs = make(map[uint64]*followedLog, len(r.disks))
 	}
 	f.alone = r.quorum == 1
-	for id, l := range f.Logs {
+	for id, l := range f.logs {
 		role, known := r.disks[id]
 		if l.joining && role != diskJoins && f.alone {
 			return false // a version that it stored before its log was followed can be committed without another
@@ -79,12 +79,12 @@ func (f *Follower) Follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		l.leaving = role == diskLeaves
 		l.done = l.done && l.leaving
 		if !known {
-			delete(f.Logs, id)
+			delete(f.logs, id)
 		}
 	}
 	absent := 0
 	for id, role := range r.disks {
-		if f.Logs[id] != nil {
+		if f.logs[id] != nil {
 			continue
 		}
 		end, answered := ends[id]
@@ -92,7 +92,7 @@ func (f *Follower) Follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		case answered && !begins && role != diskJoins && mutant.Planted != mutant.GapsIgnored:
 			return false // what it has reported before may be in no other log after their positions
 		case answered:
-			f.Logs[id] = &followedLog{At: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
+			f.logs[id] = &followedLog{at: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
 		case role != diskJoins:
 			absent++
 		}
@@ -101,49 +101,49 @@ func (f *Follower) Follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	return !begins || absent < r.quorum
 }
 
-// Read takes a page of a log into account. Wanted tells which keys the client watches.
-func (f *Follower) Read(id uint64, page *coord.ChangesPage, wanted func(key string) bool) {
-	l := f.Logs[id]
+// read takes a page of a log into account. Wanted tells which keys the client watches.
+func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key string) bool) {
+	l := f.logs[id]
 	for i := range page.Changes {
 		if c := &page.Changes[i]; wanted(c.Key) {
-			f.MarkPending(c.Key, c.Version)
+			f.markPending(c.Key, c.Version)
 		}
 	}
-	l.At = page.Next
+	l.at = page.Next
 	if l.leaving && !page.More && page.Epoch >= f.epoch {
 		l.done = true
 	}
 }
 
-// MarkPending notes that a version of a key, or a higher one, must be sent.
-func (f *Follower) MarkPending(key string, least coord.Ballot) {
+// markPending notes that a version of a key, or a higher one, must be sent.
+func (f *follower) markPending(key string, least coord.Ballot) {
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Ballot().Compare(least) >= 0 {
 			return
 		}
 	}
-	if f.Pending == nil {
-		f.Pending = map[string]pendingKey{}
+	if f.pending == nil {
+		f.pending = map[string]pendingKey{}
 	}
-	switch before, ok := f.Pending[key]; {
-	case !ok || before.Least.Compare(least) < 0:
-		f.Pending[key] = pendingKey{least, 1}
-	case before.Least == least:
-		f.Pending[key] = pendingKey{least, before.reports + 1}
+	switch before, ok := f.pending[key]; {
+	case !ok || before.least.Compare(least) < 0:
+		f.pending[key] = pendingKey{least, 1}
+	case before.least == least:
+		f.pending[key] = pendingKey{least, before.reports + 1}
 	}
 }
 
-// Found reports whether a version must be sent that a read of a pending key has found. Settled is the
+// found reports whether a version must be sent that a read of a pending key has found. Settled is the
 // highest reported version at the beginning of the read, if all replicas have responded it: what
 // they did not hold then will never be committed. Otherwise it is zero.
-func (f *Follower) Found(key string, version *coord.Head, settled coord.Ballot) (send bool) {
-	owed, ok := f.Pending[key]
+func (f *follower) found(key string, version *coord.Head, settled coord.Ballot) (send bool) {
+	pending, ok := f.pending[key]
 	if !ok {
 		return false
 	}
-	least := owed.Least
+	least := pending.least
 	if settled.Compare(least) >= 0 || version.Ballot().Compare(least) >= 0 {
-		delete(f.Pending, key)
+		delete(f.pending, key)
 	}
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Ballot() == version.Ballot() {
@@ -158,9 +158,9 @@ func (f *Follower) Found(key string, version *coord.Head, settled coord.Ballot) 
 	return true
 }
 
-// Settle moves the token if everything that was read has been sent.
-func (f *Follower) Settle(keyspace string) {
-	if len(f.Pending) == 0 || mutant.Planted == mutant.TokenAhead {
-		f.Token = f.appendToken(f.Token[:0], keyspace)
+// settle moves the token if everything that was read has been sent.
+func (f *follower) settle(keyspace string) {
+	if len(f.pending) == 0 || mutant.Planted == mutant.TokenAhead {
+		f.token = f.appendToken(f.token[:0], keyspace)
 	}
 }

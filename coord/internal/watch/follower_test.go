@@ -19,17 +19,17 @@ func TestFollowerOfAJoiningNode(t *testing.T) {
 			return r
 		}
 		end := map[uint64]coord.ChangesPage{old: {Next: 5}, joining: {Next: 7}}
-		var f Follower
-		if !f.Follow(ring(1, 0), end) || !f.Follow(ring(2, diskJoins), end) {
+		var f follower
+		if !f.follow(ring(1, 0), end) || !f.follow(ring(2, diskJoins), end) {
 			t.Fatalf("quorum %d: the watch begins again before the node has joined", quorum)
 		}
-		f.Settle("shop")
-		resumed, err := Resume(f.Token, "shop")
+		f.settle("shop")
+		resumed, err := resume(f.token, "shop")
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, f := range map[string]*Follower{"watch": &f, "resumed watch": resumed} {
-			if continues := f.Follow(ring(3, diskStays), end); continues != (quorum > 1) {
+		for name, f := range map[string]*follower{"watch": &f, "resumed watch": resumed} {
+			if continues := f.follow(ring(3, diskStays), end); continues != (quorum > 1) {
 				t.Errorf("quorum %d: %s continues: %t", quorum, name, continues)
 			}
 		}

@@ -17,17 +17,17 @@ import (
 // Numbers without a size are varints. Keyspaces and disks are the first bytes of a hash.
 const tokenFormat = 1
 
-// DiskKey identifies a storage node's disk in followers and tokens.
-func DiskKey(uuid string) uint64 {
+// diskKey identifies a storage node's disk in followers and tokens.
+func diskKey(uuid string) uint64 {
 	sum := sha256.Sum256([]byte(uuid))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func (f *Follower) appendToken(dst []byte, keyspace string) []byte {
+func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = append(dst, tokenFormat)
-	dst = binary.BigEndian.AppendUint64(dst, DiskKey(keyspace))
+	dst = binary.BigEndian.AppendUint64(dst, diskKey(keyspace))
 	dst = binary.AppendUvarint(dst, f.epoch)
-	logs := f.Logs
+	logs := f.logs
 	if f.alone { // see follow
 		logs = maps.Clone(logs)
 		maps.DeleteFunc(logs, func(_ uint64, l *followedLog) bool { return l.joining })
@@ -35,7 +35,7 @@ func (f *Follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(logs)))
 	for id, l := range logs {
 		dst = binary.BigEndian.AppendUint64(dst, id)
-		dst = binary.AppendUvarint(dst, l.At)
+		dst = binary.AppendUvarint(dst, l.at)
 		done := byte(0)
 		if l.done {
 			done = 1
@@ -47,15 +47,15 @@ func (f *Follower) appendToken(dst []byte, keyspace string) []byte {
 
 var errToken = errors.New("it was not returned by a watch")
 
-// Resume returns a follower that continues after a token, or nil if the token belongs to
+// resume returns a follower that continues after a token, or nil if the token belongs to
 // another keyspace: that of a deleted tenant with the same id.
-func Resume(token []byte, keyspace string) (*Follower, error) {
+func resume(token []byte, keyspace string) (*follower, error) {
 	fault := fmt.Errorf("%w: resume token: %w", coord.ErrInvalidRequest, errToken)
 	if len(token) < 9 || token[0] != tokenFormat {
 		return nil, fault
 	}
-	f := &Follower{Logs: map[uint64]*followedLog{}, Token: token}
-	same := binary.BigEndian.Uint64(token[1:]) == DiskKey(keyspace)
+	f := &follower{logs: map[uint64]*followedLog{}, token: token}
+	same := binary.BigEndian.Uint64(token[1:]) == diskKey(keyspace)
 	rest := token[9:]
 	number := func() (value uint64) {
 		value, n := binary.Uvarint(rest)
@@ -77,7 +77,7 @@ func Resume(token []byte, keyspace string) (*Follower, error) {
 		if len(rest) == 0 || at == 0 {
 			return nil, fault
 		}
-		f.Logs[id] = &followedLog{At: at, done: rest[0] == 1}
+		f.logs[id] = &followedLog{at: at, done: rest[0] == 1}
 		rest = rest[1:]
 	}
 	if len(rest) != 0 {

@@ -36,7 +36,7 @@ type watch struct {
 	feed     *feed
 	wake     chan struct{} // capacity 1
 
-	follower   *Follower
+	follower   *follower
 	view       *cluster.View // whose logs are followed
 	quorum     int           // see followedRing
 	incomplete bool          // some of them could not be reached
@@ -57,7 +57,7 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	}
 	w := &watch{hub: h, req: req, send: send, keyspace: tenant.Keyspace, began: time.Now(), wake: make(chan struct{}, 1), due: true}
 	if req.Token != nil {
-		if w.follower, err = Resume(req.Token, w.keyspace); err != nil {
+		if w.follower, err = resume(req.Token, w.keyspace); err != nil {
 			return err
 		}
 	}
@@ -71,7 +71,7 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 
 // restart begins again, with all existing keys unless the watch is new and does not want them.
 func (w *watch) restart(fromNow bool) {
-	w.follower, w.view = new(Follower), nil
+	w.follower, w.view = new(follower), nil
 	w.listing, w.after, w.listed = !fromNow, nil, false
 }
 
@@ -98,7 +98,7 @@ func (w *watch) run(ctx context.Context) error {
 			return err
 		}
 		switch {
-		case len(w.follower.Pending) > 0 || w.listing:
+		case len(w.follower.pending) > 0 || w.listing:
 			soon.Reset(watchRetry)
 		case w.incomplete:
 			soon.Reset(watchComplete)
@@ -153,10 +153,10 @@ func (w *watch) follow(ctx context.Context) error {
 		if v == w.view && !(w.incomplete && time.Since(w.checked) > watchComplete) {
 			return nil
 		}
-		ring, peers := LogsOf(v, tenant)
+		ring, peers := logsOf(v, tenant)
 		fresh := make([]*cluster.Peer, 0, len(peers))
 		for id, p := range peers {
-			if w.follower.Logs[id] == nil {
+			if w.follower.logs[id] == nil {
 				fresh = append(fresh, p)
 			}
 		}
@@ -164,7 +164,7 @@ func (w *watch) follow(ctx context.Context) error {
 		ends, newest := map[uint64]coord.ChangesPage{}, v.Topology.Epoch
 		for i, p := range fresh {
 			if errs[i] == nil {
-				ends[DiskKey(p.Node.UUID)] = pages[i]
+				ends[diskKey(p.Node.UUID)] = pages[i]
 				newest = max(newest, pages[i].Epoch)
 			}
 		}
@@ -174,12 +174,12 @@ func (w *watch) follow(ctx context.Context) error {
 			}
 			continue
 		}
-		continues := w.follower.Logs != nil
+		continues := w.follower.logs != nil
 		if !continues {
 			// Earlier reads, of other watches, may lack changes that the logs had reported by now.
 			w.began = time.Now()
 		}
-		if !w.follower.Follow(&ring, ends) {
+		if !w.follower.follow(&ring, ends) {
 			if !continues {
 				return fmt.Errorf("%w: watch: %w", coord.ErrNoQuorum, errors.Join(errs...))
 			}
@@ -189,19 +189,19 @@ func (w *watch) follow(ctx context.Context) error {
 			continue
 		}
 		w.quorum = ring.quorum
-		w.view, w.incomplete, w.checked = v, len(w.follower.Logs) < len(peers), time.Now()
+		w.view, w.incomplete, w.checked = v, len(w.follower.logs) < len(peers), time.Now()
 		w.feed.follow(v, peers)
 		return nil
 	}
 }
 
-// LogsOf returns what a follower must know about the ring, and the nodes whose logs it follows.
-func LogsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster.Peer) {
+// logsOf returns what a follower must know about the ring, and the nodes whose logs it follows.
+func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster.Peer) {
 	r := followedRing{epoch: v.Topology.Epoch, disks: map[uint64]diskRole{}, quorum: coord.Majority(t.ReplicationFactor)}
 	peers := map[uint64]*cluster.Peer{}
 	add := func(members []*cluster.Peer, role diskRole) {
 		for _, p := range members {
-			id := DiskKey(p.Node.UUID)
+			id := diskKey(p.Node.UUID)
 			peers[id] = p
 			if r.disks[id] == 0 {
 				r.disks[id] = role
@@ -220,8 +220,8 @@ func LogsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 		add(v.NextMembers, diskJoins)
 	}
 	if v.Migration != nil && topology.LostNode(v.Migration) != "" {
-		if p := v.Peers[topology.LostNode(v.Migration)]; p != nil && r.disks[DiskKey(p.Node.UUID)] != 0 {
-			r.disks[DiskKey(p.Node.UUID)] = diskJoins // empty, until it is rebuilt
+		if p := v.Peers[topology.LostNode(v.Migration)]; p != nil && r.disks[diskKey(p.Node.UUID)] != 0 {
+			r.disks[diskKey(p.Node.UUID)] = diskJoins // empty, until it is rebuilt
 		}
 	}
 	return r, peers
@@ -230,16 +230,16 @@ func LogsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 // read reads the logs as far as they are known, up to a number of changes.
 func (w *watch) read(ctx context.Context) error {
 	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && !coord.IsLeaseKey(key) }
-	for id, l := range w.follower.Logs {
-		for len(w.follower.Pending) < maxPending {
-			page, err := w.feed.read(ctx, id, l.At)
+	for id, l := range w.follower.logs {
+		for len(w.follower.pending) < maxPending {
+			page, err := w.feed.read(ctx, id, l.at)
 			if errors.Is(err, coord.ErrChangesForgotten) {
 				return err
 			}
 			if err != nil || page.Next == 0 {
 				break // the node is away, or there is nothing new
 			}
-			w.follower.Read(id, &page, wanted)
+			w.follower.read(id, &page, wanted)
 			if !page.More {
 				break
 			}
@@ -250,7 +250,7 @@ func (w *watch) read(ctx context.Context) error {
 
 // list adds more of the existing keys, if they are wanted.
 func (w *watch) list(ctx context.Context) error {
-	if !w.listing || w.listed || len(w.follower.Pending) > maxPending/2 {
+	if !w.listing || w.listed || len(w.follower.pending) > maxPending/2 {
 		return nil
 	}
 	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage})
@@ -258,7 +258,7 @@ func (w *watch) list(ctx context.Context) error {
 		return err
 	}
 	for _, key := range page.Keys {
-		w.follower.MarkPending(key, coord.Ballot{})
+		w.follower.markPending(key, coord.Ballot{})
 	}
 	w.after, w.listed = page.Next, page.Next == nil
 	return nil
@@ -269,10 +269,10 @@ func (w *watch) update() error {
 	f := w.follower
 	var keys []coord.KeyVersion
 	size := 0
-	for key, owed := range f.Pending {
-		committed := owed.reports >= w.quorum || owed.Least == coord.Ballot{}
-		found, settled, ok := w.feed.newest(key, owed.Least, committed, w.began)
-		if !ok || !f.Found(key, &found.Head, settled) {
+	for key, pending := range f.pending {
+		committed := pending.reports >= w.quorum || pending.least == coord.Ballot{}
+		found, settled, ok := w.feed.newest(key, pending.least, committed, w.began)
+		if !ok || !f.found(key, &found.Head, settled) {
 			continue
 		}
 		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
@@ -283,8 +283,8 @@ func (w *watch) update() error {
 			keys, size = nil, 0
 		}
 	}
-	f.Settle(w.keyspace)
-	if w.listing && w.listed && len(f.Pending) == 0 {
+	f.settle(w.keyspace)
+	if w.listing && w.listed && len(f.pending) == 0 {
 		if err := w.emit(keys); err != nil { // even without keys, so that the client forgets those that it knew
 			return err
 		}
@@ -295,7 +295,7 @@ func (w *watch) update() error {
 			return err
 		}
 	}
-	if !w.due || len(f.Pending) > 0 || !w.feed.current(f.Logs, w.quorum) {
+	if !w.due || len(f.pending) > 0 || !w.feed.current(f.logs, w.quorum) {
 		return nil
 	}
 	w.due = false
@@ -305,7 +305,7 @@ func (w *watch) update() error {
 func (w *watch) emit(keys []coord.KeyVersion) error {
 	u := coord.WatchUpdate{Keys: keys, Now: w.hub.cluster.Wall(), Resync: w.listing}
 	if !w.listing {
-		u.Token = append([]byte{}, w.follower.Token...)
+		u.Token = append([]byte{}, w.follower.token...)
 	}
 	return w.send(u)
 }
