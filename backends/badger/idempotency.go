@@ -9,11 +9,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
+
+	"github.com/dgraph-io/badger/v4"
 
 	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // IdempotencyOptions are the options of OpenIdempotency. Zero values take the defaults.
@@ -211,7 +213,7 @@ func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentReq
 		return coord.IdempotencyRecord{}, err
 	}
 	return c.do(ctx, "assign version in", &key, func(r *storedRecord, now time.Time) {
-		if r.State == coord.RecordReserved && r.Attempt == attempt {
+		if r.State == coord.RecordReserved && (r.Attempt == attempt || mutant.Planted == mutant.MintByAnyone) {
 			r.State, r.Version, r.Response, r.ends = coord.RecordAssigned, version, response, now.Add(c.opts.TTL)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // maxBatchCalls limits the calls of one commit.
@@ -168,6 +169,9 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		found := response{found: current, value: current.value, valued: current.known}
 		if staged {
 			found.value, found.valued = c.changes[at].value, true
+			if before := c.changes[at].before; mutant.Planted == mutant.PrepareFromDisk {
+				found = response{found: before, value: before.value, valued: before.known}
+			}
 		}
 		return c.prepare(call, &key, found, lowWater)
 	case coord.CallDrop:
@@ -245,7 +249,7 @@ func checkMutation(call *coord.Call) error {
 // long ago: it may be older than a deletion that was dropped since.
 func (m moment) checkAge(call *coord.Call) error {
 	switch age := m.clock - call.NodeClock; {
-	case call.Incarnation == 0:
+	case call.Incarnation == 0, mutant.Planted == mutant.NoMessageBound:
 		return nil
 	case call.Incarnation != m.incarnation:
 		return fmt.Errorf("%w, %w: the message was sent to incarnation %d of the node, this is incarnation %d",
@@ -263,6 +267,9 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		ch.after.changed = current.changed // the same value was proposed again
 	}
 	ch.value = nil
+	if mutant.Planted == mutant.DroppedTombstone && call.Version.Tombstone {
+		return
+	}
 	if call.Kind == coord.CallApply {
 		ch.after.held, ch.value = c.node.own(call), call.Version.Value
 		ch.reported = ch.reported || call.Intent.Reported()
@@ -323,6 +330,8 @@ func (c *committer) commit() {
 		switch {
 		case call == nil:
 			continue
+		case mutant.Planted == mutant.DroppedTombstone && call.Kind == coord.CallApply:
+			call.Held = coord.Version{Head: call.Version.Head}
 		case err == nil && a.found == nil:
 			call.Held = coord.Version{Head: c.changes[a.change].after.head}
 		case err == nil:

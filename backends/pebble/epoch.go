@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const maxTopologyBytes = 4 << 20
@@ -51,7 +52,7 @@ func (s *epochState) behind(epoch uint64) bool { return epoch > s.current.Load()
 
 // check rejects an epoch that is lower than the node's. 0 is not checked.
 func (s *epochState) check(epoch uint64) error {
-	if current := s.current.Load(); epoch != 0 && epoch < current {
+	if current := s.current.Load(); epoch != 0 && epoch < current && mutant.Planted != mutant.LowEpochs {
 		return &coord.StaleRingError{Epoch: current}
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // lockPoll is how often lockFile tries a lock that another process holds.
@@ -121,6 +122,9 @@ func (s *Store) countIncarnation(ctx context.Context, nodeID string) (incarnatio
 			ON CONFLICT (node_id) DO UPDATE SET incarnation = incarnation + 1 RETURNING incarnation`, nodeID)
 		return err
 	})
+	if mutant.Planted == mutant.SameIncarnation {
+		incarnation = 1
+	}
 	return incarnation, err
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -52,9 +51,7 @@ type simCoordinator struct {
 func (c *simCoordinator) start() {
 	s := c.s
 	c.process++
-	if mutant.Planted != mutant.SameIncarnation || c.incarnation == 0 {
-		c.incarnation++
-	}
+	c.incarnation++
 	c.up = true
 	c.greatest = 0
 	c.issuer = protocol.NewHLC(coord.Writer{ID: c.id, Incarnation: c.incarnation}, c.wall, coord.DefaultMaxClockOffset)
@@ -94,9 +91,7 @@ func (c *simCoordinator) wall() time.Time {
 // renew acquires a new incarnation when the wall clock has jumped back, as
 // identityKeeper does.
 func (c *simCoordinator) renew() {
-	if mutant.Planted != mutant.SameIncarnation {
-		c.incarnation++
-	}
+	c.incarnation++
 	c.issuer.Reincarnate(coord.Writer{ID: c.id, Incarnation: c.incarnation})
 	c.greatest = 0
 	clear(c.issued)

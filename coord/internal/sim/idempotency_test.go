@@ -5,7 +5,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // simIdempotency is a simulated idempotency store. Callers simulate the messages to
@@ -54,7 +53,7 @@ func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease t
 			s.records[k] = simRecord{c, s.world.now.Add(lease)}
 		}
 	case protocol.StepAssignVersion:
-		if c.State == coord.RecordReserved && (c.Attempt == m.attempt || mutant.Planted == mutant.MintByAnyone) {
+		if c.State == coord.RecordReserved && c.Attempt == m.attempt {
 			c.State, c.Version, c.Response = coord.RecordAssigned, m.version, m.answer
 			s.records[k] = simRecord{c, s.world.now.Add(s.ttl)}
 		}

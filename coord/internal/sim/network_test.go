@@ -41,7 +41,6 @@ type simCall struct {
 	valued   bool
 	age      time.Duration
 	settled  bool // the replica has decided on it
-	admitted bool // the replica decided before it synced
 	intent   coord.Intent
 	phase    protocol.Phase
 	target   uint8

@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // simClock is an incorrect wall clock.
@@ -87,7 +86,7 @@ func (n *simReplica) start() {
 // knows compares the epoch of a call with the node's own, and adopts a higher
 // one. It is part of the call's transaction.
 func (n *simReplica) knows(epoch uint64) error {
-	if epoch < n.epoch && mutant.Planted != mutant.LowEpochs {
+	if epoch < n.epoch {
 		return &coord.StaleRingError{Epoch: n.epoch}
 	}
 	if epoch > n.epoch {
@@ -99,7 +98,7 @@ func (n *simReplica) knows(epoch uint64) error {
 
 // fresh checks the age of a mutation by the node's own clock.
 func (n *simReplica) fresh(call *simCall) error {
-	if call.heard.Incarnation == 0 || mutant.Planted == mutant.NoMessageBound {
+	if call.heard.Incarnation == 0 {
 		return nil
 	}
 	switch {
@@ -140,15 +139,6 @@ func (n *simReplica) arrive(call *simCall) {
 		call.err = coord.ErrDiskFull
 		call.answer()
 	default:
-		if mutant.Planted == mutant.EarlyAck && call.kind == coord.CallApply {
-			ack := s.newCall(call)
-			ack.held = coord.Version{Head: call.version.Head}
-			ack.answer()
-			call.copy = true
-		}
-		if mutant.Planted == mutant.PrepareFromDisk { // the replica decides before it syncs
-			call.admitted = call.version.Ballot().Compare(n.promises.Of(call.key.place())) >= 0
-		}
 		call.stage = callSyncs
 		n.syncing = append(n.syncing, call)
 		s.plan(s.now.Add(s.swarm.sync[0]+s.upTo(s.swarm.sync[1])), call)
@@ -176,12 +166,10 @@ func (n *simReplica) commit(call *simCall) {
 // key.
 func (n *simReplica) prepare(call *simCall) {
 	s, k := n.s, call.key
-	if mutant.Planted != mutant.PrepareFromDisk {
-		for _, earlier := range n.syncing {
-			if earlier.key == k && earlier.kind != coord.CallPrepare && !earlier.settled {
-				n.keep(earlier)
-				earlier.settled = true
-			}
+	for _, earlier := range n.syncing {
+		if earlier.key == k && earlier.kind != coord.CallPrepare && !earlier.settled {
+			n.keep(earlier)
+			earlier.settled = true
 		}
 	}
 	if call.err = n.knows(call.epoch); call.err == nil {
@@ -254,9 +242,6 @@ func (n *simReplica) keep(call *simCall) {
 		return
 	}
 	wall, promised := time.Unix(0, n.clock.read(s.now)), n.promises.Of(call.key.place())
-	if call.admitted {
-		promised = coord.Ballot{}
-	}
 	store, err := coord.Admit(&held.version.Head, n.floor(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
 	if err != nil {
 		call.err = err
@@ -275,14 +260,8 @@ func (n *simReplica) keep(call *simCall) {
 			held.changed = n.elapsed()
 		}
 		held.version, held.record, held.since = call.version, call.record, n.elapsed()
-		if mutant.Planted == mutant.DroppedTombstone && call.version.Tombstone {
-			*held = simHeld{}
-		}
 	}
-	call.held = coord.Version{Head: call.version.Head}
-	if mutant.Planted != mutant.DroppedTombstone {
-		call.held = coord.Version{Head: held.version.Head}
-	}
+	call.held = coord.Version{Head: held.version.Head}
 }
 
 // floor returns Call.LowWaterMark for a key.
