@@ -21,7 +21,7 @@ import (
 // IdempotencyOptions are the options of OpenIdempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
 	Dir string        // the data directory, created if needed
-	TTL time.Duration // of records from RecordMinted on; default coord.DefaultIdempotencyTTL
+	TTL time.Duration // of records from RecordAssigned on; default coord.DefaultIdempotencyTTL
 	// Sync makes each change wait for the disk. Without it, a change survives a crash of the
 	// process, but not of the machine.
 	Sync bool

@@ -15,7 +15,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // formatMajorVersion is the format of Pebble's files. A directory with an older format is
@@ -170,7 +169,7 @@ func (b *batch) keep(err error) {
 // the changes, but the node must not.
 func (b *batch) commit() error {
 	if b.err == nil && !b.Empty() {
-		b.node.files.must.Store(b.sync && mutant.Planted != mutant.EarlyAck)
+		b.node.files.must.Store(b.sync)
 		b.err = b.Commit(pebble.Sync)
 		b.node.generation.changed.Store(true)
 	}

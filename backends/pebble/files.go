@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // files is the file system that Pebble works on. Pebble never sees a failed write: it would
@@ -211,7 +213,7 @@ func (f file) SyncTo(length int64) (full bool, err error) {
 }
 
 func (f file) wait(sync func() error) {
-	if f.fs.sync || f.fs.must.Load() || !isLog(f.name) {
+	if f.fs.sync && mutant.Planted != mutant.EarlyAck || f.fs.must.Load() || !isLog(f.name) {
 		f.fs.settle(f.name, sync)
 	}
 }

@@ -26,7 +26,7 @@ const (
 
 // IdempotencyOptions are the options of Idempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
-	TTL time.Duration // of records from RecordMinted on; default coord.DefaultIdempotencyTTL
+	TTL time.Duration // of records from RecordAssigned on; default coord.DefaultIdempotencyTTL
 	// Warn is called with each failure in the background, from any goroutine.
 	Warn func(message string)
 }

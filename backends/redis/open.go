@@ -49,7 +49,7 @@ type Options struct {
 	// Default 4,096.
 	MaxQueued int
 
-	// TTL is how long records are kept from RecordMinted on. Default
+	// TTL is how long records are kept from RecordAssigned on. Default
 	// coord.DefaultIdempotencyTTL.
 	TTL time.Duration
 	// KeyPrefix is the beginning of all Redis keys. Default "pairdb:idempotency:".

@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // simLeader is a coordinator that runs topology changes, as migrations
@@ -171,7 +170,7 @@ func (l *simLeader) prepare(v *cluster.View) {
 
 // moveFloors does what copying.moveFloors does.
 func (l *simLeader) moveFloors() {
-	if l.MarksMoved || mutant.Planted == mutant.FloorsLeft {
+	if l.MarksMoved {
 		l.page()
 		return
 	}

@@ -62,7 +62,6 @@ var plantedBugs = []plantedBug{
 	{mutant.ReplacementVotes, "a replacement votes before it is rebuilt", "losses"},
 	{mutant.CollectAtMajority, "a tombstone is collected that a majority holds", "collections"},
 	{mutant.FloorIgnored, "what was collected from around a key does not raise its next version", "laggards"},
-	{mutant.FloorsLeft, "what was collected from a range is not known where it moves", "laggards"},
 	{mutant.AnyBallot, "a replica promises lower ballots than it has promised", "edits"},
 	{mutant.PlainPasses, "plain writes ignore promises", "edits"},
 	{mutant.AckGreater, "a replica acknowledges a proposal below the version that it holds", "edits"},

@@ -20,6 +20,13 @@ func TestPlantedBugs(t *testing.T) {
 		bug  mutant.Bug
 		scenario
 	}{
+		{"EarlyAck", mutant.EarlyAck, writesSurvivePowerLoss},
+		{"DroppedTombstone", mutant.DroppedTombstone, deleteOutvotesStaleReplica},
+		{"LowEpochs", mutant.LowEpochs, formerOwnerRejectsOldRing},
+		{"NoMessageBound", mutant.NoMessageBound, lateMessageRevivesNothing},
+		{"PrepareFromDisk", mutant.PrepareFromDisk, prepareSeesUnsyncedWrite},
+		{"MintByAnyone", mutant.MintByAnyone, lateAssignmentIsIgnored},
+		{"SameIncarnation", mutant.SameIncarnation, restartIssuesOtherVersions},
 		{"CollectAtMajority", mutant.CollectAtMajority, tombstonesWaitForAllReplicas},
 		{"FloorsLeft", mutant.FloorsLeft, lowWaterMarksMove},
 		{"JoinUnswept", mutant.JoinUnswept, formerOwnerIsCleaned},

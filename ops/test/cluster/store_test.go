@@ -1,0 +1,164 @@
+package cluster_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// These scenarios show what the protocol needs from storage nodes and stores.
+
+var writesSurvivePowerLoss = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	keys := c.Fill("k", 5, "v")
+	for _, n := range c.Nodes() {
+		n.Crash()
+	}
+	c.Heal()
+	expectValues(c, keys, "v")
+}}
+
+func TestWritesSurvivePowerLoss(t *testing.T) { writesSurvivePowerLoss.run(t) }
+
+var deleteOutvotesStaleReplica = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	keys := c.Fill("k", 5, "v")
+	c.Until("n3 has the values", func() bool { return len(c.Node("n3").Contents()) == len(keys) })
+	missWrites(c, c.Node("n3"), len(keys), "")
+	c.Node("n3").SetReach(cluster.Up)
+	c.Node("n1").SetReach(cluster.Rejected)
+	expectValues(c, keys, "")
+}}
+
+func TestDeleteOutvotesStaleReplica(t *testing.T) { deleteOutvotesStaleReplica.run(t) }
+
+// A coordinator that has missed a topology change asks the former owner of a key.
+var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
+	c.Put("k", "old")
+	outdated, request := c.Coordinators[1], coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
+	_, err := outdated.Engine().Read(c.Context(), request) // caches the tenant
+	c.Must(err)
+	outdated.Metadata.Set(cluster.Rejected)
+	c.Await(c.Add(c.NewNode()))
+	c.Await(c.Remove(c.Node("n1"), coord.Removal{}))
+	_, err = c.Coordinators[0].Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("new")})
+	c.Must(err)
+	found, err := outdated.Engine().Read(c.Context(), request)
+	c.Must(err)
+	expect(c, "value", string(found.Value), "new")
+}}
+
+func TestFormerOwnerRejectsOldRing(t *testing.T) { formerOwnerRejectsOldRing.run(t) }
+
+// received is closed when a storage node has finished a call.
+type received chan struct{}
+
+func (r received) Done(*coord.Call) { close(r) }
+
+// A duplicate of a repair arrives after the key's tombstone was collected.
+var lateMessageRevivesNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	n := c.Node("n1")
+	c.Put("k", "v")
+	c.Converge()
+	item, sent, done := n.Contents()[0], n.Store().Heartbeat(), make(received)
+	c.Put("k", "")
+	awaitEmpty(c, c.Nodes()...)
+	n.Store().Do(&coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentRepair, Caller: done, Deadline: time.Now().Add(time.Second),
+		Keyspace: item.Position.Keyspace, Key: item.Position.Key, Token: item.Position.Token,
+		Version: coord.Version{Head: item.Head, Value: []byte("v")}, Incarnation: sent.Incarnation, NodeClock: sent.Clock,
+	})
+	<-done
+	expect(c, "keys on n1", len(n.Contents()), 0)
+}}
+
+func TestLateMessageRevivesNothing(t *testing.T) { lateMessageRevivesNothing.run(t) }
+
+// A write and the prepare of an update wait for the same commit.
+var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
+	e, n := c.Engine(), c.Node("n1")
+	for _, key := range c.Fill("k", 10, "old") {
+		var requests sync.WaitGroup
+		var errs [3]error
+		write := func(i int, key string) {
+			requests.Go(func() {
+				_, errs[i] = e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
+			})
+			time.Sleep(10 * time.Millisecond)
+		}
+		n.StallDisk()
+		write(0, "other") // occupies the disk
+		write(1, key)
+		requests.Go(func() {
+			_, errs[2] = e.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, NeedsValue: true,
+				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+					return coord.Mutation{Kind: coord.MutationSet, Value: fmt.Appendf(nil, "%s+", found.Value)}, nil
+				}})
+		})
+		time.Sleep(5 * time.Millisecond)
+		n.ResumeDisk()
+		requests.Wait()
+		if got := c.Get(key); errs[1] == nil && got != "new" && got != "new+" {
+			c.Errorf("%s is %q after the write was acknowledged; errors: %v", key, got, errs)
+		}
+	}
+}}
+
+func TestPrepareSeesUnsyncedWrite(t *testing.T) { prepareSeesUnsyncedWrite.run(t) }
+
+// slowAssignment delays the step that assigns a version.
+type slowAssignment struct {
+	coord.Idempotency
+	delay time.Duration
+}
+
+func (s slowAssignment) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	time.Sleep(s.delay)
+	return s.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+}
+
+// The reservation of c1 ends after 2 s, and c2 reserves the idempotency key for another
+// value after 2.5 s. The assignment of c1 arrives after 3 s, before that of c2.
+var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Options) {
+	delays := map[string]time.Duration{"c1": 3 * time.Second, "c2": time.Second}
+	o.Idempotency = slowAssignment{o.Idempotency, delays[o.Identity.Writer.ID]}
+}}, func(c *cluster.Cluster) {
+	write := func(e *engine.Coordinator, value string) (coord.WriteResult, error) {
+		return e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte(value), IdempotencyKey: "id"})
+	}
+	slow, failure := c.Coordinators[0].Engine(), make(chan error, 1)
+	go func() {
+		_, err := write(slow, "a")
+		failure <- err
+	}()
+	time.Sleep(2500 * time.Millisecond)
+	result, err := write(c.Coordinators[1].Engine(), "b")
+	expectError(c, "the late write", <-failure, coord.ErrIdempotencyConflict)
+	c.Must(err)
+	expect(c, "the second write has the version of the first", result.Duplicate, false)
+	expect(c, "value", c.Get("k"), "b")
+}}
+
+func TestLateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) }
+
+// A coordinator restarts within one tick of its wall clock.
+var restartIssuesOtherVersions = scenario{cluster.Config{Coordinators: 1, Options: func(o *engine.Options) {
+	o.Wall = func() time.Time { return time.Now().Truncate(time.Second) }
+}}, func(c *cluster.Cluster) {
+	time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
+	var versions [2]coord.ChangeID
+	for i := range versions {
+		c.Coordinators[0].Crash()
+		c.Coordinators[0].Start()
+		result, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("k", i)})
+		c.Must(err)
+		versions[i] = result.Change
+	}
+	expect(c, "a version was issued twice", versions[0] == versions[1], false)
+}}
+
+func TestRestartIssuesOtherVersions(t *testing.T) { restartIssuesOtherVersions.run(t) }
