@@ -206,3 +206,31 @@ func TestRingIsLearnedFromNodesWithoutMetadata(t *testing.T) {
 		})
 	}}.run(t)
 }
+
+func TestQueuedMigrationsAreCancelledOrFail(t *testing.T) {
+	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
+		ctx, e, n4 := c.Context(), c.Engine(), c.Node("n4")
+		keys := c.Fill("k", 20, "v")
+		// The rebuild lacks its sources, so the other migrations queue behind it.
+		c.Node("n2").SetReach(cluster.Rejected)
+		c.Node("n3").SetReach(cluster.Rejected)
+		n4.LoseDisk()
+		rebuild := c.Add(n4)
+		c.AwaitStatus(rebuild, coord.MigrationInProgress)
+		expectError(c, "cancellation of a rebuild", e.CancelMigration(ctx, rebuild.ID), coord.ErrMigrationConflict)
+		addition := c.Add(c.NewNode())
+		resize := c.Resize(4)
+		removal := c.Remove(c.Node("n1"), coord.Removal{})
+		_, _, err := e.SetReplicationFactor(ctx, cluster.Tenant, 2)
+		expectError(c, "second resize", err, coord.ErrMigrationConflict)
+		c.Must(e.CancelMigration(ctx, addition.ID))
+		c.AwaitStatus(addition, coord.MigrationCancelled)
+
+		c.Heal()
+		c.Await(resize)
+		c.AwaitStatus(removal, coord.MigrationFailed) // the tenant needs all four nodes by now
+		c.Converge()
+		expect(c, "members", len(c.Members()), 4)
+		expectValues(c, keys, "v")
+	}}.run(t)
+}
