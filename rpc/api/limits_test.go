@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -30,10 +29,10 @@ func TestRateLimit(t *testing.T) {
 		},
 	}
 	_, conn := start(t, entry.Options{Engine: engine, TenantLimits: coord.TenantLimits{BytesPerSecond: 10}})
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	write := func(tenant string, bytes int) error {
-		_, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: tenant, Key: "k", Value: make([]byte, bytes)})
+		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: tenant, Key: "k", Value: make([]byte, bytes)})
 		return err
 	}
 	if err := write("small", 1000); err != nil {
@@ -44,12 +43,12 @@ func TestRateLimit(t *testing.T) {
 	if f.retryIn <= 500*time.Millisecond || f.retryIn > time.Second {
 		t.Errorf("retry in %v, want about a second", f.retryIn)
 	}
-	_, err := client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "small", Key: "k"})
+	_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "small", Key: "k"})
 	failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
-	_, err = client.ListKeys(ctx, &coordinatorpb.ListKeysRequest{TenantId: "small"})
+	_, err = client.ListKeys(ctx, &pb.ListKeysRequest{TenantId: "small"})
 	failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
 
-	batch, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{TenantId: "small", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}}})
+	batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: "small", Items: []*pb.BatchWriteItem{{Key: "k"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,8 +56,8 @@ func TestRateLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
-		{Id: 1, Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: "small", Key: "k"},
+	if err := stream.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{
+		{Id: 1, Kind: pb.PipelineOperation_KIND_WRITE, TenantId: "small", Key: "k"},
 	}}); err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +65,7 @@ func TestRateLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for what, s := range map[string]*coordinatorpb.OperationStatus{"batch": batch.Results[0].Status, "pipeline": answer.Answers[0].Status} {
+	for what, s := range map[string]*pb.OperationStatus{"batch": batch.Results[0].Status, "pipeline": answer.Answers[0].Status} {
 		if s.GetReason() != "RATE_LIMIT_EXCEEDED" || s.GetOutcome() != "not_applied" || s.GetRetryDelayMs() < 1 {
 			t.Errorf("%s: %v", what, s)
 		}
@@ -94,25 +93,25 @@ func TestQuotaExceeded(t *testing.T) {
 		limits: func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, true },
 	}
 	_, conn := start(t, entry.Options{Engine: engine, TenantLimits: coord.TenantLimits{StoredBytes: 100}})
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	var err error
 	for err == nil && ctx.Err() == nil { // until the size is known
-		_, err = client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
+		_, err = client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
 	}
 	f := failureOf(t, err)
 	f.want(t, codes.ResourceExhausted, "QUOTA_EXCEEDED", "not_applied")
 	if f.retryIn != 0 {
 		t.Errorf("retry in %v, but waiting does not help", f.retryIn)
 	}
-	batch, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}, {Key: "l", Delete: true}}})
+	batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: "t", Items: []*pb.BatchWriteItem{{Key: "k"}, {Key: "l", Delete: true}}})
 	if err != nil || batch.Results[0].Status.GetReason() != "QUOTA_EXCEEDED" || batch.Results[0].Status.GetRetryDelayMs() != 0 || batch.Results[1].Status != nil {
 		t.Errorf("a write and a delete in a batch: %v, %v", batch, err)
 	}
-	if _, err := client.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
+	if _, err := client.DeleteKeyValue(ctx, &pb.DeleteKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
 		t.Errorf("delete: %v", err)
 	}
-	if _, err := client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
+	if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
 		t.Errorf("read: %v", err)
 	}
 }
@@ -125,11 +124,11 @@ func TestOverload(t *testing.T) {
 		return coord.WriteResult{Level: coord.Quorum}, nil
 	}}
 	server, conn := start(t, entry.Options{Engine: engine, MaxInFlight: 8})
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	done := make(chan error, 8)
 	write := func() error {
-		_, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
+		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "t", Key: "k"})
 		return err
 	}
 	for range 7 { // the last place is for other tenants
@@ -164,24 +163,24 @@ func TestSetTenantLimits(t *testing.T) {
 		},
 	}
 	_, conn := start(t, entry.Options{Engine: engine, TenantLimits: coord.TenantLimits{BytesPerSecond: 1000, Concurrency: 9}})
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	number := func(n int64) *int64 { return &n }
-	set, err := client.SetTenantLimits(ctx, &coordinatorpb.SetTenantLimitsRequest{TenantId: "shop", OperationsPerSecond: number(100)})
+	set, err := client.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{TenantId: "shop", OperationsPerSecond: number(100)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := client.GetTenantLimits(ctx, &coordinatorpb.GetTenantLimitsRequest{TenantId: "shop"})
+	got, err := client.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: "shop"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	own := coordinatorpb.TenantLimits{OperationsPerSecond: 100, Concurrency: 5}
-	inForce := coordinatorpb.TenantLimits{OperationsPerSecond: 100, BytesPerSecond: 1000, Concurrency: 5, StoredBytes: coord.NoLimit}
+	own := pb.TenantLimits{OperationsPerSecond: 100, Concurrency: 5}
+	inForce := pb.TenantLimits{OperationsPerSecond: 100, BytesPerSecond: 1000, Concurrency: 5, StoredBytes: coord.NoLimit}
 	for what, a := range map[string]interface {
 		GetSuccess() bool
 		GetTenantId() string
-		GetSet() *coordinatorpb.TenantLimits
-		GetInForce() *coordinatorpb.TenantLimits
+		GetSet() *pb.TenantLimits
+		GetInForce() *pb.TenantLimits
 	}{"set": set, "get": got} {
 		if !a.GetSuccess() || a.GetTenantId() != "shop" || a.GetSet().String() != own.String() || a.GetInForce().String() != inForce.String() {
 			t.Errorf("%s answered %v", what, a)
@@ -190,7 +189,7 @@ func TestSetTenantLimits(t *testing.T) {
 	if got.GetStoredBytes() != 77 {
 		t.Errorf("the tenant stores %d bytes, want 77", got.GetStoredBytes())
 	}
-	for _, bad := range []*coordinatorpb.SetTenantLimitsRequest{
+	for _, bad := range []*pb.SetTenantLimitsRequest{
 		{}, {TenantId: "shop", Concurrency: number(-2)}, {TenantId: "shop", BytesPerSecond: number(1<<50 + 1)},
 	} {
 		_, err := client.SetTenantLimits(ctx, bad)

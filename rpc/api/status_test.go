@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -57,7 +56,7 @@ func TestErrorsOverTheWire(t *testing.T) {
 	} {
 		t.Run(c.reason, func(t *testing.T) {
 			fails = c.err
-			_, err := client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "acme", Key: "k"})
+			_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "acme", Key: "k"})
 			f := failureOf(t, err)
 			outcome := ""
 			if c.code == codes.ResourceExhausted {
@@ -72,9 +71,9 @@ func TestErrorsOverTheWire(t *testing.T) {
 			}
 			for _, o := range []coord.Outcome{coord.InDoubt, coord.NotApplied} {
 				fails = &coord.WriteError{Outcome: o, Err: c.err}
-				_, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "acme", Key: "k"})
+				_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "acme", Key: "k"})
 				failureOf(t, err).want(t, c.code, c.reason, o.String())
-				_, err = client.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{TenantId: "acme", Key: "k"})
+				_, err = client.DeleteKeyValue(ctx, &pb.DeleteKeyValueRequest{TenantId: "acme", Key: "k"})
 				failureOf(t, err).want(t, c.code, c.reason, o.String())
 			}
 		})
@@ -92,7 +91,7 @@ func TestTrailers(t *testing.T) {
 		},
 		keys: func(coord.KeysRequest) (coord.KeysPage, error) { return coord.KeysPage{}, coord.ErrOverloaded },
 	}})
-	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
+	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
 	var trailer metadata.MD
 	check := func(what string, err error, reason, outcome string) {
 		t.Helper()
@@ -101,14 +100,14 @@ func TestTrailers(t *testing.T) {
 			t.Errorf("%s: %v with the trailers %v, want %s %s", what, err, trailer, reason, outcome)
 		}
 	}
-	_, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "acme", Key: "k"}, grpc.Trailer(&trailer))
+	_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "acme", Key: "k"}, grpc.Trailer(&trailer))
 	check("write", err, "QUORUM_NOT_REACHED", "in_doubt")
-	_, err = client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "acme", Key: "k"}, grpc.Trailer(&trailer))
+	_, err = client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "acme", Key: "k"}, grpc.Trailer(&trailer))
 	check("read", err, "KEY_NOT_FOUND", "")
-	_, err = client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "acme"}, grpc.Trailer(&trailer))
+	_, err = client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "acme"}, grpc.Trailer(&trailer))
 	check("invalid read", err, "INVALID_REQUEST", "")
 
-	keys, err := client.ScanKeys(ctx, &coordinatorpb.ScanKeysRequest{TenantId: "acme"})
+	keys, err := client.ScanKeys(ctx, &pb.ScanKeysRequest{TenantId: "acme"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +134,7 @@ func TestKeyNotFoundSaysNothingElse(t *testing.T) {
 	client := startClient(t, &script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		return coord.ReadResult{}, fmt.Errorf("tenant acme: %w", coord.ErrKeyNotFound)
 	}})
-	_, err := client.ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "acme", Key: "k"})
+	_, err := client.ReadKeyValue(testContext(t), &pb.ReadKeyValueRequest{TenantId: "acme", Key: "k"})
 	if f := failureOf(t, err); f.message != "key not found" {
 		t.Errorf("message %q, want %q", f.message, "key not found")
 	}
@@ -158,10 +157,10 @@ func TestInternalErrorsStayInside(t *testing.T) {
 			seen = append(seen, *c)
 		},
 	})
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := metadata.AppendToOutgoingContext(testContext(t), "x-request-id", "req-17")
 	for _, key := range []string{"error", "panic"} {
-		_, err := client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "acme", Key: key})
+		_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "acme", Key: key})
 		f := failureOf(t, err)
 		f.want(t, codes.Internal, "INTERNAL", "")
 		if !strings.Contains(f.message, "req-17") || f.metadata["request_id"] != "req-17" {

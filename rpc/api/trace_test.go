@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -38,15 +37,15 @@ func TestTraceTravelsInTheTrailer(t *testing.T) {
 	asking := metadata.AppendToOutgoingContext(ctx, "pairdb-trace", "1")
 	calls := map[string]func(context.Context, ...grpc.CallOption) error{
 		"write": func(ctx context.Context, o ...grpc.CallOption) error {
-			_, err := client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k"}, o...)
+			_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "t", Key: "k"}, o...)
 			return err
 		},
 		"delete": func(ctx context.Context, o ...grpc.CallOption) error {
-			_, err := client.DeleteKeyValue(ctx, &coordinatorpb.DeleteKeyValueRequest{TenantId: "t", Key: "k"}, o...)
+			_, err := client.DeleteKeyValue(ctx, &pb.DeleteKeyValueRequest{TenantId: "t", Key: "k"}, o...)
 			return err
 		},
 		"read": func(ctx context.Context, o ...grpc.CallOption) error {
-			_, err := client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"}, o...)
+			_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "k"}, o...)
 			return err
 		},
 	}
@@ -63,16 +62,16 @@ func TestTraceTravelsInTheTrailer(t *testing.T) {
 		if !traced || len(sent) != 1 {
 			t.Fatalf("%s: traced %t, trailer %v", name, traced, trailer)
 		}
-		if err := proto.Unmarshal([]byte(sent[0]), new(coordinatorpb.Trace)); err != nil {
+		if err := proto.Unmarshal([]byte(sent[0]), new(pb.Trace)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
 func TestTraceThatIsTooLongIsCut(t *testing.T) {
-	m := &coordinatorpb.Trace{LeftOut: 2}
+	m := &pb.Trace{LeftOut: 2}
 	for range 100 {
-		m.Steps = append(m.Steps, &coordinatorpb.TraceStep{Kind: "reply", Error: strings.Repeat("e", 200)})
+		m.Steps = append(m.Steps, &pb.TraceStep{Kind: "reply", Error: strings.Repeat("e", 200)})
 	}
 	limitTrace(m)
 	if size := proto.Size(m); size > maxTraceBytes || size < maxTraceBytes-300 || int(m.LeftOut)+len(m.Steps) != 102 {
@@ -96,21 +95,21 @@ func TestExplain(t *testing.T) {
 		}, nil
 	}}
 	client, ctx := startClient(t, engine), testContext(t)
-	got, err := client.Explain(ctx, &coordinatorpb.ExplainRequest{TenantId: "shop", Key: "cart", Consistency: "all"})
-	want := &coordinatorpb.ExplainResponse{
+	got, err := client.Explain(ctx, &pb.ExplainRequest{TenantId: "shop", Key: "cart", Consistency: "all"})
+	want := &pb.ExplainResponse{
 		TenantId: "shop", Key: "cart", Epoch: 7, Token: 1 << 63, ReplicationFactor: 3, Consistency: "all", HedgeAfterUs: 2000,
-		Replicas: []*coordinatorpb.ExplainedReplica{
+		Replicas: []*pb.ExplainedReplica{
 			{NodeId: "storage-2", Address: "[::1]:7000", Place: 2, Standing: "preferred", LatencyUs: 1000, P95Us: 3000, Outstanding: 4},
 			{NodeId: "storage-1", Address: ":0", Place: 1, Standing: "down", UnavailableReason: "refused\uFFFD", Hints: 5, OwedRanges: 6},
 		},
-		Levels: []*coordinatorpb.ExplainedLevel{{Consistency: "one", Need: 1, Met: true}, {Consistency: "all", Need: 3}},
+		Levels: []*pb.ExplainedLevel{{Consistency: "one", Need: 1, Met: true}, {Consistency: "all", Need: 3}},
 	}
 	if err != nil || !proto.Equal(got, want) {
 		t.Errorf("got %v, %v\nwant %v", got, err, want)
 	}
-	_, err = client.Explain(ctx, &coordinatorpb.ExplainRequest{TenantId: "shop", Key: ""})
+	_, err = client.Explain(ctx, &pb.ExplainRequest{TenantId: "shop", Key: ""})
 	failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "")
-	_, err = client.Explain(ctx, &coordinatorpb.ExplainRequest{TenantId: "shop", Key: "cart", Consistency: "most"})
+	_, err = client.Explain(ctx, &pb.ExplainRequest{TenantId: "shop", Key: "cart", Consistency: "most"})
 	failureOf(t, err).want(t, codes.InvalidArgument, "INVALID_REQUEST", "")
 }
 
