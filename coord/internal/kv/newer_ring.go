@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 // If a replica knows a newer ring, its operation stops asking. It waits until
@@ -17,7 +18,7 @@ import (
 func (o *operation) outdate(epoch uint64) {
 	o.machine.Plan().Outdated = true
 	o.refs++
-	o.x.rings.await(o, epoch)
+	o.x.rings.await(ringWait{o, epoch, o.deadline})
 }
 
 // resume continues an operation with the newer ring that it waited for, unless
@@ -83,13 +84,14 @@ type rings struct {
 }
 
 type ringWait struct {
-	o     *operation
-	epoch uint64
+	o        *operation
+	epoch    uint64
+	deadline protocol.Instant
 }
 
-func (r *rings) await(o *operation, epoch uint64) {
+func (r *rings) await(w ringWait) {
 	r.mu.Lock()
-	r.waiting = append(r.waiting, ringWait{o, epoch})
+	r.waiting = append(r.waiting, w)
 	r.mu.Unlock()
 	r.notify()
 }
@@ -102,14 +104,14 @@ func (r *rings) notify() {
 	}
 }
 
-// take removes and returns the operations that wait for at most epoch, or all.
-// Left is the highest epoch that the others wait for, or 0.
-func (r *rings) take(epoch uint64, all bool) (ready []*operation, left uint64) {
+// take removes and returns the operations that wait for at most epoch, or whose
+// deadline is not after now. Left is the highest epoch that the others wait for, or 0.
+func (r *rings) take(epoch uint64, now protocol.Instant) (ready []*operation, left uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	kept := r.waiting[:0]
 	for _, w := range r.waiting {
-		if all || w.epoch <= epoch {
+		if w.epoch <= epoch || w.deadline <= now {
 			ready = append(ready, w.o)
 		} else {
 			kept = append(kept, w)
@@ -129,12 +131,12 @@ const (
 )
 
 // Run gets newer rings for the operations that wait for one, until ctx
-// ends. Operations still end by their own deadlines.
+// ends. Operations still respond by their own deadlines, and are released soon after.
 func (x *Executor) Run(ctx context.Context) {
 	pause := ringRetryMin
 	for {
 		v := x.cluster.View()
-		ready, wanted := x.rings.take(v.Topology.Epoch, false)
+		ready, wanted := x.rings.take(v.Topology.Epoch, x.cluster.Now())
 		for _, o := range ready {
 			o.resume()
 		}
@@ -151,7 +153,7 @@ func (x *Executor) Run(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-			ready, _ := x.rings.take(0, true)
+			ready, _ := x.rings.take(0, protocol.Never)
 			for _, o := range ready {
 				o.abort(coord.ErrShuttingDown)
 			}

@@ -101,7 +101,7 @@ func (co *Coordinator) stop(how string, before func(*process)) {
 	defer cancel()
 	if err := p.engine.Close(ctx); err != nil {
 		report := co.cluster.Errorf
-		if errors.Is(err, context.DeadlineExceeded) { // operations may wait for a ring that is out of reach
+		if errors.Is(err, context.DeadlineExceeded) { // queued updates may need several timeouts
 			report = co.cluster.Logf
 		}
 		report("close %s: %v", co.ID, err)

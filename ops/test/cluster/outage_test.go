@@ -110,3 +110,18 @@ func TestWritesContinueAfterAllClocksJumpBack(t *testing.T) {
 		c.Until("the coordinator has a new incarnation", func() bool { return c.Engine().Status(c.Context()).Incarnation > incarnation })
 	}}.run(t)
 }
+
+// Operations that wait for a ring which is out of reach must not pile up.
+func TestWaitForNewerRingIsBounded(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		outdated, request := c.Coordinators[1], coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
+		c.Put("k", "v")
+		_, err := outdated.Engine().Read(c.Context(), request) // caches the tenant
+		c.Must(err)
+		outdated.Metadata.Set(cluster.Silent)
+		c.Await(c.Add(c.NewNode()))
+		_, err = outdated.Engine().Read(c.Context(), request)
+		c.Logf("read with the old ring: %v", err)
+		c.Until("no operation is in flight", func() bool { return outdated.Engine().Status(c.Context()).InFlight == 0 })
+	}}.run(t)
+}
