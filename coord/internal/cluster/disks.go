@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -207,4 +208,18 @@ func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) 
 		return coord.TopologyStep{}, ErrUnchanged
 	}
 	return coord.TopologyStep{Next: next}, nil
+}
+
+// Intact asks all nodes for the generations of their disks now. The returned function
+// reports whether a node has responded and has no older copy. Peer.Unavailable cannot tell,
+// because it is nil for a node that has restarted and was not compared yet.
+func (v *View) Intact(ctx context.Context) func(*Peer) bool {
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	peers := slices.Collect(maps.Values(v.Peers))
+	_, errs := AskEach(peers, func(p *Peer) (coord.NodeDescription, error) { return p.Describe(ctx) })
+	return func(p *Peer) bool {
+		i := slices.Index(peers, p)
+		return i >= 0 && errs[i] == nil && p.Unavailable() == nil
+	}
 }

@@ -82,7 +82,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 				coord.ErrNodeInUse, n.ID, known.UUID, n.Address(), who.UUID)
 		}
 		if r.cluster.Holds(ctx, known) {
-			return coord.TopologyStep{}, fmt.Errorf("%w: node id %q is held by the node at %s, which answers; only a lost node can be replaced",
+			return coord.TopologyStep{}, fmt.Errorf("%w: node id %q is held by the node at %s, which responds; only a lost node can be replaced",
 				coord.ErrNodeInUse, n.ID, known.Address())
 		}
 		n.VirtualNodes = known.VirtualNodes
@@ -177,7 +177,8 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 		}
 	}
 	if next, err = topology.Queue(t, m); err == nil && m.Force && !m.AcceptLoss {
-		if failure := r.rebuildable(next, m.ID, factors); failure != nil {
+		available := func(p *cluster.Peer) bool { return p.Unavailable() == nil }
+		if failure := r.rebuildable(next, m.ID, factors, available); failure != nil {
 			err = fmt.Errorf("%w: the data of node %q cannot be rebuilt without loss now: %w;"+
 				" wait for these nodes, or use accept_data_loss to continue without them", coord.ErrNodeInUse, m.Node, failure)
 		}
@@ -189,7 +190,7 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 // the data of a lost node. The migration, which is queued in t, would wait for
 // them, and so would operations. The check is skipped while another change is in
 // progress.
-func (r *Rebalancer) rebuildable(t coord.Topology, migration string, factors []int) error {
+func (r *Rebalancer) rebuildable(t coord.Topology, migration string, factors []int, usable func(*cluster.Peer) bool) error {
 	joint, err := topology.Begin(&t, migration, time.Time{})
 	if err != nil {
 		return nil
@@ -201,9 +202,8 @@ func (r *Rebalancer) rebuildable(t coord.Topology, migration string, factors []i
 	if planned == nil {
 		return nil // another coordinator has just added a node
 	}
-	answers := func(p *cluster.Peer) bool { return p.Unavailable() == nil }
 	for _, s := range RangeMoves(planned, factors) {
-		if err := s.Fenced(planned.Migration, factors, answers); err != nil {
+		if err := s.Fenced(planned.Migration, factors, usable); err != nil {
 			return err
 		}
 	}

@@ -77,13 +77,10 @@ func TestOlderMajorityNeedsOperator(t *testing.T) {
 		keys := c.Fill("k", 3, "v")
 		c.Converge()
 		s1, s2 := n1.Snapshot(), n2.Snapshot()
-		// While n3 is down, neither disk can be cleared before the other is recognised.
-		c.Node("n3").Crash()
 		n1.Revert(s1)
 		n2.Revert(s2)
-		c.Until("all coordinators have recognised both disks", func() bool { return total(c, olderDisks) == 4 })
-		c.Node("n3").Start()
 		time.Sleep(5 * time.Second)
+		expect(c, "older disks that the two coordinators know of", total(c, olderDisks), 4)
 		expectNoStaleRead(c, keys)
 		expect(c, "keys that n1 keeps", len(n1.Contents()), 3)
 		accepted, err := c.Engine().AcceptOlder(c.Context(), []string{"n1", "n2", "n3"})
@@ -91,6 +88,24 @@ func TestOlderMajorityNeedsOperator(t *testing.T) {
 		expect(c, "accepted nodes", fmt.Sprint(accepted), "[n1 n2]")
 		expectValues(c, keys, "v")
 		c.Verify()
+	}}.run(t)
+}
+
+// The lease holder has recognised one older disk when a second node returns with one. Until
+// that disk is compared, it must not count as a source for rebuilding the first.
+func TestUncomparedDiskIsNoSource(t *testing.T) {
+	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+		n1, n2 := c.Node("n1"), c.Node("n2")
+		c.Fill("k", 3, "v")
+		c.Converge()
+		s1, s2 := n1.Snapshot(), n2.Snapshot()
+		n2.Crash()
+		n1.Revert(s1)
+		c.Until("the disk of n1 is recognised", func() bool { return total(c, olderDisks) == 1 })
+		n2.SetReach(cluster.Silent)
+		n2.Revert(s2)
+		time.Sleep(20 * time.Second)
+		expect(c, "keys that n1 keeps", len(n1.Contents()), 3)
 	}}.run(t)
 }
 
