@@ -22,7 +22,7 @@ const justAbove = time.Second
 // keeps.
 //
 // Only a version higher than held is stored. Unless the version is known to be
-// committed (IntentRepair), the replica rejects it with an *PreemptedError if its ballot is
+// committed (IntentRepair), the replica rejects it with a *PreemptedError if its ballot is
 // below promised (see Promises) or below that of a conditional version which it holds.
 // The low-water mark counts as a promise, because it contains those of the range's former replicas.
 // Far ahead of the clock it also covers the replica's own, so there the promised ballot passes.

@@ -16,7 +16,7 @@ import (
 // A history is
 //
 //	part | timestamp of the newest plain write, or 0 | its writer id and incarnation, unless 0 |
-//	number of edits | per edit: timestamp, hash of the writer (4 bytes)
+//	number of updates | per update: timestamp, hash of the writer (4 bytes)
 //
 // With a history, expires is stored as it is, because it may be before the timestamp.
 //
@@ -198,7 +198,7 @@ func (d *decoder) history(timestamp int64) *History {
 	if h.Plain.Timestamp = d.int63("plain write"); h.Plain.Timestamp != 0 {
 		h.Plain.Writer = Writer{d.id("writer of the plain write"), d.uvarint("incarnation of the plain write")}
 	}
-	edits := d.uvarint("number of edits")
+	edits := d.uvarint("number of updates")
 	if part > math.MaxUint32 || edits > MaxUpdates || h.Plain.Timestamp > timestamp {
 		d.fail("history")
 	}

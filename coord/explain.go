@@ -10,7 +10,7 @@ import (
 type Standing uint8
 
 // Standings, from the first to be asked to the last. A Far replica is healthy, but in
-// another zone than the coordinator. A replica that is Behind is owed versions. This
+// another zone than the coordinator. A replica that is Behind has missed versions. This
 // matters only at level one, where a single response decides.
 const (
 	Preferred Standing = iota

@@ -26,7 +26,7 @@ const (
 	CallDrop
 	// CallPrepare promises to reject every ballot below that of Version, and
 	// returns the version that the replica holds, with its value if that is
-	// short. It fails with an *PreemptedError if the ballot is too low. It includes
+	// short. It fails with a *PreemptedError if the ballot is too low. It includes
 	// the effects of all earlier calls for the key.
 	CallPrepare
 	// CallRelease gives up the ballot of Version. It is a courtesy to others, and
@@ -69,7 +69,7 @@ type Call struct {
 	Version  Version       // for CallApply, and without value for CallDrop; the replica must not change its slices. For CallPrepare and CallRelease, its timestamp and writer are the ballot
 	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy
 	Owned    bool          // the replica may keep the slices of Version; otherwise it must copy them
-	// Heard is the node's own clock, as received before the version was
+	// NodeClock is the node's own clock, as received before the version was
 	// decided on, and Incarnation is the node's incarnation at that time. The node
 	// rejects an apply or drop from another incarnation, or one that is older
 	// than MessageLifetime. If Incarnation is 0, neither is checked.

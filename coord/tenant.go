@@ -108,7 +108,7 @@ func TenantOfKeyspace(keyspace string) string {
 // MaxReplicationFactor is the highest replication factor of a tenant.
 const MaxReplicationFactor = 10
 
-// The highest sizes, in bytes, that any part of the program accepts. A
+// The maximum sizes, in bytes, that any part of the program accepts. A
 // configuration may only lower them.
 const (
 	MaxTenantBytes = 256      // a tenant's id

@@ -21,7 +21,7 @@ import (
 // It misses nothing, because the previous backup saw a majority of the key's replicas
 // without the version, after it had taken its mark. For the version to be held by a
 // majority now, one of those replicas must have stored it since. If that replica does not
-// response now, another one of them does, and differs from those that hold the version. So
+// respond now, another one of them does, and differs from those that hold the version. So
 // while nodes are missing, keys whose replicas differ are exported too.
 //
 // This needs the same replicas at both times, and the tombstones of all keys that were

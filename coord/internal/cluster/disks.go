@@ -211,15 +211,18 @@ func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) 
 }
 
 // Intact asks all nodes for the generations of their disks now. The returned function
-// reports whether a node has responded and has no older copy. Peer.Unavailable cannot tell,
-// because it is nil for a node that has restarted and was not compared yet.
+// reports whether a node has responded, has no older copy, and has not restarted since.
+// Peer.Unavailable cannot tell, because it is nil for a disk that was not compared yet.
 func (v *View) Intact(ctx context.Context) func(*Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	peers := slices.Collect(maps.Values(v.Peers))
-	_, errs := AskEach(peers, func(p *Peer) (coord.NodeDescription, error) { return p.Describe(ctx) })
+	incarnations, errs := AskEach(peers, func(p *Peer) (uint64, error) {
+		_, err := p.Describe(ctx)
+		return p.NodeClock().Incarnation, err
+	})
 	return func(p *Peer) bool {
 		i := slices.Index(peers, p)
-		return i >= 0 && errs[i] == nil && p.Unavailable() == nil
+		return i >= 0 && errs[i] == nil && p.Unavailable() == nil && p.NodeClock().Incarnation == incarnations[i]
 	}
 }

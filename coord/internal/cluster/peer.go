@@ -226,5 +226,5 @@ func (p *Peer) Changes(ctx context.Context, keyspace string, after uint64, wait 
 // changesTimeout limits how long a node that does not respond delays a watch.
 const changesTimeout = 5 * time.Second
 
-// ChangesPage is the highest number of changes or keys that a watch reads at a time.
+// ChangesPage is the maximum number of changes or keys that a watch reads at a time.
 const ChangesPage = 1000

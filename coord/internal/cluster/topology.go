@@ -139,7 +139,7 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 }
 
 // LearnRing reads the topology from the metadata store. If that does not
-// response, it asks the storage nodes, which keep the newest topology that they
+// respond, it asks the storage nodes, which keep the newest topology that they
 // received.
 func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	bounded, cancel := context.WithTimeout(ctx, describeTimeout)

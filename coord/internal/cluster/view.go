@@ -21,7 +21,7 @@ type View struct {
 	Topology    coord.Topology
 	Migration   *coord.Migration // in progress; may be nil
 	Ring        *ring.Ring       // of the current members
-	Members     []*Peer          // of ring, by its index
+	Members     []*Peer          // of Ring, by its index
 	Next        *ring.Ring       // of the members after the change; nil if they do not change
 	NextMembers []*Peer
 	Peers       map[string]*Peer // all registered nodes, by id

@@ -39,7 +39,7 @@ type operation struct {
 	started  protocol.Instant
 	deadline protocol.Instant
 	expires  time.Time        // deadline as wall clock time, for calls
-	limit    protocol.Instant // the caller's own deadline; never if it is not before deadline
+	limit    protocol.Instant // the caller's own deadline; Never if it is not before deadline
 	trace    *coord.Trace     // nil: not traced
 	waiter   coord.Waiter     // receives the response; nil if the caller waits in run
 

@@ -112,7 +112,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	}, intent
 }
 
-// tick advances the process clock to the wall clock, or just above low-water mark and
+// tick advances the process clock to the wall clock, or just above floor and
 // everything it has issued.
 func (s *HLC) tick(wall, floor int64) int64 {
 	for {

@@ -8,10 +8,10 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Read is the state machine of a read. Like write, it does no I/O.
+// Read is the state machine of a read. Like Write, it does no I/O.
 //
-//	asking -> [fetching ->] [writing back ->] [contending ->] answered [-> repairing]
-//	   ^------------ outbid ------'
+//	asking -> [fetching ->] [writing back ->] [contending ->] responded [-> repairing]
+//	   ^----------- preempted ----'
 //
 // It asks the preferred replica for the whole version, and as many others as
 // the level needs for its head. If they agree, that is the response. If they do
@@ -269,7 +269,7 @@ func (r *Read) holders() Set {
 // stale returns the replicas that responded with less than best.
 func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
 
-// settleOnce settles a read as soon as its level is met. A read with a background read
+// settleOnce settles a read as soon as its level is met. A read in another mode than ModeRead
 // waits for all replicas first.
 func (r *Read) settleOnce(now Instant, fx *Effects) {
 	waits := r.mode != ModeRead && r.asks.outstanding() != 0 && !r.hurried

@@ -104,7 +104,7 @@ const (
 	rereadReserve = 16
 )
 
-// mayReread reports whether a preempted read may begin again. A background read may not, because
+// mayReread reports whether a preempted read may begin again. Only ModeRead may: in other modes
 // it must settle the version that it has found. If a read finds the same version
 // twice, nobody else is about to settle it.
 func (r *Read) mayReread(now Instant) bool {

@@ -46,8 +46,8 @@ func (s *ReplicaPlan) Waiting() bool { return s.retry.waits() }
 // Waited reports whether the operation has ever waited for unreachable replicas.
 func (s *ReplicaPlan) Waited() bool { return s.retry.ends != 0 }
 
-// awaitsReplicas reports whether the operation waits for absent replicas, because an
-// inquiry has too few others. If not, the operation must fail.
+// awaitsReplicas reports whether the operation waits for absent replicas, because a
+// quorum call has too few others. If not, the operation must fail.
 func (s *ReplicaPlan) awaitsReplicas(q *quorumCall, now Instant) bool {
 	return q.recoverable() && s.retry.lasts(now)
 }

@@ -15,7 +15,7 @@ type Update struct {
 	proposer   proposer
 	requests   []*UpdateRequest
 	results    []coord.UpdateResult   // by request, of the last round
-	sent       [][]coord.UpdateResult // by attempt of conditional
+	sent       [][]coord.UpdateResult // by attempt of the proposer
 	done       bool
 	idempotent *idempotentUpdate // nil without an idempotency key
 }

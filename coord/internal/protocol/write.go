@@ -12,7 +12,7 @@ import (
 // Write is the state machine of a write or delete. Its methods take events and
 // return effects. It does no I/O, and takes no lock except that of the HLC.
 //
-//	gathering -> [waiting ->] [minting ->] sending -> [contending ->] answered
+//	gathering -> [waiting ->] [assigning ->] sending -> [contending ->] responded
 //
 // The idempotency record is reserved while the replicas' clocks are gathered.
 // A version's identity never changes once the version was assigned or sent.
@@ -90,7 +90,7 @@ func (c *Conflict) note(x, y *coord.Head) {
 const (
 	// A waiting request looks at the idempotency record again after
 	// recordPollMin, and then after pauses that double up to recordPollMax.
-	// refusalGrace is how long a failed write waits for more rejections, because
+	// rejectionGrace is how long a failed write waits for more rejections, because
 	// it is not applied if all replicas reject.
 	recordPollMin  = 5 * time.Millisecond
 	recordPollMax  = 100 * time.Millisecond

@@ -38,7 +38,7 @@ func (w *Write) reserved(record coord.IdempotencyRecord, err error, now Instant,
 	w.follow(record, now, fx)
 }
 
-// versionAssigned processes the result of stepMint.
+// versionAssigned processes the result of StepAssignVersion.
 func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now Instant, fx *Effects) {
 	if w.stage != writeAssigning {
 		return

@@ -168,7 +168,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 	return accepted, r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 		step, err := r.cluster.View().RecordGenerations(t)
 		if err == nil && len(accepted) > 0 {
-			step.Next.Epoch++ // the next backup must be full (see unmoved)
+			step.Next.Epoch++ // the next backup must be full (see unmoved in package backup)
 		}
 		return step, err
 	})

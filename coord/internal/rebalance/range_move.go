@@ -74,7 +74,7 @@ func (s *RangeMove) Asked(m *coord.Migration) []*cluster.Peer {
 }
 
 // Fenced returns an error unless every quorum of the old replicas includes a
-// node that responded a scan at the change's epoch. These nodes reject older
+// node that responded to a scan at the change's epoch. These nodes reject older
 // epochs from then on. So the responses contain everything that was acknowledged
 // at an older epoch, and nothing more can be acknowledged there. Factors are
 // the replication factors in use.

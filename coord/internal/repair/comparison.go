@@ -21,7 +21,7 @@ type comparison struct {
 	v        *cluster.View
 	keyspace string // empty: all tenants
 	progress *coord.RepairProgress
-	silent   map[*cluster.Peer]bool // replicas that did not respond everything
+	silent   map[*cluster.Peer]bool // replicas that did not respond to every call
 	throttle *rate.Limiter
 }
 

@@ -38,16 +38,16 @@ func (r *Repairer) repairDirty(ctx context.Context) error {
 
 func (r *Repairer) repairNode(ctx context.Context, node string) error {
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	owed, err := r.options.Hints.DirtyRanges(bounded, node)
+	dirty, err := r.options.Hints.DirtyRanges(bounded, node)
 	cancel()
-	if err != nil || len(owed) == 0 {
+	if err != nil || len(dirty) == 0 {
 		return err
 	}
-	slices.Sort(owed)
-	for len(owed) > 0 {
+	slices.Sort(dirty)
+	for len(dirty) > 0 {
 		// Adjacent ranges are compared together.
 		n := 1
-		for n < min(len(owed), dirtyBatch) && owed[n] == owed[n-1]+1 {
+		for n < min(len(dirty), dirtyBatch) && dirty[n] == dirty[n-1]+1 {
 			n++
 		}
 		v := r.cluster.View()
@@ -55,7 +55,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 			if p.Unavailable() != nil || v.Migration != nil {
 				return nil
 			}
-			span := ring.Span{First: dirtySpan(owed[0]).First, Last: dirtySpan(owed[n-1]).Last}
+			span := ring.Span{First: dirtySpan(dirty[0]).First, Last: dirtySpan(dirty[n-1]).Last}
 			var progress coord.RepairProgress
 			silent, err := r.round(ctx, coord.RepairRequest{Span: span}, 0, &progress, func() {})
 			switch {
@@ -68,12 +68,12 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 			}
 		}
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-		err := r.options.Hints.MarkClean(bounded, node, owed[:n])
+		err := r.options.Hints.MarkClean(bounded, node, dirty[:n])
 		cancel()
 		if err != nil {
 			return err
 		}
-		owed = owed[n:]
+		dirty = dirty[n:]
 	}
 	return nil
 }

@@ -114,7 +114,7 @@ func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, tell fun
 }
 
 // round compares the replicas of a span once, in about the given time. It
-// returns the replicas that did not respond everything, and so may still
+// returns the replicas that did not respond to every call, and so may still
 // differ.
 func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, tell func()) (silent map[*cluster.Peer]bool, err error) {
 	v := r.cluster.View()

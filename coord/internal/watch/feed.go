@@ -15,7 +15,7 @@ const (
 	tailWait = coord.WatchLag / 2
 	// maxTail limits the changes of a log that are kept in memory for its watches.
 	maxTail = 4 * cluster.ChangesPage
-	// maxReads and maxLookBytes limit the finished reads that are kept for other watches.
+	// maxReads and maxReadBytes limit the finished reads that are kept for other watches.
 	maxReads     = 1024
 	maxReadBytes = 4 << 20
 	// readPause is the shortest pause before a read of a key.

@@ -134,7 +134,7 @@ func (f *follower) markPending(key string, least coord.Ballot) {
 }
 
 // found reports whether a version must be sent that a read of a pending key has found. Settled is the
-// highest reported version at the beginning of the read, if all replicas have responded it: what
+// highest reported version at the beginning of the read, if all replicas have responded to it: what
 // they did not hold then will never be committed. Otherwise it is zero.
 func (f *follower) found(key string, version *coord.Head, settled coord.Ballot) (send bool) {
 	pending, ok := f.pending[key]
