@@ -24,7 +24,7 @@ func TestKeyOnThreeReplicas(t *testing.T) {
 			if err := chromedp.Run(ctx, chromedp.SendKeys("#key-key", "cart\r", chromedp.ByQuery), chromedp.WaitVisible("#copies .copy", chromedp.ByQuery)); err != nil {
 				t.Fatal(err)
 			}
-			waitFor(t, ctx, `document.querySelectorAll('#copies [data-relation=greatest]').length === 3`)
+			waitFor(t, ctx, `document.querySelectorAll('#copies [data-relation=highest]').length === 3`)
 			for i := range 3 {
 				card := fmt.Sprintf(`document.querySelector('[data-copy=storage-%d]')`, i+1)
 				if got := evaluate[string](t, ctx, card+`.querySelector('pre').textContent`); got != `<b id="markup">three items</b>` {
