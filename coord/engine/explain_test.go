@@ -4,7 +4,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -120,14 +119,5 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 	}
 	if _, err := coordinator.Inspect(t.Context(), "nobody", "cart"); !errors.Is(err, coord.ErrTenantNotFound) {
 		t.Errorf("unknown tenant: %v", err)
-	}
-}
-
-func waitFor(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(5 * time.Second); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("waited in vain for %s", what)
-		}
 	}
 }

@@ -82,16 +82,6 @@ func (c *cluster) settled(t testing.TB) {
 	})
 }
 
-func changeIf(t testing.TB, c *engine.Coordinator, key, value string) {
-	t.Helper()
-	edit := func(coord.State, time.Time) (coord.Mutation, any) {
-		return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}, nil
-	}
-	if _, err := c.Update(t.Context(), coord.UpdateRequest{Tenant: "shop", Key: key, Update: edit}); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // Incremental exports contain what has changed, and nothing else.
 func TestIncrementalExport(t *testing.T) {
 	t.Parallel()
@@ -167,10 +157,6 @@ func TestIncrementalExportFindsLateVersions(t *testing.T) {
 	other.cut()
 	sameVersions(t, b.all, exported(t, c))
 }
-
-type calls chan *coord.Call
-
-func (c calls) Done(call *coord.Call) { c <- call }
 
 // Nodes fail at random, writes reach only some of them, and hints and repairs arrive whenever
 // they can. Together the backups always contain what a full one would.

@@ -11,6 +11,131 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
+func TestKeysAcrossNodes(t *testing.T) {
+	cluster := newCluster(t, 5)
+	c := cluster.start(t, "c1", nil)
+	want := map[string]bool{}
+	for i := range 300 {
+		key := fmt.Sprintf("user:%d", i)
+		put(t, c, key, "v", coord.All)
+		want[key] = true
+		put(t, c, fmt.Sprintf("cart:%d", i), "v", coord.All)
+	}
+	for i := range 50 {
+		key := fmt.Sprintf("user:%d", i)
+		if _, err := c.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: key, Delete: true, Level: coord.All}); err != nil {
+			t.Fatal(err)
+		}
+		delete(want, key)
+	}
+	for _, limit := range []int{7, 1000} {
+		got := map[string]bool{}
+		for after := (*coord.Position)(nil); ; {
+			page, err := c.Keys(t.Context(), coord.KeysRequest{Tenant: "shop", Prefix: "user:", After: after, Limit: limit})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, key := range page.Keys {
+				if got[key] || !want[key] {
+					t.Errorf("limit %d: %s is listed twice or should not be", limit, key)
+				}
+				got[key] = true
+			}
+			if page.Next == nil {
+				break
+			}
+			after = page.Next
+		}
+		if len(got) != len(want) {
+			t.Errorf("limit %d: %d keys, want %d", limit, len(got), len(want))
+		}
+	}
+}
+
+// TestKeysOfATenantThatFollows lists the keys of a tenant whose id belonged to
+// a deleted tenant. It must get each of its own keys once, and no others.
+func TestKeysOfATenantThatFollows(t *testing.T) {
+	cluster := newCluster(t, 3)
+	c := cluster.start(t, "c1", nil)
+	for i := range 40 {
+		put(t, c, fmt.Sprintf("before:%d", i), "v", coord.All)
+	}
+	if err := c.DeleteTenant(t.Context(), "shop"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.CreateTenant(t.Context(), "shop", 3); err != nil {
+		t.Fatal(err)
+	}
+	want := map[string]bool{}
+	for i := range 20 {
+		key := fmt.Sprintf("after:%d", i)
+		put(t, c, key, "v", coord.All)
+		want[key] = true
+	}
+	for _, limit := range []int{1, 7, 1000} {
+		got := map[string]bool{}
+		for after := (*coord.Position)(nil); ; {
+			page, err := c.Keys(t.Context(), coord.KeysRequest{Tenant: "shop", After: after, Limit: limit})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, key := range page.Keys {
+				if got[key] || !want[key] {
+					t.Fatalf("limit %d: %s is listed twice or should not be", limit, key)
+				}
+				got[key] = true
+			}
+			if page.Next == nil {
+				break
+			}
+			if key := page.Next.Key; key != "" && (page.Next.Keyspace != "shop" || !want[key]) {
+				t.Fatalf("limit %d: the page ends at %+v", limit, *page.Next)
+			}
+			after = page.Next
+		}
+		if len(got) != len(want) {
+			t.Errorf("limit %d: %d keys, want %d", limit, len(got), len(want))
+		}
+	}
+}
+
+// TestPositionsOfOthers checks pages that end at another tenant's key. The
+// tenant may only learn on which side of its own keys that key is.
+func TestPositionsOfOthers(t *testing.T) {
+	c := newCluster(t, 3)
+	coordinator := c.start(t, "c1", nil)
+	put(t, coordinator, "mine", "v", coord.All)
+	var ends []coord.Position
+	for _, tenant := range []string{"a", "shop", "shop\x012", "shopping"} {
+		for _, key := range []string{"", "secret"} {
+			ends = append(ends, coord.Position{Token: 5, Keyspace: tenant, Key: key})
+		}
+	}
+	for i := range ends {
+		end := &ends[i]
+		for _, node := range c.nodes {
+			node.scan = func(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+				return coord.ScanPage{Next: end}, nil
+			}
+		}
+		page, err := coordinator.Keys(t.Context(), coord.KeysRequest{Tenant: "shop", Limit: 10})
+		if err != nil || page.Next == nil {
+			t.Fatalf("%+v: %+v, %v", *end, page, err)
+		}
+		next := *page.Next
+		switch {
+		case end.Keyspace == "shop":
+			if next != *end {
+				t.Errorf("its own %+v is told as %+v", *end, next)
+			}
+		case next.Key != "" || next.Token != end.Token || next.Keyspace != "" && next.Keyspace != "shop\x00":
+			t.Errorf("%+v is told as %+v", *end, next)
+		case next.Compare(coord.Position{Token: 5, Keyspace: "shop"}) != end.Compare(coord.Position{Token: 5, Keyspace: "shop"}):
+			t.Errorf("%+v is told as %+v, on the other side of the tenant", *end, next)
+		}
+	}
+}
+
 func TestListingOfManyNodes(t *testing.T) {
 	const nodes, limit = 24, 24
 	cluster := newCluster(t, nodes)

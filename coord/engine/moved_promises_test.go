@@ -20,18 +20,6 @@ type contest struct {
 	plain       coord.Version
 }
 
-func versionAt(timestamp int64, value string) coord.Version {
-	return coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "other", Incarnation: 1},
-		Clock: coord.Clock{{ID: "other", Counter: 1, Updated: timestamp}}}, Value: []byte(value)}
-}
-
-func mustAsk(t *testing.T, g *gate, call coord.Call) {
-	t.Helper()
-	if err := ask(t, g, call).Err; err != nil {
-		t.Fatal(err)
-	}
-}
-
 // startRace begins a race. The clocks of the two nodes are ahead until they have responded.
 func startRace(t *testing.T, ahead time.Duration) *contest {
 	t.Helper()

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
-	"github.com/pairdb/coordinator/coord/internal/race"
 )
 
 // waiter receives one response and counts how often it was called.
@@ -186,60 +183,5 @@ func TestStartDoesNotWaitForATenant(t *testing.T) {
 	close(let)
 	if err := done.wait(t); err != nil {
 		t.Errorf("once the tenant is known: %v", err)
-	}
-}
-
-// Responses and deadlines that come at the same moment notify each waiter once.
-func TestEachWaiterIsToldOnce(t *testing.T) {
-	c := startOnMemory(t)
-	put(t, c, "k", "v", coord.Quorum)
-	var all sync.WaitGroup
-	for g := range 8 {
-		random := rand.New(rand.NewPCG(uint64(g), 1))
-		all.Go(func() {
-			for range 300 {
-				w := newWaiter()
-				due := time.Now().Add(time.Duration(random.IntN(60)) * time.Microsecond)
-				if random.IntN(2) == 0 {
-					c.StartWrite(coord.WriteRequest{Tenant: "shop", Key: "k", Value: []byte("v"), Deadline: due}, w)
-				} else {
-					c.StartRead(coord.ReadRequest{Tenant: "shop", Key: "k", Deadline: due}, w)
-				}
-				if err := w.wait(t); err != nil && !errors.Is(err, coord.ErrDeadlineExceeded) {
-					t.Errorf("got %v", err)
-				}
-				if n := w.times.Load(); n != 1 {
-					t.Errorf("told %d times", n)
-				}
-			}
-		})
-	}
-	all.Wait()
-}
-
-func TestAllocationBudgetOfStartedOperations(t *testing.T) {
-	if race.Enabled {
-		t.Log("the race detector allocates; the budget is checked without it")
-		return
-	}
-	c := startOnMemory(t)
-	put(t, c, "k", "v", coord.Quorum)
-	w := newWaiter()
-	value, due := []byte("value"), time.Now().Add(time.Hour)
-	writes := testing.AllocsPerRun(2000, func() {
-		c.StartWrite(coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Deadline: due}, w)
-		if <-w.told; w.err != nil {
-			t.Fatal(w.err)
-		}
-	})
-	reads := testing.AllocsPerRun(2000, func() {
-		c.StartRead(coord.ReadRequest{Tenant: "shop", Key: "k", Deadline: due}, w)
-		if <-w.told; w.err != nil {
-			t.Fatal(w.err)
-		}
-	})
-	t.Logf("%.1f allocations per write, %.1f per read", writes, reads)
-	if writes > writeAllocations || reads > readAllocations {
-		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d", writes, reads, writeAllocations, readAllocations)
 	}
 }

@@ -49,25 +49,6 @@ func TestBackupOfARestoredClusterIsNotNewer(t *testing.T) {
 	restoreAndRead(t, source, exported(t, target), coord.ImportResult{Kept: 1, Newer: 1}, "new")
 }
 
-// delayedWrites is a replica that reports new plain writes, and passes them on later.
-type delayedWrites struct {
-	coord.Replica
-	arrive func()
-	resume <-chan struct{}
-}
-
-func (d delayedWrites) Do(call *coord.Call) {
-	if call.Kind != coord.CallApply || call.Intent != coord.IntentWrite {
-		d.Replica.Do(call)
-		return
-	}
-	d.arrive()
-	go func() {
-		<-d.resume
-		d.Replica.Do(call)
-	}()
-}
-
 // A plain write that an update has preempted is newer than the update, although it was issued first.
 func TestOutbidWriteIsNewerThanTheBackupOfTheEdit(t *testing.T) {
 	cluster := newCluster(t, 3)

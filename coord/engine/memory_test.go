@@ -1,0 +1,203 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/badger"
+	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/internal/race"
+)
+
+// memory is a replica without a disk, to measure the engine alone.
+type memory struct {
+	mu   sync.Mutex
+	data map[string]coord.Version
+	id   string
+}
+
+func (m *memory) Do(c *coord.Call) {
+	m.mu.Lock()
+	held := m.data[c.Key]
+	if c.Kind == coord.CallApply {
+		if store, _ := coord.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), time.Minute); store {
+			held = c.Version
+			m.data[c.Key] = held
+		}
+	}
+	m.mu.Unlock()
+	c.Held = held
+	c.Finish(nil)
+}
+func (*memory) Unavailable() error { return nil }
+func (m *memory) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
+	return coord.ChangesPage{}, errors.ErrUnsupported
+}
+
+func (m *memory) Describe(context.Context) (coord.NodeDescription, error) {
+	return coord.NodeDescription{ID: m.id, UUID: m.id, Generation: 1}, nil
+}
+func (*memory) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, nil
+}
+func (*memory) Heartbeat() coord.Heartbeat {
+	return coord.Heartbeat{Incarnation: 1, Wall: time.Now(), At: time.Now()}
+}
+func (*memory) Adopt(context.Context, uint64, []byte) error             { return nil }
+func (*memory) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (*memory) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
+func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+	return nil, nil
+}
+func (*memory) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	return make([]coord.SpanChecksums, len(req.Spans)), nil
+}
+func (*memory) Sizes(_ context.Context, keyspaces []string) ([]int64, error) {
+	return make([]int64, len(keyspaces)), nil
+}
+func (*memory) Close() error { return nil }
+
+func startOnMemory(tb testing.TB) *engine.Coordinator {
+	tb.Helper()
+	cluster := &cluster{nodes: map[string]*gate{}}
+	var err error
+	if cluster.metadata, err = sqlite.Open(tb.Context(), sqlite.Options{Path: filepath.Join(tb.TempDir(), "m.db")}); err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { cluster.metadata.Close() })
+	if cluster.records, err = badger.OpenIdempotency(badger.IdempotencyOptions{Dir: tb.TempDir()}); err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { cluster.records.Close() })
+	for i := range 3 {
+		id := fmt.Sprint("n", i)
+		cluster.nodes[id] = &gate{Replica: &memory{id: id, data: map[string]coord.Version{}}}
+	}
+	return cluster.start(tb, "c1", nil)
+}
+
+// These are the engine's allocation budgets per operation, without replicas
+// and codecs. A write allocates its clock and its share of a context. A read
+// allocates nothing.
+const (
+	writeAllocations = 2
+	readAllocations  = 1
+)
+
+func TestAllocationBudget(t *testing.T) {
+	if race.Enabled {
+		t.Log("the race detector allocates; the budget is checked without it")
+		return
+	}
+	c := startOnMemory(t)
+	ctx := context.Background()
+	value := []byte("value")
+	put(t, c, "k", "v", coord.Quorum)
+	writes := testing.AllocsPerRun(2000, func() {
+		if _, err := c.Write(ctx, coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Level: coord.Quorum}); err != nil {
+			t.Fatal(err)
+		}
+	})
+	reads := testing.AllocsPerRun(2000, func() {
+		if _, err := c.Read(ctx, coord.ReadRequest{Tenant: "shop", Key: "k", Level: coord.Quorum}); err != nil {
+			t.Fatal(err)
+		}
+	})
+	t.Logf("%.1f allocations per write, %.1f per read", writes, reads)
+	if writes > writeAllocations || reads > readAllocations {
+		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d", writes, reads, writeAllocations, readAllocations)
+	}
+}
+
+func BenchmarkWrite(b *testing.B) {
+	c := startOnMemory(b)
+	ctx := context.Background()
+	value := make([]byte, 100)
+	keys := make([]string, 10_000)
+	for i := range keys {
+		keys[i] = fmt.Sprint("key-", i)
+	}
+	b.ReportAllocs()
+	b.ResetTimer()
+	for i := range b.N {
+		if _, err := c.Write(ctx, coord.WriteRequest{Tenant: "shop", Key: keys[i%len(keys)], Value: value, Level: coord.Quorum}); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+func BenchmarkRead(b *testing.B) {
+	c := startOnMemory(b)
+	ctx := context.Background()
+	put(b, c, "k", "v", coord.Quorum)
+	b.ReportAllocs()
+	b.ResetTimer()
+	for range b.N {
+		if _, err := c.Read(ctx, coord.ReadRequest{Tenant: "shop", Key: "k", Level: coord.Quorum}); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+// Responses and deadlines that come at the same moment notify each waiter once.
+func TestEachWaiterIsToldOnce(t *testing.T) {
+	c := startOnMemory(t)
+	put(t, c, "k", "v", coord.Quorum)
+	var all sync.WaitGroup
+	for g := range 8 {
+		random := rand.New(rand.NewPCG(uint64(g), 1))
+		all.Go(func() {
+			for range 300 {
+				w := newWaiter()
+				due := time.Now().Add(time.Duration(random.IntN(60)) * time.Microsecond)
+				if random.IntN(2) == 0 {
+					c.StartWrite(coord.WriteRequest{Tenant: "shop", Key: "k", Value: []byte("v"), Deadline: due}, w)
+				} else {
+					c.StartRead(coord.ReadRequest{Tenant: "shop", Key: "k", Deadline: due}, w)
+				}
+				if err := w.wait(t); err != nil && !errors.Is(err, coord.ErrDeadlineExceeded) {
+					t.Errorf("got %v", err)
+				}
+				if n := w.times.Load(); n != 1 {
+					t.Errorf("told %d times", n)
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
+func TestAllocationBudgetOfStartedOperations(t *testing.T) {
+	if race.Enabled {
+		t.Log("the race detector allocates; the budget is checked without it")
+		return
+	}
+	c := startOnMemory(t)
+	put(t, c, "k", "v", coord.Quorum)
+	w := newWaiter()
+	value, due := []byte("value"), time.Now().Add(time.Hour)
+	writes := testing.AllocsPerRun(2000, func() {
+		c.StartWrite(coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Deadline: due}, w)
+		if <-w.told; w.err != nil {
+			t.Fatal(w.err)
+		}
+	})
+	reads := testing.AllocsPerRun(2000, func() {
+		c.StartRead(coord.ReadRequest{Tenant: "shop", Key: "k", Deadline: due}, w)
+		if <-w.told; w.err != nil {
+			t.Fatal(w.err)
+		}
+	})
+	t.Logf("%.1f allocations per write, %.1f per read", writes, reads)
+	if writes > writeAllocations || reads > readAllocations {
+		t.Errorf("%.1f allocations per write, %.1f per read; the budget is %d and %d", writes, reads, writeAllocations, readAllocations)
+	}
+}

@@ -1,0 +1,17 @@
+package engine_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/pairdb/coordinator/coord/engine"
+)
+
+func TestOptionsAreChecked(t *testing.T) {
+	_, err := engine.New(t.Context(), engine.Options{})
+	for _, field := range []string{"Identity", "Metadata", "Idempotency", "Connect"} {
+		if err == nil || !strings.Contains(err.Error(), "no "+field) {
+			t.Errorf("empty options: %v; want it to name %s", err, field)
+		}
+	}
+}
