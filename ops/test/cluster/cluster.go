@@ -39,8 +39,11 @@ const patience = 5 * time.Minute
 type Config struct {
 	Seed              uint64
 	Nodes             int // named n1, n2, ...; default 3
-	Coordinators      int // named c1, c2, ...; default 2
+	VirtualNodes      int // of each node; default 4
+	Coordinators      int // that Run starts, named c1, c2, ...; default 2
 	ReplicationFactor int // of Tenant; default 3
+	// Latency is the delay of every message, so that none overtakes another. Default: random.
+	Latency time.Duration
 	// Options changes the options of a coordinator before each of its starts.
 	Options func(*engine.Options)
 }
@@ -57,6 +60,7 @@ type Cluster struct {
 	config      Config
 	ctx         context.Context
 	began       time.Time
+	abort       func() // ends the goroutine of the scenario
 	idempotency *badger.Idempotency
 	network     network
 	clients     clients
@@ -78,28 +82,68 @@ func Run(t *testing.T, config Config, scenario func(*Cluster)) {
 // Try is like Run, but returns the failures with the seed and the log.
 func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
 	t.Helper()
-	config.Nodes = cmp.Or(config.Nodes, 3)
-	config.Coordinators = cmp.Or(config.Coordinators, 2)
-	config.ReplicationFactor = cmp.Or(config.ReplicationFactor, 3)
-	dir, realTime := t.TempDir(), time.Now().Round(0)
-	synctest.Test(t, func(t *testing.T) {
-		// SQLite stamps hints with the real clock, so virtual time must not lag behind it.
-		time.Sleep(time.Until(realTime))
-		c := &Cluster{config: config, ctx: t.Context(), began: time.Now()}
-		c.Rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 0)})
-		c.network.rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 1)})
+	dir := t.TempDir()
+	InVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t.Context(), config, runtime.Goexit)
 		var running sync.WaitGroup
 		running.Go(func() { // Fatalf ends this goroutine
 			c.open(dir)
+			for range c.config.Coordinators {
+				c.AddCoordinator(nil)
+			}
+			c.Bootstrap()
 			scenario(c)
 		})
 		running.Wait()
 		c.close()
 		if len(c.failures) > 0 {
-			err = fmt.Errorf("seed %d:\n%s\n\nlog:\n%s", config.Seed, strings.Join(c.failures, "\n"), strings.Join(c.log, "\n"))
+			err = c.report()
 		}
 	})
 	return err
+}
+
+// InVirtualTime runs a test in a bubble of package synctest, for use with New.
+func InVirtualTime(t *testing.T, test func(*testing.T)) {
+	t.Helper()
+	realTime := time.Now().Round(0)
+	synctest.Test(t, func(t *testing.T) {
+		// SQLite stamps hints with the real clock, so virtual time must not lag behind it.
+		time.Sleep(time.Until(realTime))
+		test(t)
+	})
+}
+
+// New starts the stores and storage nodes of a cluster that lasts until the end
+// of a test in InVirtualTime. The test continues with AddCoordinator and
+// Bootstrap. Unlike Run, it can have several clusters, and reports failures to t.
+func New(t *testing.T, config Config) *Cluster {
+	t.Helper()
+	dir := t.TempDir()
+	c := newCluster(t.Context(), config, t.FailNow)
+	t.Cleanup(func() {
+		if c.close(); t.Failed() || len(c.failures) > 0 {
+			t.Error(c.report())
+		}
+	})
+	c.open(dir)
+	return c
+}
+
+func newCluster(ctx context.Context, config Config, abort func()) *Cluster {
+	config.Nodes = cmp.Or(config.Nodes, 3)
+	config.VirtualNodes = cmp.Or(config.VirtualNodes, 4)
+	config.Coordinators = cmp.Or(config.Coordinators, 2)
+	config.ReplicationFactor = cmp.Or(config.ReplicationFactor, 3)
+	c := &Cluster{config: config, ctx: ctx, began: time.Now(), abort: abort}
+	c.Rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 0)})
+	c.network.rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 1)})
+	c.network.fixed = config.Latency
+	return c
+}
+
+func (c *Cluster) report() error {
+	return fmt.Errorf("seed %d:\n%s\n\nlog:\n%s", c.config.Seed, strings.Join(c.failures, "\n"), strings.Join(c.log, "\n"))
 }
 
 func (c *Cluster) open(dir string) {
@@ -108,14 +152,17 @@ func (c *Cluster) open(dir string) {
 	c.Must(err)
 	c.idempotency, err = badger.OpenIdempotency(badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency"), TTL: IdempotencyTTL})
 	c.Must(err)
-	for i := range c.config.Coordinators {
-		c.Coordinators = append(c.Coordinators, newCoordinator(c, fmt.Sprint("c", i+1)))
-		c.Coordinators[i].Start()
-	}
 	for range c.config.Nodes {
-		c.Await(c.Add(c.NewNode()))
+		c.NewNode()
 	}
-	_, err = c.Engine().CreateTenant(c.ctx, Tenant, c.config.ReplicationFactor)
+}
+
+// Bootstrap makes all storage nodes members, and creates Tenant. It needs a coordinator.
+func (c *Cluster) Bootstrap() {
+	for _, n := range c.Nodes() {
+		c.Await(c.Add(n))
+	}
+	_, err := c.Engine().CreateTenant(c.ctx, Tenant, c.config.ReplicationFactor)
 	c.Must(err)
 	c.Refresh()
 	// Requests need the first heartbeats, and the first generations of the disks.
@@ -186,7 +233,7 @@ func (c *Cluster) Errorf(format string, args ...any) {
 // Fatalf fails the run and ends the scenario.
 func (c *Cluster) Fatalf(format string, args ...any) {
 	c.Errorf(format, args...)
-	runtime.Goexit()
+	c.abort()
 }
 
 // Must ends the scenario unless err is nil.
@@ -221,6 +268,16 @@ func (c *Cluster) Until(what string, holds func() bool) {
 		}
 		return nil
 	})
+}
+
+// SetSkew sets how far the wall clocks of all machines are ahead.
+func (c *Cluster) SetSkew(skew time.Duration) {
+	for _, n := range c.Nodes() {
+		n.SetSkew(skew)
+	}
+	for _, co := range c.Coordinators {
+		co.SetSkew(skew)
+	}
 }
 
 // Heal ends all faults of routes, clocks and disks, and starts every process that is down.

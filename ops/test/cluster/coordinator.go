@@ -20,6 +20,7 @@ type Coordinator struct {
 	Metadata, Idempotency *Route
 
 	cluster *Cluster
+	options func(*engine.Options)
 	clock   clock
 	routes  sync.Map                           // *Route by node id
 	running atomic.Pointer[coordinatorProcess] // nil while the coordinator is down
@@ -30,8 +31,14 @@ type coordinatorProcess struct {
 	engine *engine.Coordinator
 }
 
-func newCoordinator(c *Cluster, id string) *Coordinator {
-	return &Coordinator{ID: id, cluster: c, Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
+// AddCoordinator starts another coordinator. Unless options is nil, it is
+// applied after Config.Options. No workload may be running.
+func (c *Cluster) AddCoordinator(options func(*engine.Options)) *Coordinator {
+	id := fmt.Sprint("c", len(c.Coordinators)+1)
+	co := &Coordinator{ID: id, cluster: c, options: options, Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
+	c.Coordinators = append(c.Coordinators, co)
+	co.Start()
+	return co
 }
 
 // Route returns the route from the coordinator to a storage node.
@@ -72,6 +79,9 @@ func (co *Coordinator) Start() {
 	}
 	if c.config.Options != nil {
 		c.config.Options(&options)
+	}
+	if co.options != nil {
+		co.options(&options)
 	}
 	e, err := engine.New(c.ctx, options)
 	if err != nil {

@@ -16,6 +16,9 @@
 // set of clients with a check of what they observed. [Cluster.Verify] ends all
 // faults, waits until the replicas converge, and runs these checks.
 //
+// The tests of package engine check single requests instead of workloads. They
+// use [New], with a fixed latency and [Node.Intercept].
+//
 // A seed selects the faults, but not the order of goroutines, so a run cannot
 // be replayed exactly. Assertions must hold for every schedule, and a failed
 // run prints its log and the history that violates a check.

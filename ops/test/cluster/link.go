@@ -77,7 +77,7 @@ func exchange[T any](ctx context.Context, l *link, a access, serve func(context.
 		arrived <- l.route.carry(ctx, request) && !net.loses() &&
 			p.run(ctx, func(ctx context.Context) {
 				p.disk.admit(a)
-				result, err = serve(ctx, p.store)
+				result, err = serve(ctx, p.replica())
 			}) &&
 			!p.dead() && l.route.carry(ctx, response) && !net.loses()
 	})

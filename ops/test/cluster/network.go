@@ -77,13 +77,17 @@ func (r *Route) carry(ctx context.Context, d direction) bool {
 // network holds what all routes have in common.
 type network struct {
 	rand     *rand.Rand
-	loss     atomic.Int64 // percent
-	delay    atomic.Int64 // nanoseconds
+	fixed    time.Duration // latency; 0: random
+	loss     atomic.Int64  // percent
+	delay    atomic.Int64  // nanoseconds
 	inFlight sync.WaitGroup
 }
 
 // latency has a long tail, so that messages overtake each other.
 func (n *network) latency() time.Duration {
+	if n.fixed > 0 {
+		return n.fixed
+	}
 	d := 100*time.Microsecond + upTo(n.rand, 2*time.Millisecond+time.Duration(n.delay.Load()))
 	if n.rand.IntN(20) == 0 {
 		d *= 20

@@ -28,6 +28,16 @@ type nodeProcess struct {
 	*process
 	store *pebble.Node
 	disk  *disk
+
+	interceptor atomic.Pointer[coord.Replica]
+}
+
+// replica returns the receiver of calls from the network.
+func (p *nodeProcess) replica() coord.Replica {
+	if r := p.interceptor.Load(); r != nil {
+		return *r
+	}
+	return p.store
 }
 
 // NewNode starts a storage node with an empty disk. It is not a member yet.
@@ -153,6 +163,14 @@ func (n *Node) Store() *pebble.Node {
 		return nil
 	}
 	return p.store
+}
+
+// Intercept delivers calls from the network to a wrapper of Store, until the
+// node crashes. It is for faults of single calls. The wrapper's Do may block.
+func (n *Node) Intercept(wrapper coord.Replica) {
+	if p := n.running.Load(); p != nil {
+		p.interceptor.Store(&wrapper)
+	}
 }
 
 // Contents lists everything that the node holds, including tombstones. The
