@@ -6,71 +6,79 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // setBack makes the first nodes promise ballots while their clocks are hours ahead, each by
 // another amount, and then corrects the clocks.
-func (c *cluster) setBack(t *testing.T, nodes int, keys ...string) {
+func setBack(t *testing.T, c *cluster.Cluster, nodes int, keys ...string) {
 	for i := range nodes {
-		g, ahead := c.nodes[fmt.Sprint("storage-", i+1)], time.Duration(i+1)*time.Hour
-		g.behind.Store(-int64(ahead))
+		g, ahead := c.Node(fmt.Sprint("n", i+1)), time.Duration(i+1)*time.Hour
+		g.SetSkew(ahead)
 		for _, key := range keys {
 			mustAsk(t, g, coord.Call{Kind: coord.CallPrepare, Key: key, Version: versionAt(time.Now().Add(ahead).UnixNano(), "")})
 		}
-		g.behind.Store(0)
+		g.SetSkew(0)
 	}
 }
 
 func TestWritesContinueAfterClocksWereSetBack(t *testing.T) {
+	t.Parallel()
 	for wrong := 1; wrong <= 3; wrong++ {
 		t.Run(fmt.Sprint(wrong, " of 3"), func(t *testing.T) {
-			cluster := newCluster(t, 3)
-			cluster.setBack(t, wrong, "one", "quorum", "all", "conditional")
-			c := cluster.start(t, "c1", nil)
-			for key, write := range map[string]func(key, value string){
-				"one":         func(key, value string) { put(t, c, key, value, coord.One) },
-				"quorum":      func(key, value string) { put(t, c, key, value, coord.Quorum) },
-				"all":         func(key, value string) { put(t, c, key, value, coord.All) },
-				"conditional": func(key, value string) { changeIf(t, c, key, value) },
-			} {
-				for _, value := range []string{"first", "second", "third"} {
-					write(key, value)
-					if got, err := get(t, c, key, coord.All); err != nil || got != value {
-						t.Fatalf("%s is %q, %v; want %q", key, got, err, value)
+			run(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				setBack(t, c, wrong, "one", "quorum", "all", "conditional")
+				e := start(c, nil)
+				for key, write := range map[string]func(key, value string){
+					"one":         func(key, value string) { put(t, e, key, value, coord.One) },
+					"quorum":      func(key, value string) { put(t, e, key, value, coord.Quorum) },
+					"all":         func(key, value string) { put(t, e, key, value, coord.All) },
+					"conditional": func(key, value string) { changeIf(t, e, key, value) },
+				} {
+					for _, value := range []string{"first", "second", "third"} {
+						write(key, value)
+						if got, err := get(t, e, key, coord.All); err != nil || got != value {
+							t.Fatalf("%s is %q, %v; want %q", key, got, err, value)
+						}
 					}
 				}
-			}
+			})
 		})
 	}
 }
 
 func TestQuorumIgnoresOneClockThatWasSetBack(t *testing.T) {
-	cluster := newCluster(t, 3)
-	keys := []string{"a", "b", "c", "d", "e", "f"}
-	cluster.setBack(t, 1, keys...)
-	c := cluster.start(t, "c1", nil)
-	for _, key := range keys {
-		put(t, c, key, "plain", coord.Quorum)
-		for _, g := range cluster.nodes {
-			if h := held(t, g, key); h.Timestamp > time.Now().Add(time.Minute).UnixNano() {
-				t.Errorf("%s is %v ahead", key, time.Until(time.Unix(0, h.Timestamp)))
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		keys := []string{"a", "b", "c", "d", "e", "f"}
+		setBack(t, c, 1, keys...)
+		e := start(c, nil)
+		for _, key := range keys {
+			put(t, e, key, "plain", coord.Quorum)
+			for _, n := range c.Nodes() {
+				if h := held(t, n, key); h.Timestamp > time.Now().Add(time.Minute).UnixNano() {
+					t.Errorf("%s is %v ahead", key, time.Until(time.Unix(0, h.Timestamp)))
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestValuesExpireInTimeAfterClocksWereSetBack(t *testing.T) {
-	cluster := newCluster(t, 3)
-	cluster.setBack(t, 3, "k")
-	c := cluster.start(t, "c1", nil)
-	const ttl = 10 * time.Minute
-	for _, idempotencyKey := range []string{"", "", "keyed"} {
-		before := time.Now()
-		if _, err := c.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "k", Value: []byte("v"), TTL: ttl, IdempotencyKey: idempotencyKey}); err != nil {
-			t.Fatal(err)
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		setBack(t, c, 3, "k")
+		e := start(c, nil)
+		const ttl = 10 * time.Minute
+		for _, idempotencyKey := range []string{"", "", "keyed"} {
+			before := time.Now()
+			if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: ttl, IdempotencyKey: idempotencyKey}); err != nil {
+				t.Fatal(err)
+			}
+			if lives := time.Unix(0, exported(t, e)["k"].Expires).Sub(before); lives < ttl || lives > 2*ttl {
+				t.Errorf("the value lives for %v, want %v", lives, ttl)
+			}
 		}
-		if lives := time.Unix(0, exported(t, c)["k"].Expires).Sub(before); lives < ttl || lives > 2*ttl {
-			t.Errorf("the value lives for %v, want %v", lives, ttl)
-		}
-	}
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -22,9 +23,9 @@ type backups struct {
 
 // begin takes the mark for the next backup. It fails the test unless that can continue the
 // last one.
-func (b *backups) begin(t testing.TB, c *engine.Coordinator) *coord.BackupMark {
+func (b *backups) begin(t testing.TB, e *engine.Coordinator) *coord.BackupMark {
 	t.Helper()
-	start, err := c.BeginBackup(t.Context(), b.mark)
+	start, err := e.BeginBackup(t.Context(), b.mark)
 	if err != nil || start.Full != "" {
 		t.Fatalf("begin a backup: %q, %v", start.Full, err)
 	}
@@ -32,10 +33,10 @@ func (b *backups) begin(t testing.TB, c *engine.Coordinator) *coord.BackupMark {
 }
 
 // export adds a backup with a mark, and returns its keys.
-func (b *backups) export(t testing.TB, c *engine.Coordinator, mark *coord.BackupMark) []string {
+func (b *backups) export(t testing.TB, e *engine.Coordinator, mark *coord.BackupMark) []string {
 	t.Helper()
 	found := map[string]coord.Version{}
-	err := c.Export(t.Context(), coord.ExportRequest{Tenant: "shop", Since: b.mark}, func(p coord.ExportPage) error {
+	err := e.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Since: b.mark}, func(p coord.ExportPage) error {
 		for _, v := range p.Versions {
 			found[v.Key] = v.Version
 		}
@@ -56,18 +57,18 @@ func (b *backups) export(t testing.TB, c *engine.Coordinator, mark *coord.Backup
 	return slices.Sorted(maps.Keys(found))
 }
 
-func (b *backups) add(t testing.TB, c *engine.Coordinator) []string {
+func (b *backups) add(t testing.TB, e *engine.Coordinator) []string {
 	t.Helper()
-	return b.export(t, c, b.begin(t, c))
+	return b.export(t, e, b.begin(t, e))
 }
 
-// settled waits until all nodes hold the same versions.
-func (c *cluster) settled(t testing.TB) {
+// awaitEqualNodes waits until all nodes hold the same versions.
+func awaitEqualNodes(t testing.TB, c *cluster.Cluster) {
 	t.Helper()
 	eventually(t, "all nodes hold the same", func() bool {
 		var first []coord.SpanChecksums
-		for _, n := range c.nodes {
-			sums, err := n.Checksums(t.Context(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+		for _, n := range c.Nodes() {
+			sums, err := n.Store().Checksums(t.Context(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -84,160 +85,157 @@ func (c *cluster) settled(t testing.TB) {
 
 // Incremental exports contain what has changed, and nothing else.
 func TestIncrementalExport(t *testing.T) {
-	t.Parallel()
-	cluster := newCluster(t, 3)
-	c := cluster.start(t, "c1", nil)
-	fill(t, c)
-	changeIf(t, c, "edited", "first")
-	cluster.settled(t)
-	var b backups
-	if n := len(b.add(t, c)); n != 101 {
-		t.Errorf("the full backup has %d keys, want 101", n)
-	}
-	if keys := b.add(t, c); len(keys) != 0 {
-		t.Errorf("nothing has changed except %q", keys)
-	}
-	put(t, c, "k004", "new", coord.All)
-	put(t, c, "k103", "created", coord.All)
-	put(t, c, "k013", "created again", coord.All)
-	remove(t, c, "k005", coord.All)
-	changeIf(t, c, "edited", "second")
-	if _, err := c.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "k006", TTL: time.Nanosecond, Level: coord.All}); err != nil {
-		t.Fatal(err)
-	}
-	cluster.settled(t)
-	if keys, want := b.add(t, c), []string{"edited", "k004", "k005", "k006", "k013", "k103"}; !slices.Equal(keys, want) {
-		t.Errorf("changed keys are %q, want %q", keys, want)
-	}
-	remove(t, c, "k004", coord.All)
-	cluster.settled(t)
-	cluster.nodes["storage-2"].cut() // the others agree about what has not changed
-	if keys, want := b.add(t, c), []string{"k004"}; !slices.Equal(keys, want) {
-		t.Errorf("with a node down, changed keys are %q, want %q", keys, want)
-	}
-	sameVersions(t, b.all, exported(t, c))
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		fill(t, e)
+		changeIf(t, e, "edited", "first")
+		awaitEqualNodes(t, c)
+		var b backups
+		if n := len(b.add(t, e)); n != 101 {
+			t.Errorf("the full backup has %d keys, want 101", n)
+		}
+		if keys := b.add(t, e); len(keys) != 0 {
+			t.Errorf("nothing has changed except %q", keys)
+		}
+		put(t, e, "k004", "new", coord.All)
+		put(t, e, "k103", "created", coord.All)
+		put(t, e, "k013", "created again", coord.All)
+		remove(t, e, "k005", coord.All)
+		changeIf(t, e, "edited", "second")
+		if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k006", TTL: time.Nanosecond, Level: coord.All}); err != nil {
+			t.Fatal(err)
+		}
+		awaitEqualNodes(t, c)
+		if keys, want := b.add(t, e), []string{"edited", "k004", "k005", "k006", "k013", "k103"}; !slices.Equal(keys, want) {
+			t.Errorf("changed keys are %q, want %q", keys, want)
+		}
+		remove(t, e, "k004", coord.All)
+		awaitEqualNodes(t, c)
+		c.Node("n2").SetReach(cluster.Rejected) // the others agree about what has not changed
+		if keys, want := b.add(t, e), []string{"k004"}; !slices.Equal(keys, want) {
+			t.Errorf("with a node down, changed keys are %q, want %q", keys, want)
+		}
+		sameVersions(t, b.all, exported(t, e))
+	})
 }
 
 // A version that only one node had during the previous backup, which did not see it, reaches a
 // majority afterwards. Then that node is the only one of them that responds.
 func TestIncrementalExportFindsLateVersions(t *testing.T) {
-	t.Parallel()
-	cluster := newCluster(t, 3)
-	c := cluster.start(t, "c1", nil)
-	put(t, c, "k", "old", coord.All)
-	early, late, other := cluster.nodes["storage-1"], cluster.nodes["storage-2"], cluster.nodes["storage-3"]
-	v := coord.Version{Head: held(t, early, "k"), Value: []byte("late")}
-	v.Timestamp++
-	apply := func(g *gate) {
-		t.Helper()
-		done := make(calls, 1)
-		g.Replica.Do(&coord.Call{
-			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "shop", Key: "k", Token: ring.KeyToken("shop", "k"),
-			Deadline: time.Now().Add(time.Minute), Version: v, Caller: done,
-		})
-		if call := <-done; call.Err != nil {
-			t.Fatal(call.Err)
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		put(t, e, "k", "old", coord.All)
+		early, late, other := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		v := coord.Version{Head: held(t, early, "k"), Value: []byte("late")}
+		v.Timestamp++
+		apply := func(n *cluster.Node) {
+			t.Helper()
+			mustAsk(t, n, coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Key: "k", Version: v})
 		}
-	}
-	apply(early)
-	var b backups
-	mark := b.begin(t, c)
-	early.cut()
-	b.export(t, c, mark)
-	if got := string(b.all["k"].Value); got != "old" {
-		t.Fatalf("the first backup has %q", got)
-	}
-	apply(late)
-	early.mend()
-	late.cut()
-	if keys := b.add(t, c); len(keys) != 1 || string(b.all["k"].Value) != "late" {
-		t.Errorf("the second backup has %q, and the value is %q, want that which came late", keys, b.all["k"].Value)
-	}
-	late.mend()
-	other.cut()
-	sameVersions(t, b.all, exported(t, c))
+		apply(early)
+		var b backups
+		mark := b.begin(t, e)
+		early.SetReach(cluster.Rejected)
+		b.export(t, e, mark)
+		if got := string(b.all["k"].Value); got != "old" {
+			t.Fatalf("the first backup has %q", got)
+		}
+		apply(late)
+		early.SetReach(cluster.Up)
+		late.SetReach(cluster.Rejected)
+		if keys := b.add(t, e); len(keys) != 1 || string(b.all["k"].Value) != "late" {
+			t.Errorf("the second backup has %q, and the value is %q, want that which came late", keys, b.all["k"].Value)
+		}
+		late.SetReach(cluster.Up)
+		other.SetReach(cluster.Rejected)
+		sameVersions(t, b.all, exported(t, e))
+	})
 }
 
 // Nodes fail at random, writes reach only some of them, and hints and repairs arrive whenever
 // they can. Together the backups always contain what a full one would.
 func TestIncrementalExportsMissNothing(t *testing.T) {
-	t.Parallel()
-	cluster := newCluster(t, 4)
-	c := cluster.startHinted(t, "c1", nil)
-	random := rand.New(rand.NewPCG(1, 2))
-	write := func() {
-		req := coord.WriteRequest{Tenant: "shop", Key: fmt.Sprint("k", random.IntN(200)), Value: []byte("v"), Level: coord.One}
-		switch random.IntN(5) {
-		case 0:
-			req.Delete, req.Value = true, nil
-		case 1:
-			req.TTL = time.Millisecond
-		}
-		// A failed write may take effect later.
-		_, _ = c.Write(t.Context(), req)
-	}
-	nodes := slices.Sorted(maps.Keys(cluster.nodes))
-	var b backups
-	for range 5 {
-		for range 4 {
-			down := cluster.nodes[nodes[random.IntN(len(nodes))]]
-			down.cut()
-			for range 20 {
-				write()
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		e := startHinted(c, nil)
+		random := rand.New(rand.NewPCG(1, 2))
+		write := func() {
+			req := coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("k", random.IntN(200)), Value: []byte("v"), Level: coord.One}
+			switch random.IntN(5) {
+			case 0:
+				req.Delete, req.Value = true, nil
+			case 1:
+				req.TTL = time.Millisecond
 			}
-			if random.IntN(2) == 0 {
-				b.add(t, c)
-			}
-			down.mend()
+			// A failed write may take effect later.
+			_, _ = e.Write(t.Context(), req)
 		}
-		want := exported(t, c)
-		b.add(t, c)
-		for key, v := range want {
-			if has := b.all[key]; has.Compare(&v.Head) < 0 {
-				t.Fatalf("%s is %v in the backups, want %v", key, &has.Head, &v.Head)
+		nodes := c.Nodes()
+		var b backups
+		for range 5 {
+			for range 4 {
+				down := nodes[random.IntN(len(nodes))]
+				down.SetReach(cluster.Rejected)
+				for range 20 {
+					write()
+				}
+				if random.IntN(2) == 0 {
+					b.add(t, e)
+				}
+				down.SetReach(cluster.Up)
+			}
+			want := exported(t, e)
+			b.add(t, e)
+			for key, v := range want {
+				if has := b.all[key]; has.Compare(&v.Head) < 0 {
+					t.Fatalf("%s is %v in the backups, want %v", key, &has.Head, &v.Head)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestBackupsThatMustBeFull(t *testing.T) {
-	t.Parallel()
-	cluster := newCluster(t, 4)
-	grace := 30 * time.Hour
-	c := cluster.start(t, "c1", func(o *engine.Options) { o.TombstoneGrace = grace })
-	mark := new(backups).begin(t, c)
-	// A jump of the clocks is noticed a few milliseconds later.
-	reason := func(want string) {
-		t.Helper()
-		eventually(t, fmt.Sprintf("a backup is refused because %q", want), func() bool {
-			start, err := c.BeginBackup(t.Context(), mark)
-			return err == nil && strings.Contains(start.Full, want) && (want != "" || start.Full == "")
-		})
-	}
-	cluster.ahead.Store(int64(grace - 2*time.Minute))
-	reason("")
-	cluster.ahead.Store(int64(grace))
-	reason("deleted keys are remembered for 30h0m0s (tombstone_grace)")
-	cluster.ahead.Store(-int64(time.Hour))
-	reason("ahead of the cluster's clock")
-	cluster.ahead.Store(0)
-	reason("")
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		grace := 30 * time.Hour
+		e := start(c, func(o *engine.Options) { o.TombstoneGrace = grace })
+		mark := new(backups).begin(t, e)
+		// A jump of the clocks is noticed a few milliseconds later.
+		reason := func(want string) {
+			t.Helper()
+			eventually(t, fmt.Sprintf("a backup must be full because %q", want), func() bool {
+				start, err := e.BeginBackup(t.Context(), mark)
+				return err == nil && strings.Contains(start.Full, want) && (want != "" || start.Full == "")
+			})
+		}
+		c.SetSkew(grace - 2*time.Minute)
+		reason("")
+		c.SetSkew(grace)
+		reason("deleted keys are remembered for 30h0m0s (tombstone_grace)")
+		c.SetSkew(-time.Hour)
+		reason("ahead of the cluster's clock")
+		c.SetSkew(0)
+		reason("")
 
-	elsewhere := new(backups).begin(t, newCluster(t, 4).start(t, "c1", nil))
-	if start, err := c.BeginBackup(t.Context(), elsewhere); err != nil || !strings.Contains(start.Full, "other storage nodes") {
-		t.Errorf("after a backup of another cluster: %q, %v", start.Full, err)
-	}
+		elsewhere := new(backups).begin(t, start(newCluster(t, 4), nil))
+		if start, err := e.BeginBackup(t.Context(), elsewhere); err != nil || !strings.Contains(start.Full, "other storage nodes") {
+			t.Errorf("after a backup of another cluster: %q, %v", start.Full, err)
+		}
 
-	put(t, c, "k", "v", coord.All)
-	b := backups{mark: mark}
-	m, err := c.RemoveNode(t.Context(), "storage-4", coord.Removal{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	completed(t, c, m)
-	reason("storage nodes")
-	// An export that the change has interrupted contains everything from there on.
-	if keys := b.export(t, c, mark); !slices.Equal(keys, []string{"k"}) {
-		t.Errorf("after the change the keys are %q", keys)
-	}
+		put(t, e, "k", "v", coord.All)
+		b := backups{mark: mark}
+		m, err := e.RemoveNode(t.Context(), "n4", coord.Removal{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		completed(t, e, m)
+		reason("storage nodes")
+		// An export that the change has interrupted contains everything from there on.
+		if keys := b.export(t, e, mark); !slices.Equal(keys, []string{"k"}) {
+			t.Errorf("after the change the keys are %q", keys)
+		}
+	})
 }

@@ -8,187 +8,197 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
 
 func TestKeysAcrossNodes(t *testing.T) {
-	cluster := newCluster(t, 5)
-	c := cluster.start(t, "c1", nil)
-	want := map[string]bool{}
-	for i := range 300 {
-		key := fmt.Sprintf("user:%d", i)
-		put(t, c, key, "v", coord.All)
-		want[key] = true
-		put(t, c, fmt.Sprintf("cart:%d", i), "v", coord.All)
-	}
-	for i := range 50 {
-		key := fmt.Sprintf("user:%d", i)
-		if _, err := c.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: key, Delete: true, Level: coord.All}); err != nil {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		e := start(c, nil)
+		want := map[string]bool{}
+		for i := range 300 {
+			key := fmt.Sprintf("user:%d", i)
+			put(t, e, key, "v", coord.All)
+			want[key] = true
+			put(t, e, fmt.Sprintf("cart:%d", i), "v", coord.All)
+		}
+		for i := range 50 {
+			key := fmt.Sprintf("user:%d", i)
+			if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: coord.All}); err != nil {
+				t.Fatal(err)
+			}
+			delete(want, key)
+		}
+		for _, limit := range []int{7, 1000} {
+			got := map[string]bool{}
+			for after := (*coord.Position)(nil); ; {
+				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "user:", After: after, Limit: limit})
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, key := range page.Keys {
+					if got[key] || !want[key] {
+						t.Errorf("limit %d: %s is listed twice or should not be", limit, key)
+					}
+					got[key] = true
+				}
+				if page.Next == nil {
+					break
+				}
+				after = page.Next
+			}
+			if len(got) != len(want) {
+				t.Errorf("limit %d: %d keys, want %d", limit, len(got), len(want))
+			}
+		}
+	})
+}
+
+// TestKeysOfARecreatedTenant lists the keys of a tenant whose id belonged to
+// a deleted tenant. It must get each of its own keys once, and no others.
+func TestKeysOfARecreatedTenant(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		for i := range 40 {
+			put(t, e, fmt.Sprintf("before:%d", i), "v", coord.All)
+		}
+		if err := e.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
-		delete(want, key)
-	}
-	for _, limit := range []int{7, 1000} {
-		got := map[string]bool{}
-		for after := (*coord.Position)(nil); ; {
-			page, err := c.Keys(t.Context(), coord.KeysRequest{Tenant: "shop", Prefix: "user:", After: after, Limit: limit})
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, key := range page.Keys {
-				if got[key] || !want[key] {
-					t.Errorf("limit %d: %s is listed twice or should not be", limit, key)
+		if _, err := e.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
+			t.Fatal(err)
+		}
+		want := map[string]bool{}
+		for i := range 20 {
+			key := fmt.Sprintf("after:%d", i)
+			put(t, e, key, "v", coord.All)
+			want[key] = true
+		}
+		for _, limit := range []int{1, 7, 1000} {
+			got := map[string]bool{}
+			for after := (*coord.Position)(nil); ; {
+				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, After: after, Limit: limit})
+				if err != nil {
+					t.Fatal(err)
 				}
-				got[key] = true
+				for _, key := range page.Keys {
+					if got[key] || !want[key] {
+						t.Fatalf("limit %d: %s is listed twice or should not be", limit, key)
+					}
+					got[key] = true
+				}
+				if page.Next == nil {
+					break
+				}
+				if key := page.Next.Key; key != "" && (page.Next.Keyspace != cluster.Tenant || !want[key]) {
+					t.Fatalf("limit %d: the page ends at %+v", limit, *page.Next)
+				}
+				after = page.Next
 			}
-			if page.Next == nil {
-				break
+			if len(got) != len(want) {
+				t.Errorf("limit %d: %d keys, want %d", limit, len(got), len(want))
 			}
-			after = page.Next
 		}
-		if len(got) != len(want) {
-			t.Errorf("limit %d: %d keys, want %d", limit, len(got), len(want))
-		}
-	}
+	})
 }
 
-// TestKeysOfATenantThatFollows lists the keys of a tenant whose id belonged to
-// a deleted tenant. It must get each of its own keys once, and no others.
-func TestKeysOfATenantThatFollows(t *testing.T) {
-	cluster := newCluster(t, 3)
-	c := cluster.start(t, "c1", nil)
-	for i := range 40 {
-		put(t, c, fmt.Sprintf("before:%d", i), "v", coord.All)
-	}
-	if err := c.DeleteTenant(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.CreateTenant(t.Context(), "shop", 3); err != nil {
-		t.Fatal(err)
-	}
-	want := map[string]bool{}
-	for i := range 20 {
-		key := fmt.Sprintf("after:%d", i)
-		put(t, c, key, "v", coord.All)
-		want[key] = true
-	}
-	for _, limit := range []int{1, 7, 1000} {
-		got := map[string]bool{}
-		for after := (*coord.Position)(nil); ; {
-			page, err := c.Keys(t.Context(), coord.KeysRequest{Tenant: "shop", After: after, Limit: limit})
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, key := range page.Keys {
-				if got[key] || !want[key] {
-					t.Fatalf("limit %d: %s is listed twice or should not be", limit, key)
-				}
-				got[key] = true
-			}
-			if page.Next == nil {
-				break
-			}
-			if key := page.Next.Key; key != "" && (page.Next.Keyspace != "shop" || !want[key]) {
-				t.Fatalf("limit %d: the page ends at %+v", limit, *page.Next)
-			}
-			after = page.Next
-		}
-		if len(got) != len(want) {
-			t.Errorf("limit %d: %d keys, want %d", limit, len(got), len(want))
-		}
-	}
-}
-
-// TestPositionsOfOthers checks pages that end at another tenant's key. The
+// TestPagePositionsHideOtherTenants checks pages that end at another tenant's key. The
 // tenant may only learn on which side of its own keys that key is.
-func TestPositionsOfOthers(t *testing.T) {
-	c := newCluster(t, 3)
-	coordinator := c.start(t, "c1", nil)
-	put(t, coordinator, "mine", "v", coord.All)
-	var ends []coord.Position
-	for _, tenant := range []string{"a", "shop", "shop\x012", "shopping"} {
-		for _, key := range []string{"", "secret"} {
-			ends = append(ends, coord.Position{Token: 5, Keyspace: tenant, Key: key})
-		}
-	}
-	for i := range ends {
-		end := &ends[i]
-		for _, node := range c.nodes {
-			node.scan = func(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-				return coord.ScanPage{Next: end}, nil
+func TestPagePositionsHideOtherTenants(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		coordinator := start(c, nil)
+		put(t, coordinator, "mine", "v", coord.All)
+		var ends []coord.Position
+		for _, tenant := range []string{"a", cluster.Tenant, cluster.Tenant + "\x012", cluster.Tenant + "x"} {
+			for _, key := range []string{"", "secret"} {
+				ends = append(ends, coord.Position{Token: 5, Keyspace: tenant, Key: key})
 			}
 		}
-		page, err := coordinator.Keys(t.Context(), coord.KeysRequest{Tenant: "shop", Limit: 10})
-		if err != nil || page.Next == nil {
-			t.Fatalf("%+v: %+v, %v", *end, page, err)
-		}
-		next := *page.Next
-		switch {
-		case end.Keyspace == "shop":
-			if next != *end {
-				t.Errorf("its own %+v is told as %+v", *end, next)
+		for i := range ends {
+			end := &ends[i]
+			for _, node := range c.Nodes() {
+				node.Intercept(scanner{node.Store(), func(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+					return coord.ScanPage{Next: end}, nil
+				}})
 			}
-		case next.Key != "" || next.Token != end.Token || next.Keyspace != "" && next.Keyspace != "shop\x00":
-			t.Errorf("%+v is told as %+v", *end, next)
-		case next.Compare(coord.Position{Token: 5, Keyspace: "shop"}) != end.Compare(coord.Position{Token: 5, Keyspace: "shop"}):
-			t.Errorf("%+v is told as %+v, on the other side of the tenant", *end, next)
+			page, err := coordinator.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Limit: 10})
+			if err != nil || page.Next == nil {
+				t.Fatalf("%+v: %+v, %v", *end, page, err)
+			}
+			next := *page.Next
+			switch {
+			case end.Keyspace == cluster.Tenant:
+				if next != *end {
+					t.Errorf("its own %+v is reported as %+v", *end, next)
+				}
+			case next.Key != "" || next.Token != end.Token || next.Keyspace != "" && next.Keyspace != cluster.Tenant+"\x00":
+				t.Errorf("%+v is reported as %+v", *end, next)
+			case next.Compare(coord.Position{Token: 5, Keyspace: cluster.Tenant}) != end.Compare(coord.Position{Token: 5, Keyspace: cluster.Tenant}):
+				t.Errorf("%+v is reported as %+v, on the other side of the tenant", *end, next)
+			}
 		}
-	}
+	})
 }
 
 func TestListingOfManyNodes(t *testing.T) {
-	const nodes, limit = 24, 24
-	cluster := newCluster(t, nodes)
-	var sent, continued atomic.Int64
-	var failing atomic.Bool
-	var start atomic.Pointer[coord.Position] // of the page
-	for _, g := range cluster.nodes {
-		g.scan = func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-			page, err := g.Replica.Scan(ctx, r)
-			if r.Prefix == "" { // maintenance
-				return page, err
-			}
-			if r.After != nil && (start.Load() == nil || *r.After != *start.Load()) {
-				if continued.Add(1); failing.Load() {
-					return coord.ScanPage{}, coord.ErrReplicaUnavailable
+	run(t, func(t *testing.T) {
+		const nodes, limit = 24, 24
+		c := newCluster(t, nodes)
+		var sent, continued atomic.Int64
+		var failing atomic.Bool
+		var from atomic.Pointer[coord.Position] // of the page
+		for _, n := range c.Nodes() {
+			store := n.Store()
+			n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
+				page, err := store.Scan(ctx, r)
+				if r.Prefix == "" { // maintenance
+					return page, err
 				}
+				if r.After != nil && (from.Load() == nil || *r.After != *from.Load()) {
+					if continued.Add(1); failing.Load() {
+						return coord.ScanPage{}, coord.ErrReplicaUnavailable
+					}
+				}
+				sent.Add(int64(len(page.Items)))
+				return page, err
+			}})
+		}
+		e := start(c, nil)
+		// Half of the keys are so close together that a few nodes have whole pages.
+		var want []string
+		for i := 0; len(want) < 40*limit; i++ {
+			if key := fmt.Sprint("k", i); len(want)%2 == 0 || ring.KeyToken(cluster.Tenant, key) < 1<<56 {
+				put(t, e, key, "value", coord.All)
+				want = append(want, key)
 			}
-			sent.Add(int64(len(page.Items)))
-			return page, err
 		}
-	}
-	c := cluster.start(t, "c1", nil)
-	// Half of the keys are so close together that a few nodes have whole pages.
-	var want []string
-	for i := 0; len(want) < 40*limit; i++ {
-		if key := fmt.Sprint("k", i); len(want)%2 == 0 || ring.KeyToken("shop", key) < 1<<56 {
-			put(t, c, key, "value", coord.All)
-			want = append(want, key)
-		}
-	}
-	slices.Sort(want)
-	list := func() (pages int) {
-		t.Helper()
-		var keys []string
-		for ; pages == 0 || start.Load() != nil; pages++ {
-			page, err := c.Keys(t.Context(), coord.KeysRequest{Tenant: "shop", Prefix: "k", After: start.Load(), Limit: limit})
-			if err != nil {
-				t.Fatal(err)
+		slices.Sort(want)
+		list := func() (pages int) {
+			t.Helper()
+			var keys []string
+			for ; pages == 0 || from.Load() != nil; pages++ {
+				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "k", After: from.Load(), Limit: limit})
+				if err != nil {
+					t.Fatal(err)
+				}
+				keys = append(keys, page.Keys...)
+				from.Store(page.Next)
 			}
-			keys = append(keys, page.Keys...)
-			start.Store(page.Next)
+			if slices.Sort(keys); !slices.Equal(keys, want) {
+				t.Errorf("%d keys are listed, want each of %d once", len(keys), len(want))
+			}
+			return pages
 		}
-		if slices.Sort(keys); !slices.Equal(keys, want) {
-			t.Errorf("%d keys are listed, want each of %d once", len(keys), len(want))
+		if pages := list(); pages != len(want)/limit || continued.Load() == 0 {
+			t.Errorf("%d pages with %d continued scans, want %d full ones", pages, continued.Load(), len(want)/limit)
 		}
-		return pages
-	}
-	if pages := list(); pages != len(want)/limit || continued.Load() == 0 {
-		t.Errorf("%d pages with %d continued scans, want %d full ones", pages, continued.Load(), len(want)/limit)
-	}
-	if perKey := int(sent.Load()) / len(want); perKey > nodes/2 {
-		t.Errorf("the nodes sent %d keys for each one that was listed", perKey)
-	}
-	failing.Store(true)
-	list()
+		if perKey := int(sent.Load()) / len(want); perKey > nodes/2 {
+			t.Errorf("the nodes sent %d keys for each one that was listed", perKey)
+		}
+		failing.Store(true)
+		list()
+	})
 }

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/internal/race"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // memory is a replica without a disk, to measure the engine alone.
@@ -65,23 +65,38 @@ func (*memory) Sizes(_ context.Context, keyspaces []string) ([]int64, error) {
 }
 func (*memory) Close() error { return nil }
 
+// startOnMemory starts an engine in real time. The harness would add allocations and latency.
 func startOnMemory(tb testing.TB) *engine.Coordinator {
 	tb.Helper()
-	cluster := &cluster{nodes: map[string]*gate{}}
-	var err error
-	if cluster.metadata, err = sqlite.Open(tb.Context(), sqlite.Options{Path: filepath.Join(tb.TempDir(), "m.db")}); err != nil {
-		tb.Fatal(err)
+	must := func(err error) {
+		tb.Helper()
+		if err != nil {
+			tb.Fatal(err)
+		}
 	}
-	tb.Cleanup(func() { cluster.metadata.Close() })
-	if cluster.records, err = badger.OpenIdempotency(badger.IdempotencyOptions{Dir: tb.TempDir()}); err != nil {
-		tb.Fatal(err)
+	ctx := tb.Context()
+	metadata, err := sqlite.Open(ctx, sqlite.Options{Path: filepath.Join(tb.TempDir(), "m.db")})
+	must(err)
+	tb.Cleanup(func() { must(metadata.Close()) })
+	identity, err := metadata.AcquireIdentity(ctx, "c1")
+	must(err)
+	nodes := map[string]*memory{}
+	for _, id := range []string{"n1", "n2", "n3"} {
+		nodes[id] = &memory{id: id, data: map[string]coord.Version{}}
 	}
-	tb.Cleanup(func() { cluster.records.Close() })
-	for i := range 3 {
-		id := fmt.Sprint("n", i)
-		cluster.nodes[id] = &gate{Replica: &memory{id: id, data: map[string]coord.Version{}}}
+	e, err := engine.New(ctx, engine.Options{
+		Identity: identity, Metadata: metadata, Idempotency: struct{ coord.Idempotency }{}, // no request has a key
+		Connect: func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
+	})
+	must(err)
+	tb.Cleanup(func() { must(e.Close(context.Background())) })
+	for id := range nodes {
+		_, err = e.AddNode(ctx, coord.StorageNode{ID: id, Host: id, Port: 1, VirtualNodes: 32})
+		must(err)
 	}
-	return cluster.start(tb, "c1", nil)
+	_, err = e.CreateTenant(ctx, cluster.Tenant, 3)
+	must(err)
+	return e
 }
 
 // These are the engine's allocation budgets per operation, without replicas
@@ -97,17 +112,17 @@ func TestAllocationBudget(t *testing.T) {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
 	}
-	c := startOnMemory(t)
+	e := startOnMemory(t)
 	ctx := context.Background()
 	value := []byte("value")
-	put(t, c, "k", "v", coord.Quorum)
+	put(t, e, "k", "v", coord.Quorum)
 	writes := testing.AllocsPerRun(2000, func() {
-		if _, err := c.Write(ctx, coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Level: coord.Quorum}); err != nil {
+		if _, err := e.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Level: coord.Quorum}); err != nil {
 			t.Fatal(err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		if _, err := c.Read(ctx, coord.ReadRequest{Tenant: "shop", Key: "k", Level: coord.Quorum}); err != nil {
+		if _, err := e.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -118,7 +133,7 @@ func TestAllocationBudget(t *testing.T) {
 }
 
 func BenchmarkWrite(b *testing.B) {
-	c := startOnMemory(b)
+	e := startOnMemory(b)
 	ctx := context.Background()
 	value := make([]byte, 100)
 	keys := make([]string, 10_000)
@@ -128,29 +143,29 @@ func BenchmarkWrite(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for i := range b.N {
-		if _, err := c.Write(ctx, coord.WriteRequest{Tenant: "shop", Key: keys[i%len(keys)], Value: value, Level: coord.Quorum}); err != nil {
+		if _, err := e.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[i%len(keys)], Value: value, Level: coord.Quorum}); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
 func BenchmarkRead(b *testing.B) {
-	c := startOnMemory(b)
+	e := startOnMemory(b)
 	ctx := context.Background()
-	put(b, c, "k", "v", coord.Quorum)
+	put(b, e, "k", "v", coord.Quorum)
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		if _, err := c.Read(ctx, coord.ReadRequest{Tenant: "shop", Key: "k", Level: coord.Quorum}); err != nil {
+		if _, err := e.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
 // Responses and deadlines that come at the same moment notify each waiter once.
-func TestEachWaiterIsToldOnce(t *testing.T) {
-	c := startOnMemory(t)
-	put(t, c, "k", "v", coord.Quorum)
+func TestEachWaiterIsNotifiedOnce(t *testing.T) {
+	e := startOnMemory(t)
+	put(t, e, "k", "v", coord.Quorum)
 	var all sync.WaitGroup
 	for g := range 8 {
 		random := rand.New(rand.NewPCG(uint64(g), 1))
@@ -159,15 +174,15 @@ func TestEachWaiterIsToldOnce(t *testing.T) {
 				w := newWaiter()
 				due := time.Now().Add(time.Duration(random.IntN(60)) * time.Microsecond)
 				if random.IntN(2) == 0 {
-					c.StartWrite(coord.WriteRequest{Tenant: "shop", Key: "k", Value: []byte("v"), Deadline: due}, w)
+					e.StartWrite(coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due}, w)
 				} else {
-					c.StartRead(coord.ReadRequest{Tenant: "shop", Key: "k", Deadline: due}, w)
+					e.StartRead(coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
 				}
 				if err := w.wait(t); err != nil && !errors.Is(err, coord.ErrDeadlineExceeded) {
 					t.Errorf("got %v", err)
 				}
 				if n := w.times.Load(); n != 1 {
-					t.Errorf("told %d times", n)
+					t.Errorf("notified %d times", n)
 				}
 			}
 		})
@@ -180,19 +195,19 @@ func TestAllocationBudgetOfStartedOperations(t *testing.T) {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
 	}
-	c := startOnMemory(t)
-	put(t, c, "k", "v", coord.Quorum)
+	e := startOnMemory(t)
+	put(t, e, "k", "v", coord.Quorum)
 	w := newWaiter()
 	value, due := []byte("value"), time.Now().Add(time.Hour)
 	writes := testing.AllocsPerRun(2000, func() {
-		c.StartWrite(coord.WriteRequest{Tenant: "shop", Key: "k", Value: value, Deadline: due}, w)
-		if <-w.told; w.err != nil {
+		e.StartWrite(coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due}, w)
+		if <-w.notified; w.err != nil {
 			t.Fatal(w.err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		c.StartRead(coord.ReadRequest{Tenant: "shop", Key: "k", Deadline: due}, w)
-		if <-w.told; w.err != nil {
+		e.StartRead(coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
+		if <-w.notified; w.err != nil {
 			t.Fatal(w.err)
 		}
 	})

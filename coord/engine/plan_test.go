@@ -6,85 +6,93 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // A plan counts every range that moves, and never names a lost node as a
 // source.
 func TestPlanOfALoss(t *testing.T) {
-	cluster := newCluster(t, 4)
-	c := cluster.start(t, "c1", nil)
-	for i := range 20 {
-		put(t, c, fmt.Sprint("k", i), "value", coord.All)
-	}
-	for _, force := range []bool{false, true} {
-		plan, err := c.Plan(t.Context(), coord.PlanRequest{Remove: "storage-2", How: coord.Removal{Force: force}})
-		if err != nil {
-			t.Fatal(err)
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		e := start(c, nil)
+		for i := range 20 {
+			put(t, e, fmt.Sprint("k", i), "value", coord.All)
 		}
-		var keys int64
-		ranges := 0
-		fromLost := false
-		for _, m := range plan.Moves {
-			keys, ranges = keys+m.Keys, ranges+m.Ranges
-			fromLost = fromLost || m.From == "storage-2"
+		for _, force := range []bool{false, true} {
+			plan, err := e.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: force}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var keys int64
+			ranges := 0
+			fromLost := false
+			for _, m := range plan.Moves {
+				keys, ranges = keys+m.Keys, ranges+m.Ranges
+				fromLost = fromLost || m.From == "n2"
+			}
+			// There are more ranges than keys, and at most one for each virtual
+			// node.
+			if plan.Ranges <= 20 || plan.Ranges > 128 || ranges != plan.Ranges {
+				t.Errorf("force %t: %d ranges change hands, %d in all moves; want the same, more than 20 and at most 128", force, plan.Ranges, ranges)
+			}
+			if keys == 0 || keys != plan.Keys || keys > 20 {
+				t.Errorf("force %t: %d keys, %d in all moves; want some of 20", force, plan.Keys, keys)
+			}
+			if fromLost == force {
+				t.Errorf("force %t: copies come from the node that leaves: %t", force, fromLost)
+			}
 		}
-		// There are more ranges than keys, and at most one for each virtual
-		// node.
-		if plan.Ranges <= 20 || plan.Ranges > 128 || ranges != plan.Ranges {
-			t.Errorf("force %t: %d ranges change hands, %d in all moves; want the same, more than 20 and at most 128", force, plan.Ranges, ranges)
-		}
-		if keys == 0 || keys != plan.Keys || keys > 20 {
-			t.Errorf("force %t: %d keys, %d in all moves; want some of 20", force, plan.Keys, keys)
-		}
-		if fromLost == force {
-			t.Errorf("force %t: copies come from the node that leaves: %t", force, fromLost)
-		}
-	}
+	})
 }
 
 // A plan rejects what the change would reject.
-func TestPlanOfARefusedRemoval(t *testing.T) {
-	c := newCluster(t, 3).start(t, "c1", nil)
-	if _, err := c.Plan(t.Context(), coord.PlanRequest{Remove: "storage-2"}); !errors.Is(err, coord.ErrNodeInUse) {
-		t.Errorf("got %v, want %v", err, coord.ErrNodeInUse)
-	}
-	if _, err := c.Plan(t.Context(), coord.PlanRequest{Remove: "storage-2", How: coord.Removal{Force: true}}); err != nil {
-		t.Errorf("with force: %v", err)
-	}
+func TestPlanOfARejectedRemoval(t *testing.T) {
+	run(t, func(t *testing.T) {
+		e := start(newCluster(t, 3), nil)
+		if _, err := e.Plan(t.Context(), coord.PlanRequest{Remove: "n2"}); !errors.Is(err, coord.ErrNodeInUse) {
+			t.Errorf("got %v, want %v", err, coord.ErrNodeInUse)
+		}
+		if _, err := e.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: true}}); err != nil {
+			t.Errorf("with force: %v", err)
+		}
+	})
 }
 
 // A plan can be made while a node is down, in particular for its removal.
 func TestPlanWithANodeDown(t *testing.T) {
-	cluster := newCluster(t, 5)
-	c := cluster.start(t, "c1", nil)
-	for i := range 20 {
-		put(t, c, fmt.Sprint("k", i), "value", coord.All)
-	}
-	down := errors.New("connection refused")
-	cluster.nodes["storage-3"].down.Store(&down)
-	for _, req := range []coord.PlanRequest{{Remove: "storage-2"}, {Remove: "storage-3", How: coord.Removal{Force: true}}} {
-		if plan, err := c.Plan(t.Context(), req); err != nil || plan.Keys == 0 {
-			t.Errorf("%+v: %+v, %v", req, plan, err)
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		e := start(c, nil)
+		for i := range 20 {
+			put(t, e, fmt.Sprint("k", i), "value", coord.All)
 		}
-	}
+		c.Node("n3").SetReach(cluster.Rejected)
+		for _, req := range []coord.PlanRequest{{Remove: "n2"}, {Remove: "n3", How: coord.Removal{Force: true}}} {
+			if plan, err := e.Plan(t.Context(), req); err != nil || plan.Keys == 0 {
+				t.Errorf("%+v: %+v, %v", req, plan, err)
+			}
+		}
+	})
 }
 
 // If tenants have different replication factors, a range moves for some of them only.
 func TestPlanOfSeveralReplicationFactors(t *testing.T) {
-	c := newCluster(t, 4).start(t, "c1", nil)
-	if _, err := c.CreateTenant(t.Context(), "four", 4); err != nil {
-		t.Fatal(err)
-	}
-	for i := range 50 {
-		put(t, c, fmt.Sprint("k", i), "value", coord.All)
-	}
-	plan, err := c.Plan(t.Context(), coord.PlanRequest{Add: &coord.StorageNode{ID: "storage-5", VirtualNodes: 32}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range plan.Moves {
-		if m.Ranges == 0 || m.Ranges > plan.Ranges {
-			t.Errorf("%+v, of %d ranges", m, plan.Ranges)
+	run(t, func(t *testing.T) {
+		e := start(newCluster(t, 4), nil)
+		if _, err := e.CreateTenant(t.Context(), "four", 4); err != nil {
+			t.Fatal(err)
 		}
-	}
+		for i := range 50 {
+			put(t, e, fmt.Sprint("k", i), "value", coord.All)
+		}
+		plan, err := e.Plan(t.Context(), coord.PlanRequest{Add: &coord.StorageNode{ID: "n5", VirtualNodes: 32}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range plan.Moves {
+			if m.Ranges == 0 || m.Ranges > plan.Ranges {
+				t.Errorf("%+v, of %d ranges", m, plan.Ranges)
+			}
+		}
+	})
 }

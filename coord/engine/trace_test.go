@@ -1,13 +1,13 @@
 package engine_test
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // outline returns the steps of a trace without times. Steps that may happen at
@@ -57,157 +57,163 @@ func unhedged(lines []string, prefix string) (n int) {
 }
 
 func TestTraceOfAWriteAndARead(t *testing.T) {
-	c := newCluster(t, 3)
-	coordinator := c.start(t, "coordinator-1", nil)
-	trace := new(coord.Trace)
-	if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "cart", Value: []byte("v"), Level: coord.Quorum, IdempotencyKey: "k", Trace: trace}); err != nil {
-		t.Fatal(err)
-	}
-	lines := outline(t, trace)
-	answer := slices.Index(lines, "answer")
-	if unhedged(lines, "send clocks") != 2 || count(lines, "reply clocks") < 2 || count(lines, "send send") != 3 || answer < 0 ||
-		count(lines[:answer], "reply send") < 2 || count(lines, "record reserve") != 1 || count(lines, "recorded mint") != 1 {
-		t.Errorf("a keyed write:\n%s", strings.Join(lines, "\n"))
-	}
-	if mint, send := slices.Index(lines, "recorded mint"), slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(l, "send send") }); mint > send {
-		t.Errorf("sent before it was minted:\n%s", strings.Join(lines, "\n"))
-	}
-	if _, _, winner := trace.Steps(); !winner.Exists() || winner.Clock.Counter("coordinator-1") != 1 {
-		t.Errorf("the version is %s", winner.String())
-	}
-	trace = new(coord.Trace)
-	if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: "shop", Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
-		t.Fatal(err)
-	}
-	lines = outline(t, trace)
-	if unhedged(lines, "send read") != 2 || count(lines, "reply read") < 2 || count(lines, "answer") != 1 {
-		t.Errorf("a read:\n%s", strings.Join(lines, "\n"))
-	}
-	steps, _, _ := trace.Steps()
-	for i, s := range steps {
-		if s.At < 0 || i > 0 && s.Kind == coord.TraceAnswer && s.At < steps[0].At {
-			t.Errorf("step %d at %v", i, s.At)
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		coordinator := start(c, nil)
+		trace := new(coord.Trace)
+		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.Quorum, IdempotencyKey: "k", Trace: trace}); err != nil {
+			t.Fatal(err)
 		}
-	}
+		lines := outline(t, trace)
+		response := slices.Index(lines, "answer")
+		if unhedged(lines, "send clocks") != 2 || count(lines, "reply clocks") < 2 || count(lines, "send send") != 3 || response < 0 ||
+			count(lines[:response], "reply send") < 2 || count(lines, "record reserve") != 1 || count(lines, "recorded mint") != 1 {
+			t.Errorf("an idempotent write:\n%s", strings.Join(lines, "\n"))
+		}
+		if assigned, send := slices.Index(lines, "recorded mint"), slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(l, "send send") }); assigned > send {
+			t.Errorf("sent before its version was assigned:\n%s", strings.Join(lines, "\n"))
+		}
+		if _, _, winner := trace.Steps(); !winner.Exists() || winner.Clock.Counter("c1") != 1 {
+			t.Errorf("the version is %s", winner.String())
+		}
+		trace = new(coord.Trace)
+		if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+			t.Fatal(err)
+		}
+		lines = outline(t, trace)
+		if unhedged(lines, "send read") != 2 || count(lines, "reply read") < 2 || count(lines, "answer") != 1 {
+			t.Errorf("a read:\n%s", strings.Join(lines, "\n"))
+		}
+		steps, _, _ := trace.Steps()
+		for i, s := range steps {
+			if s.At < 0 || i > 0 && s.Kind == coord.TraceAnswer && s.At < steps[0].At {
+				t.Errorf("step %d at %v", i, s.At)
+			}
+		}
+	})
 }
 
 // A node that is down is skipped and gets a hint. An outdated one is dominated
 // and repaired.
 func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
-	c := newCluster(t, 3)
-	coordinator := c.start(t, "coordinator-1", nil)
-	put(t, coordinator, "cart", "old", coord.All) // storage-2 will be outdated, but has the key
-	down := errors.New("cut off")
-	c.nodes["storage-2"].down.Store(&down)
-	trace := new(coord.Trace)
-	if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "cart", Value: []byte("new"), Level: coord.Quorum, Trace: trace}); err != nil {
-		t.Fatal(err)
-	}
-	waitFor(t, "the hint", func() bool { return count(outline(t, trace), "hint storage-2") == 1 })
-	if lines := outline(t, trace); lines[0] != "skip storage-2 failed" || count(lines, "send send") != 2 {
-		t.Errorf("a write with a node down:\n%s", strings.Join(lines, "\n"))
-	}
-	c.nodes["storage-2"].down.Store(nil)
-	trace = new(coord.Trace)
-	if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: "shop", Key: "cart", Level: coord.All, Trace: trace}); err != nil {
-		t.Fatal(err)
-	}
-	lines := outline(t, trace)
-	if count(lines, "reply read storage-2 before") != 1 || count(lines, "send repair storage-2") != 1 {
-		t.Errorf("a read that meets an outdated replica:\n%s", strings.Join(lines, "\n"))
-	}
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		coordinator := start(c, nil)
+		put(t, coordinator, "cart", "old", coord.All) // n2 will be outdated, but has the key
+		c.Node("n2").SetReach(cluster.Rejected)
+		trace := new(coord.Trace)
+		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("new"), Level: coord.Quorum, Trace: trace}); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the hint", func() bool { return count(outline(t, trace), "hint n2") == 1 })
+		if lines := outline(t, trace); lines[0] != "skip n2 failed" || count(lines, "send send") != 2 {
+			t.Errorf("a write with a node down:\n%s", strings.Join(lines, "\n"))
+		}
+		c.Node("n2").SetReach(cluster.Up)
+		trace = new(coord.Trace)
+		if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All, Trace: trace}); err != nil {
+			t.Fatal(err)
+		}
+		lines := outline(t, trace)
+		if count(lines, "reply read n2 before") != 1 || count(lines, "send repair n2") != 1 {
+			t.Errorf("a read that meets an outdated replica:\n%s", strings.Join(lines, "\n"))
+		}
+	})
 }
 
 func TestTraceShowsHedges(t *testing.T) {
-	c := newCluster(t, 3)
-	coordinator := c.start(t, "coordinator-1", nil)
-	if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "cart", Value: []byte("v"), Level: coord.All}); err != nil {
-		t.Fatal(err)
-	}
-	first, err := coordinator.Explain(t.Context(), "shop", "cart", coord.Quorum)
-	if err != nil {
-		t.Fatal(err)
-	}
-	slow := c.nodes[first.Replicas[0].Node.ID]
-	slow.hold()
-	defer slow.release()
-	trace := new(coord.Trace)
-	if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: "shop", Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
-		t.Fatal(err)
-	}
-	if lines := outline(t, trace); count(lines, "send read "+first.Replicas[2].Node.ID+" hedge") != 1 {
-		t.Errorf("a read of a silent replica:\n%s", strings.Join(lines, "\n"))
-	}
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		coordinator := start(c, nil)
+		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.All}); err != nil {
+			t.Fatal(err)
+		}
+		first, err := coordinator.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
+		if err != nil {
+			t.Fatal(err)
+		}
+		hold(t, c.Node(first.Replicas[0].Node.ID))
+		trace := new(coord.Trace)
+		if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+			t.Fatal(err)
+		}
+		if lines := outline(t, trace); count(lines, "send read "+first.Replicas[2].Node.ID+" hedge") != 1 {
+			t.Errorf("a read of a silent replica:\n%s", strings.Join(lines, "\n"))
+		}
+	})
 }
 
 func TestTraceIsBounded(t *testing.T) {
-	c := newCluster(t, 3)
-	coordinator := c.start(t, "coordinator-1", nil)
-	trace := new(coord.Trace) // of many writes, which no caller does
-	for range 40 {
-		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "cart", Level: coord.One, Trace: trace}); err != nil {
-			t.Fatal(err)
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		coordinator := start(c, nil)
+		trace := new(coord.Trace) // of many writes, which no caller does
+		for range 40 {
+			if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.One, Trace: trace}); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if steps, left, _ := trace.Steps(); len(steps) != 128 || left == 0 {
-		t.Errorf("%d steps and %d left out", len(steps), left)
-	}
+		if steps, left, _ := trace.Steps(); len(steps) != 128 || left == 0 {
+			t.Errorf("%d steps and %d left out", len(steps), left)
+		}
+	})
 }
 
 // If the operation has a span, each of its calls gets a span of its own. Ended
 // is called when all calls have ended.
-func TestTraceNamesCallsAndTellsItsEnd(t *testing.T) {
-	c := newCluster(t, 3)
-	coordinator := c.start(t, "coordinator-1", nil)
-	if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "cart", Level: coord.All}); err != nil {
-		t.Fatal(err)
-	}
-	explained, err := coordinator.Explain(t.Context(), "shop", "cart", coord.Quorum)
-	if err != nil {
-		t.Fatal(err)
-	}
-	slow := c.nodes[explained.Replicas[2].Node.ID]
-	slow.hold()
-	ended := make(chan *coord.Trace, 2)
-	trace := &coord.Trace{Context: coord.TraceContext{High: 1, Low: 2, Span: 3}, Ended: func(t *coord.Trace) { ended <- t }}
-	if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case <-ended:
-		t.Error("told of the end while a replica has not answered")
-	default:
-	}
-	slow.release()
-	if got := <-ended; got != trace {
-		t.Error("told of the end of another trace")
-	}
-	steps, _, _ := trace.Steps()
-	spans := map[uint64]coord.TraceKind{}
-	for _, s := range steps {
-		switch _, known := spans[s.Span]; s.Kind {
-		case coord.TraceSend:
-			if s.Span == 0 || s.Span == 3 || known {
-				t.Errorf("a call is span %d, taken %t", s.Span, known)
-			}
-		case coord.TraceReply:
-			if !known {
-				t.Errorf("span %d has ended and never begun", s.Span)
-			}
+func TestTraceHasSpansAndReportsItsEnd(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		coordinator := start(c, nil)
+		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All}); err != nil {
+			t.Fatal(err)
+		}
+		explained, err := coordinator.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
+		if err != nil {
+			t.Fatal(err)
+		}
+		release := hold(t, c.Node(explained.Replicas[2].Node.ID))
+		ended := make(chan *coord.Trace, 2)
+		trace := &coord.Trace{Context: coord.TraceContext{High: 1, Low: 2, Span: 3}, Ended: func(t *coord.Trace) { ended <- t }}
+		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case <-ended:
+			t.Error("notified of the end while a replica has not responded")
 		default:
-			continue
 		}
-		spans[s.Span] = s.Kind
-	}
-	for id, kind := range spans {
-		if kind != coord.TraceReply {
-			t.Errorf("span %d has not ended", id)
+		release()
+		if got := <-ended; got != trace {
+			t.Error("notified of the end of another trace")
 		}
-	}
-	if len(spans) < 5 || trace.Began().IsZero() {
-		t.Errorf("%d spans since %v", len(spans), trace.Began())
-	}
-	if len(ended) != 0 {
-		t.Error("told of the end twice")
-	}
+		steps, _, _ := trace.Steps()
+		spans := map[uint64]coord.TraceKind{}
+		for _, s := range steps {
+			switch _, known := spans[s.Span]; s.Kind {
+			case coord.TraceSend:
+				if s.Span == 0 || s.Span == 3 || known {
+					t.Errorf("a call is span %d, taken %t", s.Span, known)
+				}
+			case coord.TraceReply:
+				if !known {
+					t.Errorf("span %d has ended and never begun", s.Span)
+				}
+			default:
+				continue
+			}
+			spans[s.Span] = s.Kind
+		}
+		for id, kind := range spans {
+			if kind != coord.TraceReply {
+				t.Errorf("span %d has not ended", id)
+			}
+		}
+		if len(spans) < 5 || trace.Began().IsZero() {
+			t.Errorf("%d spans since %v", len(spans), trace.Began())
+		}
+		if len(ended) != 0 {
+			t.Error("notified of the end twice")
+		}
+	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // A coordinator whose clock is wrong writes and reads like the others: its
@@ -17,67 +18,72 @@ func TestWrongClockIsCorrected(t *testing.T) {
 	t.Parallel()
 	for _, wrong := range []time.Duration{2 * time.Hour, -2 * time.Hour, time.Until(time.Unix(0, 0))} {
 		t.Run(wrong.Round(time.Hour).String(), func(t *testing.T) {
-			cluster := newCluster(t, 3)
-			var off atomic.Int64
-			var reported atomic.Int64
-			c := cluster.start(t, "c1", func(o *engine.Options) {
-				o.Wall = func() time.Time { return cluster.wall().Add(time.Duration(off.Load())) }
-				o.Events.ClockCorrected = func(by time.Duration) { reported.Store(int64(by)) }
-			})
-			right := cluster.start(t, "c2", nil)
-			put(t, right, "k", "old", coord.Quorum)
-			put(t, c, "before", "v", coord.Quorum)
-			off.Store(int64(wrong))
-			put(t, c, "k", "new", coord.Quorum)
-			if _, err := c.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: "brief", Value: []byte("v"), TTL: time.Minute}); err != nil {
-				t.Fatal(err)
-			}
-			for name, reader := range map[string]*engine.Coordinator{"wrong": c, "right": right} {
-				if v, err := get(t, reader, "k", coord.Quorum); err != nil || v != "new" {
-					t.Errorf("through the coordinator with the %s clock: %q, %v", name, v, err)
-				}
-				if _, err := get(t, reader, "brief", coord.Quorum); err != nil {
-					t.Errorf("through the coordinator with the %s clock, the value expires early: %v", name, err)
-				}
-			}
-			s := c.Status(t.Context())
-			if by := s.ClockCorrection; (by + wrong).Abs() > time.Second {
-				t.Errorf("the clock is corrected by %v, it is wrong by %v", by, wrong)
-			}
-			if n := s.Nodes[0]; !n.ClockKnown || n.ClockOffset.Abs() > time.Second {
-				t.Errorf("the clock of %s is ahead by %v, but it is right", n.ID, n.ClockOffset)
-			}
-			until(t, "a report of the correction", func() bool { return (time.Duration(reported.Load()) + wrong).Abs() < time.Second })
-			cluster.ahead.Store(int64(time.Minute))
-			for name, reader := range map[string]*engine.Coordinator{"wrong": c, "right": right} {
-				until(t, "the end of the value through the coordinator with the "+name+" clock", func() bool {
-					_, err := get(t, reader, "brief", coord.Quorum)
-					return errors.Is(err, coord.ErrKeyNotFound)
+			run(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				var off atomic.Int64
+				var reported atomic.Int64
+				e := start(c, func(o *engine.Options) {
+					wall := o.Wall
+					o.Wall = func() time.Time { return wall().Add(time.Duration(off.Load())) }
+					o.Events.ClockCorrected = func(by time.Duration) { reported.Store(int64(by)) }
 				})
-			}
+				right := start(c, nil)
+				put(t, right, "k", "old", coord.Quorum)
+				put(t, e, "before", "v", coord.Quorum)
+				off.Store(int64(wrong))
+				put(t, e, "k", "new", coord.Quorum)
+				if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "brief", Value: []byte("v"), TTL: time.Minute}); err != nil {
+					t.Fatal(err)
+				}
+				for name, reader := range map[string]*engine.Coordinator{"wrong": e, "right": right} {
+					if v, err := get(t, reader, "k", coord.Quorum); err != nil || v != "new" {
+						t.Errorf("through the coordinator with the %s clock: %q, %v", name, v, err)
+					}
+					if _, err := get(t, reader, "brief", coord.Quorum); err != nil {
+						t.Errorf("through the coordinator with the %s clock, the value expires early: %v", name, err)
+					}
+				}
+				s := e.Status(t.Context())
+				if by := s.ClockCorrection; (by + wrong).Abs() > time.Second {
+					t.Errorf("the clock is corrected by %v, it is wrong by %v", by, wrong)
+				}
+				if n := s.Nodes[0]; !n.ClockKnown || n.ClockOffset.Abs() > time.Second {
+					t.Errorf("the clock of %s is ahead by %v, but it is right", n.ID, n.ClockOffset)
+				}
+				eventually(t, "a report of the correction", func() bool { return (time.Duration(reported.Load()) + wrong).Abs() < time.Second })
+				c.SetSkew(time.Minute)
+				for name, reader := range map[string]*engine.Coordinator{"wrong": e, "right": right} {
+					eventually(t, "the end of the value through the coordinator with the "+name+" clock", func() bool {
+						_, err := get(t, reader, "brief", coord.Quorum)
+						return errors.Is(err, coord.ErrKeyNotFound)
+					})
+				}
+			})
 		})
 	}
 }
 
 // Two of three storage nodes are behind. They are the majority.
 func TestMostStorageNodesAreBehind(t *testing.T) {
-	cluster := newCluster(t, 3)
-	c := cluster.start(t, "c1", nil)
-	put(t, c, "k", "before", coord.All)
-	behind := func(id string) { cluster.nodes[id].behind.Store(int64(time.Hour)) }
-	behind("storage-1")
-	behind("storage-2")
-	key := 0
-	until(t, "writes are accepted", func() bool {
-		key++
-		_, err := c.Write(t.Context(), coord.WriteRequest{Tenant: "shop", Key: fmt.Sprint(key), Value: []byte("v")})
-		return err == nil
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		put(t, e, "k", "before", coord.All)
+		behind := func(id string) { c.Node(id).SetSkew(-time.Hour) }
+		behind("n1")
+		behind("n2")
+		key := 0
+		eventually(t, "writes are accepted", func() bool {
+			key++
+			_, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(key), Value: []byte("v")})
+			return err == nil
+		})
+		if n := e.Status(t.Context()).Nodes[2]; (n.ClockOffset - time.Hour).Abs() > time.Second {
+			t.Errorf("the clock of %s is ahead by %v, want an hour", n.ID, n.ClockOffset)
+		}
+		put(t, e, "k", "after", coord.All)
+		if v, err := get(t, e, "k", coord.All); err != nil || v != "after" {
+			t.Errorf("got %q, %v", v, err)
+		}
 	})
-	if n := c.Status(t.Context()).Nodes[2]; (n.ClockOffset - time.Hour).Abs() > time.Second {
-		t.Errorf("the clock of %s is ahead by %v, want an hour", n.ID, n.ClockOffset)
-	}
-	put(t, c, "k", "after", coord.All)
-	if v, err := get(t, c, "k", coord.All); err != nil || v != "after" {
-		t.Errorf("got %q, %v", v, err)
-	}
 }

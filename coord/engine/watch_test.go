@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // watcher collects what a watch sends.
@@ -23,13 +25,13 @@ type watcher struct {
 	late    <-chan time.Time // heartbeats must not let a test wait forever
 }
 
-func watch(t testing.TB, c *engine.Coordinator, req coord.WatchRequest) *watcher {
+func watch(t testing.TB, e *engine.Coordinator, req coord.WatchRequest) *watcher {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	w := &watcher{t: t, updates: make(chan coord.WatchUpdate), ended: make(chan error, 1), stop: stop, values: map[string]string{}, late: time.After(20 * time.Second)}
-	req.Tenant = "shop"
+	req.Tenant = cluster.Tenant
 	go func() {
-		w.ended <- c.Watch(ctx, req, func(u coord.WatchUpdate) error {
+		w.ended <- e.Watch(ctx, req, func(u coord.WatchUpdate) error {
 			select {
 			case w.updates <- u:
 				return nil
@@ -83,151 +85,192 @@ func (w *watcher) end() {
 }
 
 func TestWatch(t *testing.T) {
-	c := newCluster(t, 3)
-	first, second := c.start(t, "c1", nil), c.start(t, "c2", nil)
-	put(t, first, "a", "1", coord.Quorum)
-	put(t, first, "b", "1", coord.Quorum)
-	w := watch(t, first, coord.WatchRequest{})
-	w.sees(map[string]string{"a": "1", "b": "1"})
-	for w.token == nil { // the existing keys are complete
-		w.next()
-	}
-	put(t, second, "a", "2", coord.Quorum)
-	remove(t, second, "b", coord.Quorum)
-	w.sees(map[string]string{"a": "2"})
-	w.end()
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		first, second := start(c, nil), start(c, nil)
+		put(t, first, "a", "1", coord.Quorum)
+		put(t, first, "b", "1", coord.Quorum)
+		w := watch(t, first, coord.WatchRequest{})
+		w.sees(map[string]string{"a": "1", "b": "1"})
+		for w.token == nil { // the existing keys are complete
+			w.next()
+		}
+		put(t, second, "a", "2", coord.Quorum)
+		remove(t, second, "b", coord.Quorum)
+		w.sees(map[string]string{"a": "2"})
+		w.end()
 
-	// It continues at another coordinator.
-	put(t, first, "c", "3", coord.Quorum)
-	next := watch(t, second, coord.WatchRequest{Token: w.token})
-	next.values = w.values
-	next.sees(map[string]string{"a": "2", "c": "3"})
-	if next.resyncs > 0 {
-		t.Error("all keys were sent again")
-	}
-	next.end()
+		// It continues at another coordinator.
+		put(t, first, "c", "3", coord.Quorum)
+		next := watch(t, second, coord.WatchRequest{Token: w.token})
+		next.values = w.values
+		next.sees(map[string]string{"a": "2", "c": "3"})
+		if next.resyncs > 0 {
+			t.Error("all keys were sent again")
+		}
+		next.end()
 
-	later := watch(t, first, coord.WatchRequest{FromNow: true, Prefix: "d"})
-	if u := later.next(); len(u.Keys) != 0 || u.Token == nil || u.Resync {
-		t.Errorf("first update %+v", u)
-	}
-	put(t, second, "c", "4", coord.Quorum)
-	put(t, second, "d", "4", coord.Quorum)
-	later.sees(map[string]string{"d": "4"})
-	later.end()
+		later := watch(t, first, coord.WatchRequest{FromNow: true, Prefix: "d"})
+		if u := later.next(); len(u.Keys) != 0 || u.Token == nil || u.Resync {
+			t.Errorf("first update %+v", u)
+		}
+		put(t, second, "c", "4", coord.Quorum)
+		put(t, second, "d", "4", coord.Quorum)
+		later.sees(map[string]string{"d": "4"})
+		later.end()
 
-	if err := first.Watch(t.Context(), coord.WatchRequest{Tenant: "shop", Token: []byte("?")}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
-		t.Errorf("with a malformed token: %v", err)
-	}
-	if err := first.Watch(t.Context(), coord.WatchRequest{Tenant: "unknown"}, nil); !errors.Is(err, coord.ErrTenantNotFound) {
-		t.Errorf("of an unknown tenant: %v", err)
-	}
+		if err := first.Watch(t.Context(), coord.WatchRequest{Tenant: cluster.Tenant, Token: []byte("?")}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+			t.Errorf("with a malformed token: %v", err)
+		}
+		if err := first.Watch(t.Context(), coord.WatchRequest{Tenant: "unknown"}, nil); !errors.Is(err, coord.ErrTenantNotFound) {
+			t.Errorf("of an unknown tenant: %v", err)
+		}
+	})
 }
 
-// forgetChange makes a change of a key that no watch learns of from the nodes' change logs.
-func (c *cluster) forgetChange(t testing.TB, e *engine.Coordinator, key, value string) {
+// changeLog is a replica whose change log can be truncated.
+type changeLog struct {
+	coord.Replica
+	silent atomic.Bool   // calls of Changes fail
+	first  atomic.Uint64 // the lowest position that is left
+}
+
+func (l *changeLog) Changes(ctx context.Context, r coord.ChangesRequest) (coord.ChangesPage, error) {
+	page, err := l.Replica.Changes(ctx, r)
+	switch {
+	case l.silent.Load():
+		return coord.ChangesPage{}, coord.ErrReplicaUnavailable
+	case r.After != 0 && r.After < l.first.Load():
+		return coord.ChangesPage{}, coord.ErrChangesForgotten
+	}
+	return page, err
+}
+
+type changeLogs []*changeLog
+
+func interceptChangeLogs(c *cluster.Cluster) (logs changeLogs) {
+	for _, n := range c.Nodes() {
+		l := &changeLog{Replica: n.Store()}
+		n.Intercept(l)
+		logs = append(logs, l)
+	}
+	return logs
+}
+
+// writeAndTruncate changes a key so that no watch learns of it from the change logs.
+func (logs changeLogs) writeAndTruncate(t testing.TB, e *engine.Coordinator, key, value string) {
 	t.Helper()
-	for _, g := range c.nodes {
-		g.silent.Store(true)
+	for _, l := range logs {
+		l.silent.Store(true)
 	}
 	put(t, e, key, value, coord.All)
-	for _, g := range c.nodes {
-		page, err := g.Replica.Changes(t.Context(), coord.ChangesRequest{Keyspace: "shop", Limit: 1})
+	for _, l := range logs {
+		page, err := l.Replica.Changes(t.Context(), coord.ChangesRequest{Keyspace: cluster.Tenant, Limit: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.forgotten.Store(page.Next)
-		g.silent.Store(false)
+		l.first.Store(page.Next)
+		l.silent.Store(false)
 	}
 }
 
 // A watch that has missed changes sends all keys again.
-func TestWatchAfterForgottenChanges(t *testing.T) {
-	c := newCluster(t, 3)
-	e := c.start(t, "c1", nil)
-	put(t, e, "a", "1", coord.Quorum)
-	put(t, e, "b", "1", coord.Quorum)
-	w := watch(t, e, coord.WatchRequest{})
-	w.sees(map[string]string{"a": "1", "b": "1"})
-	for w.token == nil {
-		w.next()
-	}
-	resyncs := w.resyncs
-	c.forgetChange(t, e, "a", "2")
-	w.sees(map[string]string{"a": "2", "b": "1"})
-	if w.resyncs == resyncs {
-		t.Error("the keys were not sent again")
-	}
-	w.end()
+func TestWatchResyncsAfterLogTruncation(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		logs := interceptChangeLogs(c)
+		e := start(c, nil)
+		put(t, e, "a", "1", coord.Quorum)
+		put(t, e, "b", "1", coord.Quorum)
+		w := watch(t, e, coord.WatchRequest{})
+		w.sees(map[string]string{"a": "1", "b": "1"})
+		for w.token == nil {
+			w.next()
+		}
+		resyncs := w.resyncs
+		logs.writeAndTruncate(t, e, "a", "2")
+		w.sees(map[string]string{"a": "2", "b": "1"})
+		if w.resyncs == resyncs {
+			t.Error("the keys were not sent again")
+		}
+		w.end()
+	})
 }
 
 // While an existing key cannot be told from one that was deleted meanwhile, nothing may be forgotten.
-func TestWatchForgetsDuringListing(t *testing.T) {
-	c := newCluster(t, 3)
-	e := c.start(t, "c1", nil)
-	for i := range 3 * 1000 {
-		put(t, e, fmt.Sprint("k", i), "1", coord.Quorum)
-	}
-	w := watch(t, e, coord.WatchRequest{})
-	for len(w.values) == 0 {
-		if u := w.next(); !u.Resync {
-			t.Fatal("all keys came at once")
+func TestWatchFailsIfLogIsTruncatedDuringListing(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		logs := interceptChangeLogs(c)
+		e := start(c, nil)
+		for i := range 3 * 1000 {
+			put(t, e, fmt.Sprint("k", i), "1", coord.Quorum)
 		}
-	}
-	c.forgetChange(t, e, "k1", "2")
-	for {
-		select {
-		case <-w.updates:
-			continue
-		case err := <-w.ended:
-			if !errors.Is(err, coord.ErrReplicaUnavailable) {
-				t.Errorf("the watch ends with %v", err)
+		w := watch(t, e, coord.WatchRequest{})
+		for len(w.values) == 0 {
+			if u := w.next(); !u.Resync {
+				t.Fatal("all keys came at once")
 			}
-		case <-time.After(20 * time.Second):
-			t.Error("the watch goes on")
 		}
-		return
-	}
+		logs.writeAndTruncate(t, e, "k1", "2")
+		time.Sleep(5 * time.Second) // the listing waits for its client, while the logs are polled again
+		for {
+			select {
+			case <-w.updates:
+				continue
+			case err := <-w.ended:
+				if !errors.Is(err, coord.ErrReplicaUnavailable) {
+					t.Errorf("the watch ends with %v", err)
+				}
+			case <-w.late:
+				t.Error("the watch continues")
+			}
+			return
+		}
+	})
 }
 
 // With one of three nodes down nothing is missed. Then it comes back, and its own log is read, too.
 func TestWatchWithoutANode(t *testing.T) {
-	c := newCluster(t, 3)
-	e := c.start(t, "c1", nil)
-	down := coord.ErrReplicaUnavailable
-	c.nodes["storage-2"].down.Store(&down)
-	w := watch(t, e, coord.WatchRequest{FromNow: true})
-	w.next()
-	put(t, e, "a", "1", coord.Quorum)
-	w.sees(map[string]string{"a": "1"})
-	c.nodes["storage-2"].down.Store(nil)
-	c.nodes["storage-3"].down.Store(&down)
-	for i := range 20 {
-		put(t, e, fmt.Sprint(i), "2", coord.Quorum)
-	}
-	for len(w.values) < 21 {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		c.Node("n2").SetReach(cluster.Rejected)
+		w := watch(t, e, coord.WatchRequest{FromNow: true})
 		w.next()
-	}
-	w.end()
+		put(t, e, "a", "1", coord.Quorum)
+		w.sees(map[string]string{"a": "1"})
+		c.Node("n2").SetReach(cluster.Up)
+		c.Node("n3").SetReach(cluster.Rejected)
+		for i := range 20 {
+			put(t, e, fmt.Sprint(i), "2", coord.Quorum)
+		}
+		for len(w.values) < 21 {
+			w.next()
+		}
+		w.end()
+	})
 }
 
 // Watches share reads of changed keys. A read that one of them has made must not settle a later
 // change for the others.
 func TestWatchesShareReads(t *testing.T) {
-	c := newCluster(t, 3)
-	e := c.start(t, "c1", nil)
-	watchers := make([]*watcher, 3)
-	for i := range watchers {
-		watchers[i] = watch(t, e, coord.WatchRequest{FromNow: true})
-		watchers[i].next()
-	}
-	for i := range 300 {
-		put(t, e, "a", fmt.Sprint(i), coord.All)
-		for _, w := range watchers {
-			w.sees(map[string]string{"a": fmt.Sprint(i)})
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		watchers := make([]*watcher, 3)
+		for i := range watchers {
+			watchers[i] = watch(t, e, coord.WatchRequest{FromNow: true})
+			watchers[i].next()
 		}
-	}
-	for _, w := range watchers {
-		w.end()
-	}
+		for i := range 300 {
+			put(t, e, "a", fmt.Sprint(i), coord.All)
+			for _, w := range watchers {
+				w.sees(map[string]string{"a": fmt.Sprint(i)})
+			}
+		}
+		for _, w := range watchers {
+			w.end()
+		}
+	})
 }
