@@ -27,7 +27,7 @@ type Executor struct {
 	cluster *cluster.Cluster
 	handoff *handoff.Handoff
 
-	hedges *protocol.HedgeBudget
+	env    protocol.Environment
 	queue  Queue // of conditional operations
 	alarms alarms
 	rings  rings     // operations that wait for a newer ring
@@ -38,7 +38,7 @@ type Executor struct {
 // Operations that meet a newer ring continue only while Run is running.
 func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
 	x := &Executor{
-		options: options, cluster: c, handoff: hints, hedges: protocol.NewHedgeBudget(protocol.MaxHedges),
+		options: options, cluster: c, handoff: hints, env: protocol.NewEnvironment(c.HLC, protocol.MaxHedges),
 		rings: rings{wake: make(chan struct{}, 1)}, pool: sync.Pool{New: newOperation},
 	}
 	x.alarms.init(c.Now)

@@ -16,7 +16,7 @@ import (
 // outdate records that a replica knows a newer epoch. mu is held. It adds a
 // reference to the operation, which resume or abort removes.
 func (o *operation) outdate(epoch uint64) {
-	o.machine.Plan().Outdated = true
+	o.machine.Plan().Outdate()
 	o.refs++
 	o.x.rings.await(ringWait{o, epoch, o.deadline})
 }
@@ -58,9 +58,7 @@ func (o *operation) resume() {
 	o.calls = nil // calls of the previous attempt still use them
 	o.attempt++
 	o.rf = t.ReplicationFactor
-	sub := o.machine.Plan()
-	sub.Outdated = false
-	o.place(v, sub)
+	o.place(v)
 	o.machine.Restart(x.cluster.Now(), &o.fx)
 	o.refs--
 	o.dispatch()

@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // operation runs one write, read or update over real replicas and stores. It passes
@@ -33,6 +34,12 @@ type operation struct {
 	wakeAt  protocol.Instant // the time of its alarm, or later
 	alarm   alarm
 	timer   *time.Timer // if the alarms cannot wake it in time; may be nil
+
+	keyspace string
+	key      string
+	token    ring.Token
+	level    coord.Level
+	deletes  bool // it is a write of a tombstone
 
 	record   coord.IdempotentRequest
 	began    time.Time // by the wall clock
@@ -72,9 +79,7 @@ type outCall struct {
 	peer    *cluster.Peer
 	sentAt  protocol.Instant
 	attempt uint32 // of the operation
-	phase   protocol.Phase
-	target  uint8
-	hedge   bool
+	send    protocol.Send
 }
 
 func newOperation() any {
@@ -106,23 +111,22 @@ func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation
 }
 
 // place chooses the replicas from the view and ranks them.
-func (o *operation) place(v *cluster.View, sub *protocol.ReplicaPlan) {
+func (o *operation) place(v *cluster.View) {
 	var down [protocol.MaxTargets]error
 	var p cluster.Placement
-	v.Place(&p, sub.Keyspace, sub.Token, o.rf)
+	v.Place(&p, o.keyspace, o.token, o.rf)
 	o.peers = append(o.peersBuf[:0], p.Peers()...)
-	cluster.Rank(o.peers, o.started, sub.Level, down[:])
-	sub.Epoch, sub.RF = v.Topology.Epoch, o.rf
-	sub.Sets = p.Sets(o.peers)
-	sub.Targets = o.targetsBuf[:len(o.peers)]
+	cluster.Rank(o.peers, o.started, o.level, down[:])
+	targets := o.targetsBuf[:len(o.peers)]
 	for i, peer := range o.peers {
-		sub.Targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i]}
+		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i]}
 		o.clocks[i] = peer.NodeClock()
 	}
-	sub.HedgeAfter = cluster.HedgeAfter(o.peers, coord.Majority(o.rf))
+	asked := coord.Majority(o.rf)
 	if o.kind == opRead {
-		sub.HedgeAfter = cluster.HedgeAfter(o.peers, protocol.Needed(sub.Level, o.rf))
+		asked = protocol.Needed(o.level, o.rf)
 	}
+	o.machine.Plan().Place(v.Topology.Epoch, o.rf, targets, p.Sets(o.peers), cluster.HedgeAfter(o.peers, asked))
 	// A replica is asked once in each phase, and a read has three. More calls
 	// are only made after a wait for replicas.
 	if size := 3 * len(o.peers); cap(o.calls) < size {
@@ -154,7 +158,7 @@ func (out *outCall) Done(call *coord.Call) {
 	o := out.o
 	now := o.x.cluster.Now()
 	took := time.Duration(now - out.sentAt)
-	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.hedge, call.Err)
+	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.send.Hedge, call.Err)
 	if f := o.x.options.Events.ReplicaCall; f != nil {
 		f(out.peer.Node.ID, call.Kind, took, call.Err)
 	}
@@ -168,11 +172,11 @@ func (out *outCall) Done(call *coord.Call) {
 	case newer != 0 && !o.machine.Responded():
 		o.outdate(newer)
 	default:
-		if out.phase == protocol.PhasePrepare {
+		if out.send.Phase == protocol.PhasePrepare {
 			// The operation may have waited for longer than a message lives.
-			o.clocks[out.target] = out.peer.NodeClock()
+			o.clocks[out.send.Target] = out.peer.NodeClock()
 		}
-		o.machine.Reply(out.phase, int(out.target), protocol.ResponseTo(call), now, &o.fx)
+		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
 	}
 	o.refs--
 	o.dispatch()
@@ -187,10 +191,10 @@ func (o *operation) wake() {
 		return
 	}
 	o.wakeAt = protocol.Never
-	if sub := o.machine.Plan(); sub.Waiting() {
+	if plan := o.machine.Plan(); plan.Waiting() {
 		// The nodes' clocks are read before the time. If the process is paused
 		// in between, the nodes reject what is sent afterwards as too old.
-		cluster.Revisit(o.peers, sub.Targets, o.clocks[:])
+		cluster.Revisit(o.peers, plan.Targets, o.clocks[:])
 	}
 	now := o.x.cluster.Now()
 	o.machine.Wake(now, &o.fx)
@@ -208,21 +212,23 @@ func (o *operation) dispatch() {
 	fx := o.fx
 	o.fx.Reset()
 	var calls [2 * protocol.MaxTargets]*outCall
-	if fx.N > 0 {
+	sends := fx.Sends()
+	if len(sends) > 0 {
 		now := o.x.cluster.Now()
-		for i, s := range fx.Sends[:fx.N] {
-			calls[i] = o.prepare(s, fx.Hold, now)
+		for i, s := range sends {
+			calls[i] = o.prepare(&fx, s, now)
 		}
 	}
-	o.refs += fx.N
+	o.refs += len(sends)
 	if fx.Store != protocol.NoStep {
 		o.refs++
 	}
 	if o.trace != nil {
 		o.traceEffects(&fx)
 	}
-	if fx.Missed != 0 {
-		o.noteMissed(&fx)
+	for _, hint := range fx.Hints(o.machine.Plan()) {
+		hint.Since = o.began
+		o.x.handoff.Add(hint)
 	}
 	callback := false
 	if fx.Respond {
@@ -243,7 +249,7 @@ func (o *operation) dispatch() {
 	if fx.Store != protocol.NoStep {
 		go o.store(fx.Store)
 	}
-	for _, call := range calls[:fx.N] {
+	for _, call := range calls[:len(sends)] {
 		call.peer.Replica.Do(&call.Call)
 	}
 	if callback {
@@ -260,7 +266,7 @@ func (o *operation) release() {
 }
 
 // prepare fills in a call that is sent now.
-func (o *operation) prepare(s protocol.Send, hold time.Duration, now protocol.Instant) *outCall {
+func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.Instant) *outCall {
 	var out *outCall
 	if o.used < len(o.calls) {
 		out = &o.calls[o.used]
@@ -268,23 +274,16 @@ func (o *operation) prepare(s protocol.Send, hold time.Duration, now protocol.In
 	} else {
 		out = new(outCall)
 	}
-	sub := o.machine.Plan()
-	out.Call = coord.Call{
-		Kind: s.Kind, Intent: s.Intent,
-		Keyspace: sub.Keyspace, Key: sub.Key, Token: sub.Token, Epoch: sub.Epoch,
-		Deadline: o.expires, Caller: out,
-	}
-	out.o, out.attempt, out.peer = o, o.attempt, o.peers[s.Target]
-	if s.Kind == coord.CallApply || s.Kind == coord.CallPrepare || s.Kind == coord.CallRelease {
-		heard := &o.clocks[s.Target]
-		out.Incarnation, out.NodeClock = heard.Incarnation, heard.Clock
-		out.Version, out.Hold = *o.machine.Outgoing(s.Phase), hold
+	out.Call = coord.Call{Deadline: o.expires, Caller: out}
+	out.o, out.attempt, out.send, out.peer = o, o.attempt, s, o.peers[s.Target]
+	if mutates := fx.FillCall(&out.Call, o.machine, s); mutates {
+		clock := &o.clocks[s.Target]
+		out.Incarnation, out.NodeClock = clock.Incarnation, clock.Clock
 		if s.Phase == protocol.PhaseRepair && !o.transfers {
-			o.x.noteRepair(o.id, sub.Key, out.peer.Node.ID)
+			o.x.noteRepair(o.id, o.key, out.peer.Node.ID)
 		}
 	}
 	out.Generation = out.peer.Disk.Generation()
-	out.phase, out.target, out.hedge = s.Phase, s.Target, s.Hedge
 	out.sentAt = now
 	out.peer.Sending(out.sentAt)
 	if o.trace != nil {
@@ -348,7 +347,7 @@ func (o *operation) recycle() {
 	}
 	trace := o.trace
 	o.kind, o.wakeAt, o.record, o.peers, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil, nil
-	o.attempt, o.id, o.transfers = 0, "", false
+	o.attempt, o.id, o.keyspace, o.key, o.transfers = 0, "", "", "", false
 	o.mu.Unlock()
 	x.pool.Put(o)
 	if trace != nil && trace.Ended != nil {
@@ -360,11 +359,8 @@ func (o *operation) recycle() {
 // takeWrite fills in a write from its request. The operation is locked.
 func (o *operation) takeWrite(req *coord.WriteRequest) {
 	o.traceFrom(req.Trace)
-	var print coord.Fingerprint
-	if req.IdempotencyKey != "" {
-		print = protocol.Fingerprint(*req)
-	}
-	o.write.Prepare(o.environment(), req, print, o.newAttempt(req.IdempotencyKey))
+	o.deletes = req.Delete
+	o.write.Prepare(o.x.env, o.deadline, req, o.newAttempt(req.IdempotencyKey))
 }
 
 // takeRead fills in a read. The operation is locked.
@@ -372,9 +368,5 @@ func (o *operation) takeRead(trace *coord.Trace, options protocol.ReadOptions) {
 	o.traceFrom(trace)
 	o.transfers = options.Transfer != nil
 	options.AwaitRepair = options.AwaitRepair || o.x.options.AwaitRepair
-	o.read.Prepare(o.environment(), o.began, options)
-}
-
-func (o *operation) environment() protocol.Environment {
-	return protocol.Environment{HLC: o.x.cluster.HLC, Hedges: o.x.hedges, Deadline: o.deadline}
+	o.read.Prepare(o.x.env, o.deadline, o.began, options)
 }

@@ -50,8 +50,7 @@ func (o *operation) newAttempt(idempotencyKey string) coord.AttemptID {
 	if idempotencyKey == "" {
 		return coord.AttemptID{}
 	}
-	sub := o.machine.Plan()
-	o.record = coord.IdempotentRequest{Tenant: sub.Keyspace, Key: sub.Key, IdempotencyKey: idempotencyKey}
+	o.record = coord.IdempotentRequest{Tenant: o.keyspace, Key: o.key, IdempotencyKey: idempotencyKey}
 	var attempt coord.AttemptID
 	rand.Read(attempt[:])
 	return attempt

@@ -15,7 +15,10 @@ import (
 func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
 	x, w := o.x, &o.write
 	result, err := w.Response()
-	phase := w.PhaseName()
+	phase := "write"
+	if o.deletes {
+		phase = "delete"
+	}
 	if !o.machine.Responded() {
 		cause := cluster.AbandonError(ctx)
 		err = &coord.WriteError{Outcome: w.Abandon(cause, &o.fx), Err: cause}
@@ -91,9 +94,9 @@ func (o *operation) noteResponse() {
 	if f := o.x.options.Events.Wait; f != nil && o.machine.Plan().Waited() {
 		f()
 	}
-	_, clash := o.machine.Decided()
-	if f := o.x.options.Events.Conflict; f != nil && clash.Winner.Exists() {
-		f(o.id, o.machine.Plan().Key, clash.Winner, clash.Loser)
+	_, winner, loser := o.machine.Decided()
+	if f := o.x.options.Events.Conflict; f != nil && winner.Exists() {
+		f(o.id, o.key, winner, loser)
 	}
 }
 
@@ -110,16 +113,5 @@ func (x *Executor) noteFailure(operation string, err error) {
 func (x *Executor) noteRepair(tenant, key, node string) {
 	if f := x.options.Events.Repair; f != nil {
 		f(tenant, key, node)
-	}
-}
-
-// noteMissed creates hints for the replicas that missed a version.
-func (o *operation) noteMissed(fx *protocol.Effects) {
-	sub := o.machine.Plan()
-	for missed := fx.Missed; missed != 0; missed = missed.Without(missed.First()) {
-		o.x.handoff.Add(coord.Hint{
-			Node: sub.Targets[missed.First()].Node, Keyspace: sub.Keyspace, Key: sub.Key, Token: sub.Token,
-			Version: *fx.Version, Committed: fx.Committed, Since: o.began,
-		})
 	}
 }

@@ -125,7 +125,6 @@ func (x *Executor) open(kind operationKind, v *cluster.View, t *coord.Tenant, ke
 	if level == coord.LevelDefault {
 		level = x.options.DefaultLevel
 	}
-	x.hedges.Earn()
 	timeout := x.options.ReadTimeout
 	if kind != opRead {
 		timeout = x.options.WriteTimeout
@@ -135,9 +134,8 @@ func (x *Executor) open(kind operationKind, v *cluster.View, t *coord.Tenant, ke
 		o.limit = at
 	}
 	o.id, o.rf = t.ID, t.ReplicationFactor
-	sub := o.machine.Plan()
-	*sub = protocol.ReplicaPlan{Keyspace: t.Keyspace, Key: key, Token: ring.KeyToken(t.ID, key), Level: level}
-	sub.WaitUntil(min(o.limit, o.deadline))
-	o.place(v, sub)
+	o.keyspace, o.key, o.token, o.level = t.Keyspace, key, ring.KeyToken(t.ID, key), level
+	*o.machine.Plan() = protocol.NewReplicaPlan(o.keyspace, key, o.token, level, min(o.limit, o.deadline))
+	o.place(v)
 	return o
 }

@@ -23,11 +23,11 @@ func (o *operation) traceFrom(t *coord.Trace) {
 }
 
 func (o *operation) traceCall(out *outCall) {
-	o.trace.Record(coord.TraceStep{At: time.Duration(out.sentAt - o.started), Kind: coord.TraceSend, Node: out.peer.Node.ID, What: out.phase.String(), Hedge: out.hedge, Span: out.Trace.Span})
+	o.trace.Record(coord.TraceStep{At: time.Duration(out.sentAt - o.started), Kind: coord.TraceSend, Node: out.peer.Node.ID, What: out.send.Phase.String(), Hedge: out.send.Hedge, Span: out.Trace.Span})
 }
 
 func (o *operation) traceReply(out *outCall, now protocol.Instant) {
-	s := coord.TraceStep{At: time.Duration(now - o.started), Kind: coord.TraceReply, Node: out.peer.Node.ID, What: out.phase.String(),
+	s := coord.TraceStep{At: time.Duration(now - o.started), Kind: coord.TraceReply, Node: out.peer.Node.ID, What: out.send.Phase.String(),
 		Took: time.Duration(now - out.sentAt), Err: out.Err, Span: out.Trace.Span}
 	if out.Err == nil {
 		s.Held = out.Held.Head
@@ -41,16 +41,14 @@ func (o *operation) traceEffects(fx *protocol.Effects) {
 	if fx.Store != protocol.NoStep {
 		o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceRecord, What: fx.Store.String()})
 	}
-	for i := range o.peers {
-		if fx.Missed.Has(i) {
-			o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceHint, Node: o.peers[i].Node.ID})
-		}
+	for _, hint := range fx.Hints(o.machine.Plan()) {
+		o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceHint, Node: hint.Node})
 	}
 	if !fx.Respond {
 		return
 	}
 	o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceAnswer})
-	version, _ := o.machine.Decided()
+	version, _, _ := o.machine.Decided()
 	o.trace.Settle(version)
 }
 

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"iter"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -25,10 +26,10 @@ func (p Phase) String() string {
 	return [...]string{"none", "clocks", "send", "read", "fetch", "repair", "prepare", "found", "propose", "release"}[p]
 }
 
-// Send is a call to make. For an apply, the version is the operation's own.
+// Send is a call to make. Effects.FillCall provides its content.
 type Send struct {
-	Kind   coord.CallKind
-	Intent coord.Intent
+	kind   coord.CallKind
+	intent coord.Intent
 	Phase  Phase
 	Target uint8
 	Hedge  bool // in addition to the calls that the operation needs
@@ -53,27 +54,60 @@ func (s StoreStep) String() string {
 // Effects are what an operation must do after an event. An event causes at
 // most one store step and two calls per target.
 type Effects struct {
-	Sends   [2 * MaxTargets]Send
-	N       int
+	sends   [2 * MaxTargets]Send
+	n       int
 	Store   StoreStep
 	Respond bool // the operation's result is known
-	// Missed are targets that need a hint for a version. Committed is set if a quorum has
+	// missed are targets that need a hint for a version. committed is set if a quorum has
 	// accepted it.
-	Missed    Set
-	Version   *coord.Version
-	Committed bool
-	Hold      time.Duration // how long a replica keeps a prepared key for this operation
+	missed    Set
+	version   *coord.Version
+	committed bool
+	hold      time.Duration // how long a replica keeps a prepared key for this operation
+}
+
+// Sends returns the calls to make. The slice is valid until Reset.
+func (fx *Effects) Sends() []Send { return fx.sends[:fx.n] }
+
+// FillCall sets the fields of a zero call that machine m has decided on. It must be
+// called before the next event of m. It reports whether the call carries a version or a
+// ballot, and so can change the replica.
+func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) {
+	plan := m.Plan()
+	call.Kind, call.Intent = s.kind, s.intent
+	call.Keyspace, call.Key, call.Token, call.Epoch = plan.keyspace, plan.key, plan.token, plan.Epoch
+	if s.kind != coord.CallApply && s.kind != coord.CallPrepare && s.kind != coord.CallRelease {
+		return false
+	}
+	call.Version, call.Hold = *m.outgoing(s.Phase), fx.hold
+	return true
+}
+
+// Hints yields the targets that have missed a version, each with its hint. The driver
+// sets Hint.Since. Hints must be called before the next event of the machine.
+func (fx *Effects) Hints(plan *ReplicaPlan) iter.Seq2[int, coord.Hint] {
+	return func(yield func(int, coord.Hint) bool) {
+		for left := fx.missed; left != 0; left = left.without(left.first()) {
+			hint := coord.Hint{
+				Node: plan.Targets[left.first()].Node, Keyspace: plan.keyspace, Key: plan.key, Token: plan.token,
+				Version: *fx.version, Committed: fx.committed,
+			}
+			if !yield(left.first(), hint) {
+				return
+			}
+		}
+	}
 }
 
 // Reset clears the effects for the next event.
 func (fx *Effects) Reset() {
-	fx.N, fx.Store, fx.Respond, fx.Missed, fx.Version, fx.Hold = 0, NoStep, false, 0, nil, 0
+	fx.n, fx.Store, fx.Respond, fx.missed, fx.version, fx.hold = 0, NoStep, false, 0, nil, 0
 }
 
 func (fx *Effects) call(kind coord.CallKind, intent coord.Intent, phase Phase, target int) {
-	fx.Sends[fx.N] = Send{Kind: kind, Intent: intent, Phase: phase, Target: uint8(target)}
-	fx.N++
+	fx.sends[fx.n] = Send{kind: kind, intent: intent, Phase: phase, Target: uint8(target)}
+	fx.n++
 }
 
 // hedged marks the last call as a hedge.
-func (fx *Effects) hedged() { fx.Sends[fx.N-1].Hedge = true }
+func (fx *Effects) hedged() { fx.sends[fx.n-1].Hedge = true }

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// HedgeBudget limits hedged calls to 5 % of all operations, so that slow
+// hedgeBudget limits hedged calls to 5 % of all operations, so that slow
 // replicas do not lead to more load on all of them. Each operation earns a
 // twentieth of a hedge. At most hedgeBurst can be saved up.
-type HedgeBudget struct{ credit atomic.Int64 }
+type hedgeBudget struct{ credit atomic.Int64 }
 
 const (
 	hedgeCost = 20
@@ -17,21 +17,21 @@ const (
 	hedgeBurst = MaxHedges * hedgeCost
 )
 
-// NewHedgeBudget returns a budget with hedges saved up. It is safe for concurrent use.
-func NewHedgeBudget(hedges int) *HedgeBudget {
-	b := new(HedgeBudget)
+// newHedgeBudget returns a budget with hedges saved up. It is safe for concurrent use.
+func newHedgeBudget(hedges int) *hedgeBudget {
+	b := new(hedgeBudget)
 	b.credit.Store(int64(hedges) * hedgeCost)
 	return b
 }
 
-// Earn credits the budget with one operation.
-func (b *HedgeBudget) Earn() {
+// earn credits the budget with one operation.
+func (b *hedgeBudget) earn() {
 	if b.credit.Load() < hedgeBurst {
 		b.credit.Add(1)
 	}
 }
 
-func (b *HedgeBudget) take() bool {
+func (b *hedgeBudget) take() bool {
 	if b.credit.Add(-hedgeCost) < 0 {
 		b.credit.Add(hedgeCost)
 		return false

@@ -3,10 +3,10 @@ package protocol
 import "testing"
 
 func TestHedgeBudget(t *testing.T) {
-	var b HedgeBudget
+	var b hedgeBudget
 	hedged := 0
 	for range 10_000 {
-		b.Earn()
+		b.earn()
 		if b.take() {
 			hedged++
 		}

@@ -9,6 +9,11 @@ import (
 
 // Machine is the state machine of an operation. It does no I/O. Its methods take events
 // and return effects.
+//
+// A driver reuses the memory of machines, so they are constructed in place: it assigns
+// NewReplicaPlan to the plan of a zero Write, Read or Update, calls Place, and then the
+// machine's Prepare with the deadline at which the operation fails. Once the machine
+// has responded, its method Response returns the result.
 type Machine interface {
 	// Plan returns the key and its replicas, which the driver fills in.
 	Plan() *ReplicaPlan
@@ -27,13 +32,14 @@ type Machine interface {
 	Responded() bool
 	// Cancel ends the operation with an error, because nobody can continue it.
 	Cancel(err error, fx *Effects)
-	// Outgoing returns the version that a call of a phase carries.
-	Outgoing(p Phase) *coord.Version
 	// Decided returns the version that the operation has written or found, and a
-	// pair of concurrent versions that it has seen. Either may be zero.
-	Decided() (coord.Head, Conflict)
+	// pair of concurrent versions that it has seen. Each may be zero.
+	Decided() (version, winner, loser coord.Head)
 	// Snapshot shows the state to a checker.
 	Snapshot() Snapshot
+
+	// outgoing returns the version that a call of a phase carries.
+	outgoing(p Phase) *coord.Version
 }
 
 // Recorder is a machine that may use an idempotency record.
@@ -81,11 +87,16 @@ func NewerEpoch(err error) uint64 {
 	return stale.Epoch
 }
 
-// Environment is what a state machine gets from its coordinator.
+// Environment is what the machines of one coordinator share. It is safe for
+// concurrent use.
 type Environment struct {
-	HLC      *HLC
-	Hedges   *HedgeBudget
-	Deadline Instant // when the operation fails
+	hlc    *HLC
+	hedges *hedgeBudget
+}
+
+// NewEnvironment returns an environment with at most MaxHedges hedges saved up.
+func NewEnvironment(hlc *HLC, hedges int) Environment {
+	return Environment{hlc: hlc, hedges: newHedgeBudget(hedges)}
 }
 
 // RecordLease is how long a reservation blocks other attempts if its owner has

@@ -138,7 +138,7 @@ func (c *proposer) round(now Instant, fx *Effects) {
 		c.doubt(fmt.Errorf("%w: %d attempts got no response", coord.ErrNoQuorum, len(c.attempts)))
 		return
 	}
-	c.ballot, c.intent = c.hlc.issue(c.Token, c.Keyspace, c.Key, c.above+int64(c.lead), nil, false)
+	c.ballot, c.intent = c.hlc.issue(c.token, c.keyspace, c.key, c.above+int64(c.lead), nil, false)
 	if c.version.Exists() {
 		c.earlier, c.rejected = c.version, c.proposals.tally.no
 	}
@@ -167,7 +167,7 @@ func (c *proposer) prepare(now Instant, fx *Effects) {
 
 func (c *proposer) ask(i int, fx *Effects) {
 	fx.call(coord.CallPrepare, c.intent, PhasePrepare, i)
-	fx.Hold = holdTrips * c.roundTrip
+	fx.hold = holdTrips * c.roundTrip
 }
 
 // lose ends a round in which too few replicas agree.
@@ -269,7 +269,7 @@ func (c *proposer) committed() bool {
 	if mutant.Planted == mutant.RefusesUnsettled || !c.found.Exists() {
 		return true
 	}
-	t := tally{groups: c.at(max(c.Level, coord.Quorum))}
+	t := tally{groups: c.at(max(c.level, coord.Quorum))}
 	for i := range c.Targets {
 		if c.heads[i].Compare(&c.found.Head) == 0 {
 			t.ack(i)
@@ -357,8 +357,8 @@ func (c *proposer) count(own coord.Clock) coord.Clock {
 
 // release lets others prepare the key at once.
 func (c *proposer) release(fx *Effects) {
-	for ; c.waiting != 0; c.waiting = c.waiting.Without(c.waiting.First()) {
-		fx.call(coord.CallRelease, 0, phaseRelease, c.waiting.First())
+	for ; c.waiting != 0; c.waiting = c.waiting.without(c.waiting.first()) {
+		fx.call(coord.CallRelease, 0, phaseRelease, c.waiting.first())
 	}
 }
 
@@ -376,7 +376,7 @@ func (c *proposer) fate(attempt *coord.Head) coord.Fate {
 // fetch asks one holder of the version that was found for its value.
 func (c *proposer) fetch(now Instant, fx *Effects) {
 	for i := range c.Targets {
-		if c.heads[i].Compare(&c.found.Head) == 0 && !c.fetches.asked.Has(i) && !c.fetches.tally.no.Has(i) {
+		if c.heads[i].Compare(&c.found.Head) == 0 && !c.fetches.asked.has(i) && !c.fetches.tally.no.has(i) {
 			c.fetches.asked = c.fetches.asked.With(i)
 			fx.call(coord.CallRead, 0, phaseFound, i)
 			return
@@ -390,7 +390,7 @@ func (c *proposer) fetch(now Instant, fx *Effects) {
 // propose sends a version under the ballot of the round.
 func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 	next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
-	c.proposals.open(c.Targets, c.at(max(c.Level, coord.Quorum))) // one is not enough
+	c.proposals.open(c.Targets, c.at(max(c.level, coord.Quorum))) // one is not enough
 	if c.proposals.tally.verdict() == lost {
 		// Nothing is sent, because it could not succeed.
 		c.stage, c.resumeAt = proposerPaused, c.deadline
@@ -461,7 +461,7 @@ func (c *proposer) wakeAt() Instant {
 	switch {
 	case c.stage == proposerEnded:
 		return Never
-	case c.Outdated:
+	case c.outdated:
 		return c.deadline
 	case c.retry.waits():
 		return min(c.deadline, c.retry.pollAt)
@@ -476,7 +476,7 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 	case c.stage == proposerEnded:
 	case now >= c.deadline:
 		c.expire()
-	case c.Outdated: // the newer ring may have other replicas
+	case c.outdated: // the newer ring may have other replicas
 	case c.retry.waits():
 		if c.retry.polls(now) {
 			c.round(now, fx)
@@ -513,7 +513,7 @@ func (c *proposer) hint(fx *Effects) {
 	}
 	if missed := c.missed() &^ c.hinted; missed != 0 {
 		c.hinted |= missed
-		fx.Missed, fx.Version, fx.Committed = missed, c.result(), true
+		fx.missed, fx.version, fx.committed = missed, c.result(), true
 	}
 }
 

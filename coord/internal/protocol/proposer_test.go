@@ -25,11 +25,11 @@ func (keepIt) choose(*coord.Version, coord.Ballot) (coord.Version, bool) {
 }
 
 func replicasOf(epoch uint64, nodes ...string) ReplicaPlan {
-	s := ReplicaPlan{Keyspace: "shop", Key: "cart", Epoch: epoch, Level: coord.Quorum, RF: len(nodes)}
+	s := ReplicaPlan{keyspace: "shop", key: "cart", Epoch: epoch, level: coord.Quorum, rf: len(nodes)}
 	for _, node := range nodes {
 		s.Targets = append(s.Targets, Target{Node: node})
 	}
-	s.Sets[0] = NewReplicaSet(FirstN(len(nodes)), len(nodes))
+	s.sets[0] = NewReplicaSet(FirstN(len(nodes)), len(nodes))
 	return s
 }
 
@@ -42,12 +42,12 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 	var fx Effects
 	expect := func(what string, kind coord.CallKind, calls int) {
 		t.Helper()
-		if fx.N != calls {
-			t.Fatalf("%s: %d calls, want %d", what, fx.N, calls)
+		if fx.n != calls {
+			t.Fatalf("%s: %d calls, want %d", what, fx.n, calls)
 		}
-		for _, call := range fx.Sends[:fx.N] {
-			if call.Kind != kind {
-				t.Fatalf("%s: call %v, want %v", what, call.Kind, kind)
+		for _, call := range fx.sends[:fx.n] {
+			if call.kind != kind {
+				t.Fatalf("%s: call %v, want %v", what, call.kind, kind)
 			}
 		}
 	}
@@ -90,8 +90,8 @@ func TestLateRefusalLeavesAHint(t *testing.T) {
 	c.reply(PhasePropose, 2, Response{Err: coord.ErrDiskFull, Sent: sent}, 0, &fx)
 	c.proceed(0, &fx)
 	fx.Reset()
-	if c.hint(&fx); fx.Missed != Set(0).With(2) {
-		t.Errorf("hints for replicas %b", fx.Missed)
+	if c.hint(&fx); fx.missed != Set(0).With(2) {
+		t.Errorf("hints for replicas %b", fx.missed)
 	}
 }
 
@@ -142,12 +142,12 @@ func TestRoundWithoutProposalReleasesReplicas(t *testing.T) {
 		sent := c.ballot.Ballot()
 		c.reply(PhasePrepare, 0, Response{Held: &coord.Version{}, Sent: sent}, 0, &fx)
 		end(&c, sent, &fx)
-		released := slices.Contains(fx.Sends[:fx.N], Send{Kind: coord.CallRelease, Phase: phaseRelease, Target: 0})
+		released := slices.Contains(fx.sends[:fx.n], Send{kind: coord.CallRelease, Phase: phaseRelease, Target: 0})
 		if !released || c.outgoing(phaseRelease).Ballot() != sent {
 			t.Errorf("%s: the ballot is not released", name)
 		}
 		fx.Reset()
-		if c.release(&fx); fx.N != 0 {
+		if c.release(&fx); fx.n != 0 {
 			t.Errorf("%s: the ballot is released twice", name)
 		}
 	}

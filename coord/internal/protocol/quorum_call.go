@@ -51,7 +51,7 @@ func (q *quorumCall) recoverable() bool {
 func (q *quorumCall) readmit(targets []Target) Set {
 	var back Set
 	for i := range targets {
-		if q.absent.Has(i) && targets[i].Down == nil {
+		if q.absent.has(i) && targets[i].Down == nil {
 			back = back.With(i)
 			q.errs[i] = nil
 		}
@@ -75,7 +75,7 @@ func (q *quorumCall) preempted() (outbid, busy bool, above int64) {
 	for _, g := range q.tally.groups {
 		var of []int64
 		for i, timestamp := range wanted {
-			if g.voters.Has(i) && timestamp != 0 {
+			if g.voters.has(i) && timestamp != 0 {
 				of = append(of, timestamp)
 			}
 		}
@@ -115,7 +115,7 @@ func (q *quorumCall) ask(of Set) (int, bool) {
 	if left == 0 {
 		return 0, false
 	}
-	i := left.First()
+	i := left.first()
 	q.asked = q.asked.With(i)
 	return i, true
 }
@@ -137,7 +137,7 @@ func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
 	}
 	at = max(at, 0)
 	g := &q.tally.groups[at]
-	e := &coord.QuorumError{Phase: what, Level: s.Level, Need: g.need, Have: (q.tally.yes & g.voters).size()}
+	e := &coord.QuorumError{Phase: what, Level: s.level, Need: g.need, Have: (q.tally.yes & g.voters).size()}
 	if reachable := (g.voters &^ q.tally.no).size(); q.asked&g.voters == 0 && reachable < g.need {
 		e.Have, e.Unasked = reachable, true
 	}
@@ -146,14 +146,14 @@ func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
 	}
 	if members := g.voters.size(); members < g.need {
 		e.Replicas = append(e.Replicas, coord.ReplicaError{Node: "ring",
-			Err: fmt.Errorf("only %d of %d replicas exist", members, s.RF)})
+			Err: fmt.Errorf("only %d of %d replicas exist", members, s.rf)})
 	}
 	for i := range s.Targets {
 		switch {
-		case !g.voters.Has(i):
+		case !g.voters.has(i):
 		case q.errs[i] != nil:
 			e.Replicas = append(e.Replicas, coord.ReplicaError{Node: s.Targets[i].Node, Err: q.errs[i]})
-		case q.expired && !q.tally.yes.Has(i) && q.asked.Has(i):
+		case q.expired && !q.tally.yes.has(i) && q.asked.has(i):
 			e.Replicas = append(e.Replicas, coord.ReplicaError{Node: s.Targets[i].Node, Err: errNoResponse})
 		}
 	}

@@ -26,7 +26,7 @@ type Read struct {
 	began    Instant // the latest attempt
 	deadline Instant
 	hedgeAt  Instant
-	hedges   *HedgeBudget
+	hedges   *hedgeBudget
 	overdue  bool // the hedge budget was exhausted; the next hedge needs none
 	// awaitRepair makes the read wait until all stale replicas that it found
 	// are repaired, instead of a majority.
@@ -43,7 +43,7 @@ type Read struct {
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
-	conflict  Conflict
+	conflict  conflict
 	pending   int          // calls in flight, except those of proposer
 	rereads   int          // how often it began again because an update had preempted the write-back
 	preempted coord.Ballot // of the version that it had found before that
@@ -75,8 +75,9 @@ type ReadOptions struct {
 
 // Prepare sets up a zero read whose replica plan is filled in. Values that have
 // expired at wall are absent.
-func (r *Read) Prepare(env Environment, wall time.Time, options ReadOptions) {
-	r.hlc, r.hedges, r.deadline, r.wall = env.HLC, env.Hedges, env.Deadline, wall
+func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, options ReadOptions) {
+	env.hedges.earn()
+	r.hlc, r.hedges, r.deadline, r.wall = env.hlc, env.hedges, deadline, wall
 	r.mode, r.awaitRepair, r.transfer = options.Mode, options.AwaitRepair, options.Transfer
 }
 
@@ -84,11 +85,13 @@ func (r *Read) Prepare(env Environment, wall time.Time, options ReadOptions) {
 func (r *Read) Response() (coord.ReadResult, error) { return r.result, r.err }
 
 // Decided implements Machine.
-func (r *Read) Decided() (coord.Head, Conflict) { return r.best.Head, r.conflict }
+func (r *Read) Decided() (version, winner, loser coord.Head) {
+	return r.best.Head, r.conflict.winner, r.conflict.loser
+}
 
 // Start implements Machine.
 func (r *Read) Start(now Instant, fx *Effects) {
-	level := r.Level
+	level := r.level
 	if mutant.Planted == mutant.ReadAtOne && level == coord.Quorum {
 		level = coord.One
 	}
@@ -102,7 +105,7 @@ func (r *Read) Start(now Instant, fx *Effects) {
 		r.repairs.tally.groups[1] = group{}
 	}
 	if r.mode == ModeCopy {
-		old, next := &r.Sets[0], &r.Sets[1]
+		old, next := &r.sets[0], &r.sets[1]
 		r.asks.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 		if mutant.Planted == mutant.CopyFromOne {
 			r.asks.open(r.Targets, groups{{old.members, 1}})
@@ -110,7 +113,7 @@ func (r *Read) Start(now Instant, fx *Effects) {
 		// The old replicas have a vote, because they may have promised a higher ballot.
 		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 	}
-	r.began, r.hedgeAt = now, now.Add(r.HedgeAfter)
+	r.began, r.hedgeAt = now, now.Add(r.hedgeAfter)
 	r.value = true // the absent version has no value
 	if r.restores() {
 		// The restored version is treated like one that a replica returned.
@@ -145,7 +148,7 @@ func (r *Read) poll(now Instant, fx *Effects) {
 	r.asks.readmit(r.Targets)
 	r.fetches.readmit(r.Targets)
 	r.repairs.readmit(r.Targets)
-	r.hedgeAt = now.Add(r.HedgeAfter)
+	r.hedgeAt = now.Add(r.hedgeAfter)
 	switch r.stage {
 	case readAsking:
 		r.ask(now, fx)
@@ -208,7 +211,7 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
 	if err != nil {
 		r.asks.fail(i, err)
-		r.valued = r.valued.Without(i)
+		r.valued = r.valued.without(i)
 		if r.stage == readAsking {
 			r.ask(now, fx)
 			r.settleOnce(now, fx)
@@ -224,7 +227,7 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 	case readFetching:
 		// The response may still contain the value, even if a hedge or a fetch
 		// was faster.
-		if r.valued.Has(i) && held.Compare(&r.best.Head) >= 0 {
+		if r.valued.has(i) && held.Compare(&r.best.Head) >= 0 {
 			r.meet(i, held)
 			r.settle(now, fx)
 		}
@@ -242,7 +245,7 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 // replica was asked for it.
 func (r *Read) meet(i int, held *coord.Version) {
 	r.conflict.note(&r.best.Head, &held.Head)
-	full := r.valued.Has(i) || held.Tombstone
+	full := r.valued.has(i) || held.Tombstone
 	if mutant.Planted == mutant.FirstAnswer && r.best.Exists() {
 		return
 	}
@@ -283,7 +286,7 @@ func (r *Read) settleOnce(now Instant, fx *Effects) {
 func (r *Read) settle(now Instant, fx *Effects) {
 	if !r.best.Exists() {
 		r.respond(fx)
-		if r.Level == coord.One {
+		if r.level == coord.One {
 			r.askRest(fx)
 		}
 		return
@@ -303,7 +306,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.fetch(now, fx)
 		return
 	}
-	if r.Level == coord.One {
+	if r.level == coord.One {
 		r.respond(fx)
 		r.askRest(fx)
 		return
@@ -335,7 +338,7 @@ func (r *Read) fetch(now Instant, fx *Effects) {
 		}
 		return
 	}
-	i := candidates.First()
+	i := candidates.first()
 	r.fetches.asked = r.fetches.asked.With(i)
 	r.valued = r.valued.With(i)
 	r.call(coord.CallRead, 0, phaseFetch, i, fx)
@@ -362,8 +365,8 @@ func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx
 	}
 }
 
-// Outgoing implements Machine.
-func (r *Read) Outgoing(p Phase) *coord.Version {
+// outgoing implements Machine.
+func (r *Read) outgoing(p Phase) *coord.Version {
 	if p >= PhasePrepare {
 		return r.proposer.outgoing(p)
 	}
@@ -418,7 +421,7 @@ func (r *Read) WakeAt() Instant {
 	switch {
 	case r.stage == readContending:
 		return r.proposer.wakeAt()
-	case r.Outdated:
+	case r.outdated:
 		return r.deadline
 	case r.retry.waits():
 		return min(r.deadline, r.retry.pollAt)
@@ -435,7 +438,7 @@ func (r *Read) Wake(now Instant, fx *Effects) {
 		r.conclude(fx)
 	case now >= r.deadline:
 		r.expire(fx)
-	case r.Outdated: // the newer ring may have other replicas
+	case r.outdated: // the newer ring may have other replicas
 	case r.retry.waits():
 		if r.retry.polls(now) {
 			r.poll(now, fx)

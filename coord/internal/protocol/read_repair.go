@@ -23,8 +23,8 @@ func (r *Read) writeBack(now Instant, fx *Effects) {
 }
 
 func (r *Read) repairStale(fx *Effects) {
-	for left := r.stale() &^ r.repairs.asked &^ r.repairs.tally.no; left != 0; left = left.Without(left.First()) {
-		r.repair(left.First(), fx)
+	for left := r.stale() &^ r.repairs.asked &^ r.repairs.tally.no; left != 0; left = left.without(left.first()) {
+		r.repair(left.first(), fx)
 	}
 }
 
@@ -75,7 +75,7 @@ func (r *Read) committed() bool {
 	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked}
 	if r.mode == ModeCopy {
 		// Until the change ends, every prepare asks a quorum of the old replicas, and finds it.
-		t.groups = groups{{r.Sets[0].members, r.Sets[0].fence}}
+		t.groups = groups{{r.sets[0].members, r.sets[0].fence}}
 	}
 	for i := range r.Targets {
 		if r.heads[i].Compare(&r.best.Head) == 0 {
@@ -89,8 +89,8 @@ func (r *Read) committed() bool {
 // known to be committed.
 func (r *Read) insist(fx *Effects) {
 	for i := range r.Targets {
-		if outbid := (*coord.PreemptedError)(nil); r.repairs.tally.no.Has(i) && errors.As(r.repairs.errs[i], &outbid) && r.committed() {
-			r.repairs.tally.no, r.repairs.errs[i] = r.repairs.tally.no.Without(i), nil
+		if outbid := (*coord.PreemptedError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &outbid) && r.committed() {
+			r.repairs.tally.no, r.repairs.errs[i] = r.repairs.tally.no.without(i), nil
 			r.repair(i, fx)
 		}
 	}
@@ -133,7 +133,7 @@ func (r *Read) contend(now Instant, fx *Effects) bool {
 // compete continues as a conditional operation whose ballots are above a timestamp.
 func (r *Read) compete(above int64, now Instant, fx *Effects) {
 	r.stage = readContending
-	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r, deadline: r.deadline, roundTrip: r.HedgeAfter,
+	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r, deadline: r.deadline, roundTrip: r.hedgeAfter,
 		above: max(above, r.best.Timestamp), restores: r.restores()}
 	if r.value {
 		r.proposer.seen = r.best
@@ -183,8 +183,8 @@ func (r *Read) checkBackground(fx *Effects) {
 		return
 	}
 	if i := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no; i != 0 {
-		r.fetches.asked = r.fetches.asked.With(i.First())
-		r.valued = r.valued.With(i.First())
-		r.call(coord.CallRead, 0, phaseFetch, i.First(), fx)
+		r.fetches.asked = r.fetches.asked.With(i.first())
+		r.valued = r.valued.With(i.first())
+		r.call(coord.CallRead, 0, phaseFetch, i.first(), fx)
 	}
 }

@@ -18,7 +18,7 @@ type drivenRead struct {
 func startDrivenRead() *drivenRead {
 	wall := func() time.Time { return time.Unix(1000, 0) }
 	r := &drivenRead{Read: Read{ReplicaPlan: replicasOf(1, "n1", "n2", "n3"), hlc: newTestHLC(wall),
-		deadline: Instant(time.Minute), hedges: new(HedgeBudget)}}
+		deadline: Instant(time.Minute), hedges: new(hedgeBudget)}}
 	r.hedges.credit.Store(hedgeBurst)
 	r.Start(0, &r.fx)
 	return r
@@ -41,7 +41,7 @@ func (r *drivenRead) isOutbid(timestamp int64) {
 }
 
 func (r *drivenRead) prepares() bool {
-	return slices.ContainsFunc(r.fx.Sends[:r.fx.N], func(s Send) bool { return s.Kind == coord.CallPrepare })
+	return slices.ContainsFunc(r.fx.sends[:r.fx.n], func(s Send) bool { return s.kind == coord.CallPrepare })
 }
 
 func TestOutbidReadNeedsNoBallot(t *testing.T) {

@@ -17,27 +17,37 @@ type Target struct {
 
 // ReplicaPlan is the key of an operation, with the replicas that it may ask.
 type ReplicaPlan struct {
-	Keyspace string
-	Key      string
-	Token    ring.Token
+	keyspace string
+	key      string
+	token    ring.Token
 	Epoch    uint64
-	Level    coord.Level
-	RF       int
+	level    coord.Level
+	rf       int
 	Targets  []Target
-	// HedgeAfter is how long to wait for a response before one more replica is asked.
-	HedgeAfter time.Duration
-	// Sets contains the key's replicas and, while a topology change moves the
+	// hedgeAfter is how long to wait for a response before one more replica is asked.
+	hedgeAfter time.Duration
+	// sets contains the key's replicas and, while a topology change moves the
 	// key, its future replicas. Otherwise the second set is empty.
-	Sets [2]ReplicaSet
-	// Outdated is set when a replica knows a newer ring. Nothing new is asked
-	// until the operation continues with that ring.
-	Outdated bool
+	sets     [2]ReplicaSet
+	outdated bool // a replica knows a newer ring
 	retry    retryWindow
 }
 
-// WaitUntil lets the operation wait for unreachable replicas, but not beyond the
-// time at which its caller wants the response.
-func (s *ReplicaPlan) WaitUntil(due Instant) { s.retry.due = due }
+// NewReplicaPlan returns a plan without replicas. The operation may wait for unreachable
+// replicas, but not beyond due, the time at which its caller wants the response.
+func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, due Instant) ReplicaPlan {
+	return ReplicaPlan{keyspace: keyspace, key: key, token: token, level: level, retry: retryWindow{due: due}}
+}
+
+// Place sets the replicas of the ring of an epoch. The sets contain indexes of targets.
+// One more replica is asked if a response takes longer than hedgeAfter.
+func (s *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
+	s.Epoch, s.rf, s.Targets, s.sets, s.hedgeAfter, s.outdated = epoch, rf, targets, sets, hedgeAfter, false
+}
+
+// Outdate records that a replica knows a newer ring. The operation asks nothing new
+// until the driver calls Place and Machine.Restart.
+func (s *ReplicaPlan) Outdate() { s.outdated = true }
 
 // Waiting reports whether the operation waits for unreachable replicas. The driver
 // must then update the targets before it wakes the operation.
@@ -59,17 +69,17 @@ func (s *ReplicaPlan) Counts(made, now uint32) bool {
 	if mutant.Planted == mutant.MixedEpochs {
 		return true
 	}
-	return made == now && !s.Outdated
+	return made == now && !s.outdated
 }
 
 // joint reports whether the key's replicas are changing.
-func (s *ReplicaPlan) joint() bool { return s.Sets[1].members != 0 }
+func (s *ReplicaPlan) joint() bool { return s.sets[1].members != 0 }
 
 // at returns what a phase needs at a level. At one, a single response from the
 // current replicas is enough. At other levels, both sets must respond.
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
-	for i := range s.Sets {
-		side := &s.Sets[i]
+	for i := range s.sets {
+		side := &s.sets[i]
 		if side.members == 0 || s.joint() && (mutant.Planted == mutant.OldSideOnly && i == 1 || mutant.Planted == mutant.NewSideOnly && i == 0) {
 			continue
 		}

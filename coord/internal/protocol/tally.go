@@ -25,19 +25,19 @@ type Set uint32
 // FirstN returns the set of the indexes below n.
 func FirstN(n int) Set { return Set(1)<<n - 1 }
 
-// Has reports whether s contains i.
-func (s Set) Has(i int) bool { return s&(1<<i) != 0 }
+// has reports whether s contains i.
+func (s Set) has(i int) bool { return s&(1<<i) != 0 }
 
 // With returns s with i.
 func (s Set) With(i int) Set { return s | 1<<i }
 
-// Without returns s without i.
-func (s Set) Without(i int) Set { return s &^ (1 << i) }
+// without returns s without i.
+func (s Set) without(i int) Set { return s &^ (1 << i) }
 func (s Set) size() int         { return bits.OnesCount32(uint32(s)) }
 
-// First returns the lowest index of a set that is not empty. Targets are in
+// first returns the lowest index of a set that is not empty. Targets are in
 // order of preference, so this is the one to ask first.
-func (s Set) First() int { return bits.TrailingZeros32(uint32(s)) }
+func (s Set) first() int { return bits.TrailingZeros32(uint32(s)) }
 
 // group is a set of voters, of whom need must agree. The zero group always
 // agrees.
@@ -63,11 +63,11 @@ type tally struct {
 
 func (t *tally) ack(i int) {
 	t.yes = t.yes.With(i)
-	t.no = t.no.Without(i)
+	t.no = t.no.without(i)
 }
 
 func (t *tally) fail(i int) {
-	if !t.yes.Has(i) {
+	if !t.yes.has(i) {
 		t.no = t.no.With(i)
 	}
 }

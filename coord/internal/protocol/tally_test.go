@@ -37,9 +37,9 @@ func TestTallyAgainstCounting(t *testing.T) {
 		for _, g := range y.groups {
 			yes, left := 0, 0
 			for i := range targets {
-				if vote, voted := votes[i]; g.voters.Has(i) && vote {
+				if vote, voted := votes[i]; g.voters.has(i) && vote {
 					yes++
-				} else if g.voters.Has(i) && !voted {
+				} else if g.voters.has(i) && !voted {
 					left++
 				}
 			}

@@ -25,9 +25,10 @@ func (e *Update) Plan() *ReplicaPlan { return &e.ReplicaPlan }
 
 // Prepare sets up a zero update whose replica plan is filled in. A request with an
 // idempotency key must be the only one; attempt is used only then.
-func (e *Update) Prepare(env Environment, requests []*UpdateRequest, attempt coord.AttemptID) {
+func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRequest, attempt coord.AttemptID) {
+	env.hedges.earn()
 	e.requests = requests
-	e.proposer.hlc, e.proposer.deadline, e.proposer.roundTrip = env.HLC, env.Deadline, e.HedgeAfter
+	e.proposer.hlc, e.proposer.deadline, e.proposer.roundTrip = env.hlc, deadline, e.hedgeAfter
 	if requests[0].Alone() {
 		e.idempotent = &idempotentUpdate{fingerprint: requests[0].Request.Fingerprint, attempt: attempt, retryAt: Never}
 	}
@@ -41,7 +42,7 @@ func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
 	}
 	for i := range e.results {
 		r := &e.results[i]
-		r.Level, r.Replicas = e.Level, Needed(e.Level, e.RF)
+		r.Level, r.Replicas = e.level, Needed(e.level, e.rf)
 		if r.Clock == nil {
 			r.Clock = e.proposer.result().Clock
 		}
@@ -50,7 +51,9 @@ func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
 }
 
 // Decided implements Machine.
-func (e *Update) Decided() (coord.Head, Conflict) { return e.proposer.result().Head, Conflict{} }
+func (e *Update) Decided() (version, winner, loser coord.Head) {
+	return e.proposer.result().Head, coord.Head{}, coord.Head{}
+}
 
 // Start implements Machine.
 func (e *Update) Start(now Instant, fx *Effects) {
@@ -103,8 +106,8 @@ func (e *Update) Cancel(err error, fx *Effects) {
 	e.settle(fx)
 }
 
-// Outgoing implements Machine.
-func (e *Update) Outgoing(p Phase) *coord.Version { return e.proposer.outgoing(p) }
+// outgoing implements Machine.
+func (e *Update) outgoing(p Phase) *coord.Version { return e.proposer.outgoing(p) }
 
 // needsValue implements chooser.
 func (e *Update) needsValue() bool {

@@ -30,7 +30,7 @@ const (
 // RecordArguments implements Recorder.
 func (e *Update) RecordArguments() RecordArguments {
 	k := e.idempotent
-	a := RecordArguments{Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version, Response: k.record.Response, Level: max(e.Level, coord.Quorum)}
+	a := RecordArguments{Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version, Response: k.record.Response, Level: max(e.level, coord.Quorum)}
 	if k.record.State != 0 {
 		a.Attempt = k.record.Attempt // of the record to be retracted
 	}

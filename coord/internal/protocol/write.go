@@ -29,7 +29,7 @@ type Write struct {
 	stage    writeStage
 	deadline Instant
 	hedgeAt  Instant // when one more replica is asked for its clock
-	hedges   *HedgeBudget
+	hedges   *hedgeBudget
 	overdue  bool // the hedge budget was exhausted; the next hedge needs none
 
 	clocks       quorumCall
@@ -37,7 +37,7 @@ type Write struct {
 	seen         coord.Head // highest version that a replica returned
 	lowWaterMark int64      // highest timestamp that replicas have dropped around the key
 	joined       coord.Clock
-	conflict     Conflict // highest pair of concurrent versions seen, for events
+	conflict     conflict // highest pair of concurrent versions seen, for events
 
 	owns    bool // the idempotency record belongs to this attempt, or none is needed
 	retryAt Instant
@@ -73,18 +73,18 @@ const (
 	writeResponded  // calls of the sending stage may still be in flight
 )
 
-// Conflict is a pair of versions that were written without knowledge of each
+// conflict is a pair of versions that were written without knowledge of each
 // other.
-type Conflict struct{ Winner, Loser coord.Head }
+type conflict struct{ winner, loser coord.Head }
 
-func (c *Conflict) note(x, y *coord.Head) {
+func (c *conflict) note(x, y *coord.Head) {
 	if !x.Exists() || !y.Exists() || x.Compare(y) == 0 || x.Clock.Compare(y.Clock) != coord.Concurrent {
 		return
 	}
 	if x.Compare(y) < 0 {
 		x, y = y, x
 	}
-	c.Winner, c.Loser = *x, *y
+	c.winner, c.loser = *x, *y
 }
 
 const (
@@ -97,12 +97,15 @@ const (
 	rejectionGrace = 50 * time.Millisecond
 )
 
-// Prepare sets up a zero write whose replica plan is filled in. Fingerprint and attempt
-// are used only if the request has an idempotency key.
-func (w *Write) Prepare(env Environment, req *coord.WriteRequest, fingerprint coord.Fingerprint, attempt coord.AttemptID) {
-	w.hlc, w.hedges, w.deadline = env.HLC, env.Hedges, env.Deadline
+// Prepare sets up a zero write whose replica plan is filled in. Attempt is used only
+// if the request has an idempotency key.
+func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteRequest, attempt coord.AttemptID) {
+	env.hedges.earn()
+	w.hlc, w.hedges, w.deadline = env.hlc, env.hedges, deadline
 	w.value, w.delete, w.ttl = req.Value, req.Delete, req.TTL
-	w.idempotent, w.fingerprint, w.attempt = req.IdempotencyKey != "", fingerprint, attempt
+	if req.IdempotencyKey != "" {
+		w.idempotent, w.fingerprint, w.attempt = true, Fingerprint(*req), attempt
+	}
 }
 
 // Response returns the result of a write that has responded. Its error is a
@@ -110,7 +113,9 @@ func (w *Write) Prepare(env Environment, req *coord.WriteRequest, fingerprint co
 func (w *Write) Response() (coord.WriteResult, error) { return w.result, w.err }
 
 // Decided implements Machine.
-func (w *Write) Decided() (coord.Head, Conflict) { return w.version.Head, w.conflict }
+func (w *Write) Decided() (version, winner, loser coord.Head) {
+	return w.version.Head, w.conflict.winner, w.conflict.loser
+}
 
 // Start implements Machine.
 func (w *Write) Start(now Instant, fx *Effects) {
@@ -119,7 +124,7 @@ func (w *Write) Start(now Instant, fx *Effects) {
 	w.owns = !w.idempotent
 	w.retryAt = Never
 	w.backoff = recordPollMin
-	w.hedgeAt = now.Add(w.HedgeAfter)
+	w.hedgeAt = now.Add(w.hedgeAfter)
 	if w.idempotent {
 		fx.Store = StepReserve
 	}
@@ -130,15 +135,15 @@ func (w *Write) Start(now Instant, fx *Effects) {
 // majority, except at level one.
 func (w *Write) openClocks() {
 	level := coord.Quorum
-	if w.Level == coord.One || mutant.Planted == mutant.ClocksAtOne {
+	if w.level == coord.One || mutant.Planted == mutant.ClocksAtOne {
 		level = coord.One
 	}
 	w.clocks.open(w.Targets, w.at(level))
 }
 
 func (w *Write) openSends() {
-	w.sends.open(w.Targets, w.at(w.Level))
-	if mutant.Planted == mutant.LiveMajority && w.Level == coord.Quorum {
+	w.sends.open(w.Targets, w.at(w.level))
+	if mutant.Planted == mutant.LiveMajority && w.level == coord.Quorum {
 		w.sends.tally.groups[0].need = coord.Majority((w.sends.tally.voters() &^ w.sends.tally.no).size())
 	}
 }
@@ -165,7 +170,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 	switch w.stage {
 	case writeGathering:
 		if !w.clocksOK {
-			w.hedgeAt, w.overdue = now.Add(w.HedgeAfter), false
+			w.hedgeAt, w.overdue = now.Add(w.hedgeAfter), false
 			w.askClocks(now, fx)
 		}
 		w.proceed(now, fx)
@@ -175,8 +180,8 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 	}
 }
 
-// PhaseName returns "write" or "delete", for errors and metrics.
-func (w *Write) PhaseName() string {
+// phaseName returns "write" or "delete", for errors.
+func (w *Write) phaseName() string {
 	if w.delete {
 		return "delete"
 	}
@@ -191,7 +196,7 @@ func (w *Write) reachable(now Instant, fx *Effects) bool {
 		return true
 	}
 	if !w.awaitsReplicas(&w.sends, now) {
-		w.fail(w.unsent(), w.sends.shortfall(w.PhaseName(), &w.ReplicaPlan), fx)
+		w.fail(w.unsent(), w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
 	}
 	return false
 }
@@ -202,7 +207,7 @@ func (w *Write) askClocks(now Instant, fx *Effects) {
 	}
 	if w.clocks.tally.verdict() == lost {
 		if !w.awaitsReplicas(&w.clocks, now) {
-			w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.PhaseName(), &w.ReplicaPlan), fx)
+			w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.phaseName(), &w.ReplicaPlan), fx)
 		}
 		return
 	}
@@ -286,7 +291,7 @@ func (w *Write) proceed(now Instant, fx *Effects) {
 
 // issue creates the write's version, above everything that was seen.
 func (w *Write) issue(seen int64) {
-	h, intent := w.hlc.issue(w.Token, w.Keyspace, w.Key, seen, w.joined, w.delete)
+	h, intent := w.hlc.issue(w.token, w.keyspace, w.key, seen, w.joined, w.delete)
 	switch {
 	case w.ttl == 0:
 	case intent == coord.IntentWrite:
@@ -317,13 +322,13 @@ func (w *Write) poll(now Instant, fx *Effects) {
 	case writeGathering:
 		w.openSends()
 		w.clocks.readmit(w.Targets)
-		w.hedgeAt = now.Add(w.HedgeAfter)
+		w.hedgeAt = now.Add(w.hedgeAfter)
 		w.askClocks(now, fx)
 		w.proceed(now, fx)
 	case writeSending:
-		for back := w.sends.readmit(w.Targets); back != 0; back = back.Without(back.First()) {
-			w.sends.asked = w.sends.asked.With(back.First())
-			fx.call(coord.CallApply, w.intent, PhaseSend, back.First())
+		for back := w.sends.readmit(w.Targets); back != 0; back = back.without(back.first()) {
+			w.sends.asked = w.sends.asked.With(back.first())
+			fx.call(coord.CallApply, w.intent, PhaseSend, back.first())
 		}
 		w.decide(now, fx)
 	}
@@ -360,8 +365,8 @@ func (w *Write) hint(fx *Effects) {
 		return
 	}
 	w.hinted |= failed
-	fx.Missed |= failed
-	fx.Version, fx.Committed = w.missing()
+	fx.missed |= failed
+	fx.version, fx.committed = w.missing()
 }
 
 func (w *Write) decide(now Instant, fx *Effects) {
@@ -397,7 +402,7 @@ func (w *Write) decide(now Instant, fx *Effects) {
 				outcome = coord.NotApplied
 			}
 		}
-		w.fail(outcome, w.sends.shortfall(w.PhaseName(), &w.ReplicaPlan), fx)
+		w.fail(outcome, w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
 	}
 }
 
@@ -405,7 +410,7 @@ func (w *Write) decide(now Instant, fx *Effects) {
 // replica can have applied the version.
 func (w *Write) allRejected() bool {
 	for i := range w.Targets {
-		if w.sends.asked.Has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRejected) {
+		if w.sends.asked.has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRejected) {
 			return false
 		}
 	}
@@ -415,15 +420,15 @@ func (w *Write) allRejected() bool {
 func (w *Write) succeed(fx *Effects) {
 	w.result = coord.WriteResult{
 		Clock:     w.version.Clock,
-		Replicas:  Needed(w.Level, w.RF),
-		Level:     w.Level,
+		Replicas:  Needed(w.level, w.rf),
+		Level:     w.level,
 		Duplicate: w.duplicate,
 		Change:    w.version.Change(),
 	}
 	w.stage = writeResponded
 	fx.Respond = true
 	w.hint(fx)
-	if w.idempotent && !(w.noted == coord.RecordDone && w.doneAt >= w.Level) {
+	if w.idempotent && !(w.noted == coord.RecordDone && w.doneAt >= w.level) {
 		fx.Store = StepComplete
 		if mutant.Planted == mutant.MintAfterSend {
 			fx.Store = StepAssignVersion
@@ -454,7 +459,7 @@ func (w *Write) contend(now Instant, fx *Effects) bool {
 		return false
 	}
 	w.stage = writeContending
-	w.proposer = &proposer{ReplicaPlan: &w.ReplicaPlan, hlc: w.hlc, chooser: w, deadline: w.deadline, roundTrip: w.HedgeAfter,
+	w.proposer = &proposer{ReplicaPlan: &w.ReplicaPlan, hlc: w.hlc, chooser: w, deadline: w.deadline, roundTrip: w.hedgeAfter,
 		above: above, attempts: []coord.Head{w.version.Head}}
 	w.proposer.begin(now, fx)
 	w.settle(fx)
@@ -486,8 +491,8 @@ func (w *Write) settle(fx *Effects) {
 	}
 }
 
-// Outgoing implements Machine.
-func (w *Write) Outgoing(p Phase) *coord.Version {
+// outgoing implements Machine.
+func (w *Write) outgoing(p Phase) *coord.Version {
 	if p >= PhasePrepare {
 		return w.proposer.outgoing(p)
 	}
@@ -524,7 +529,7 @@ func (w *Write) WakeAt() Instant {
 		return Never
 	case w.stage == writeContending:
 		return w.proposer.wakeAt()
-	case w.Outdated:
+	case w.outdated:
 		return w.deadline
 	case w.retry.waits():
 		return min(w.deadline, w.retry.pollAt)
@@ -551,7 +556,7 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 		w.settle(fx)
 	case now >= w.deadline:
 		w.expire(fx)
-	case w.Outdated: // the newer ring may have other replicas
+	case w.outdated: // the newer ring may have other replicas
 	case w.retry.waits():
 		if w.retry.polls(now) {
 			w.poll(now, fx)
@@ -585,13 +590,13 @@ func (w *Write) expire(fx *Effects) {
 			w.fail(w.unsent(), fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
 			return
 		}
-		w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.PhaseName(), &w.ReplicaPlan), fx)
+		w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.phaseName(), &w.ReplicaPlan), fx)
 	case writeWaiting:
 		w.fail(coord.InDoubt, fmt.Errorf("%w: another attempt with this idempotency key is still in progress", coord.ErrIdempotencyUnavailable), fx)
 	case writeAssigning:
 		w.fail(coord.InDoubt, fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
 	case writeSending:
-		w.fail(coord.InDoubt, w.sends.shortfall(w.PhaseName(), &w.ReplicaPlan), fx)
+		w.fail(coord.InDoubt, w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 
 // RecordArguments implements Recorder.
 func (w *Write) RecordArguments() RecordArguments {
-	return RecordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.Level}
+	return RecordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.level}
 }
 
 // Recorded implements Recorder.
@@ -91,7 +91,7 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 		w.intent = coord.IntentPropose
 		w.assignSent = true
 		w.noted, w.doneAt = record.State, record.Level
-		if record.State == coord.RecordDone && record.Level >= w.Level {
+		if record.State == coord.RecordDone && record.Level >= w.level {
 			w.succeed(fx)
 			return
 		}

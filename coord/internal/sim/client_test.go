@@ -356,7 +356,6 @@ func (c *simClient) prepareWrite(r *simRequest) {
 		r.idempotencyKey = "k" + strconv.Itoa(r.id)
 		r.group = &effect{since: s.now}
 	}
-	r.print = protocol.Fingerprint(coord.WriteRequest{Value: r.value, Delete: r.kind == requestDelete, TTL: r.ttl})
 	if len(c.recent) < 8 {
 		c.recent = append(c.recent, r)
 	} else {

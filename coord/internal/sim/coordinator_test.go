@@ -28,7 +28,7 @@ type simCoordinator struct {
 	cutStore    protocol.Instant // the store cannot be reached until then
 
 	issuer    *protocol.HLC
-	hedges    *protocol.HedgeBudget
+	env       protocol.Environment
 	queue     kv.Queue
 	turns     []*simTurn      // without a response
 	peers     []*cluster.Peer // by node
@@ -55,7 +55,7 @@ func (c *simCoordinator) start() {
 	c.up = true
 	c.greatest = 0
 	c.issuer = protocol.NewHLC(coord.Writer{ID: c.id, Incarnation: c.incarnation}, c.wall, coord.DefaultMaxClockOffset)
-	c.hedges = protocol.NewHedgeBudget(protocol.MaxHedges)
+	c.env = protocol.NewEnvironment(c.issuer, protocol.MaxHedges)
 	c.queue = kv.Queue{}
 	c.pending, c.flushing = nil, false
 	c.issued = make([]int64, len(s.keys))
@@ -206,7 +206,6 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	a.wakeAt = protocol.Never
 	a.floor = op.key.floor
 	a.deadline = s.now.Add(s.swarm.timeout)
-	c.hedges.Earn()
 	if op.view != nil {
 		a.place(op.view, &op.tenant)
 	} else {
@@ -215,20 +214,19 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	if s.traced(a.key) {
 		s.note(a.key, "attempt %d on %s at %s, epoch %d: %s", a.serial, c.id, level, a.subject().Epoch, op)
 	}
-	env := protocol.Environment{HLC: c.issuer, Hedges: c.hedges, Deadline: a.deadline}
 	var attempt coord.AttemptID
 	binary.BigEndian.PutUint64(attempt[:], uint64(a.serial))
 	idempotencyKey := op.idempotencyKey
 	switch {
 	case a.edit != nil:
 		idempotencyKey = op.turns[0].Request.IdempotencyKey
-		a.edit.Prepare(env, op.turns, attempt)
+		a.edit.Prepare(c.env, a.deadline, op.turns, attempt)
 	case a.reading:
 		await := s.swarm.awaitRepair || s.healed || op.errand != protocol.ModeRead
-		a.read.Prepare(env, c.wall(), protocol.ReadOptions{Mode: op.errand, AwaitRepair: await, Transfer: op.transfer})
+		a.read.Prepare(c.env, a.deadline, c.wall(), protocol.ReadOptions{Mode: op.errand, AwaitRepair: await, Transfer: op.transfer})
 	default:
 		req := coord.WriteRequest{Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey}
-		a.write.Prepare(env, &req, op.print, attempt)
+		a.write.Prepare(c.env, a.deadline, &req, attempt)
 		if a.group = op.group; idempotencyKey == "" {
 			a.group = new(effect)
 		}
@@ -257,17 +255,13 @@ func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 		}
 		s.Shuffle(up, func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	}
-	sub := a.subject()
-	*sub = protocol.ReplicaPlan{
-		Keyspace: k.tenant, Key: k.key, Token: k.token,
-		Epoch: v.Topology.Epoch, Level: a.level, RF: t.ReplicationFactor, Targets: a.targets[:len(peers)],
-		Sets: p.Sets(peers),
-	}
-	sub.WaitUntil(a.deadline)
-	sub.HedgeAfter = cluster.HedgeAfter(peers, coord.Majority(sub.RF))
+	asked := coord.Majority(t.ReplicationFactor)
 	if a.reading {
-		sub.HedgeAfter = cluster.HedgeAfter(peers, protocol.Needed(sub.Level, sub.RF))
+		asked = protocol.Needed(a.level, t.ReplicationFactor)
 	}
+	sub := a.subject()
+	*sub = protocol.NewReplicaPlan(k.tenant, k.key, k.token, a.level, a.deadline)
+	sub.Place(v.Topology.Epoch, t.ReplicationFactor, a.targets[:len(peers)], p.Sets(peers), cluster.HedgeAfter(peers, asked))
 	for i, p := range peers {
 		sub.Targets[i] = protocol.Target{Node: p.Node.UUID, Down: down[i]}
 		a.heard[i] = p.NodeClock()
@@ -286,8 +280,8 @@ func (a *simAttempt) carryOut() {
 	if !a.reading && a.edit == nil {
 		s.noteVersion(a)
 	}
-	if fx.Missed != 0 {
-		a.noteMissed(fx)
+	for target, hint := range fx.Hints(a.machine.Plan()) {
+		a.noteMissed(target, &hint)
 	}
 	if fx.Respond {
 		if a.answered {
@@ -309,8 +303,8 @@ func (a *simAttempt) carryOut() {
 		s.plan(s.now.Add(s.upTo(20*time.Millisecond)), &simRenewal{a.c, a.c.process})
 	default:
 	}
-	for _, send := range fx.Sends[:fx.N] {
-		a.send(send, fx.Hold)
+	for _, send := range fx.Sends() {
+		a.send(send)
 	}
 	fx.Reset()
 	if a.answered && a.unanswered == 0 && a.awaited == 0 {
@@ -318,15 +312,17 @@ func (a *simAttempt) carryOut() {
 	}
 }
 
-func (a *simAttempt) send(send protocol.Send, hold time.Duration) {
+func (a *simAttempt) send(send protocol.Send) {
+	var content coord.Call
+	a.fx.FillCall(&content, a.machine, send)
 	s := a.s
 	p := a.peers[send.Target]
 	n := p.Replica.(*simLink).n
 	call := s.newCall(&simCall{
 		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process, n: n, key: a.key,
 		epoch: a.subject().Epoch, heard: a.heard[send.Target],
-		kind: send.Kind, intent: send.Intent, hold: hold, phase: send.Phase, target: send.Target,
-		learn: send.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
+		kind: content.Kind, intent: content.Intent, hold: content.Hold, phase: send.Phase, target: send.Target,
+		learn: content.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
 	})
 	if a.slots == simSlots-1 {
 		s.violate(a.key, "engine", "attempt %d makes too many calls", a.serial)
@@ -335,10 +331,8 @@ func (a *simAttempt) send(send protocol.Send, hold time.Duration) {
 	a.open[a.slots/64] |= 1 << (a.slots % 64)
 	a.slots++
 	a.unanswered++
-	if send.Kind == coord.CallApply || send.Kind == coord.CallPrepare || send.Kind == coord.CallRelease {
-		call.version = *a.machine.Outgoing(send.Phase)
-	}
-	if send.Kind == coord.CallApply {
+	call.version = content.Version
+	if content.Kind == coord.CallApply {
 		call.record = s.sending(a, send.Phase, &call.version, n)
 	}
 	p.Sending(s.now)

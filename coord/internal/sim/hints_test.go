@@ -36,26 +36,24 @@ func newer(hints []*simHint, h *simHint) []*simHint {
 	return append(hints, h)
 }
 
-// noteMissed creates hints for the replicas that missed a write's version.
-func (a *simAttempt) noteMissed(fx *protocol.Effects) {
+// noteMissed creates a hint for a replica that missed a write's version.
+func (a *simAttempt) noteMissed(target int, hint *coord.Hint) {
 	s, c := a.s, a.c
-	version := fx.Version
+	version := &hint.Version
 	record, intent := a.key.records[identityOf(&version.Head)], coord.IntentPropose
-	if fx.Committed {
+	if hint.Committed {
 		intent = coord.IntentRepair
 	}
-	for missed := fx.Missed; missed != 0; missed = missed.Without(missed.First()) {
-		n := a.peers[missed.First()].Replica.(*simLink).n
-		if s.traced(a.key) {
-			s.note(a.key, "attempt %d hints %s for %s", a.serial, s.name(&version.Head), n.id)
-		}
-		if record == nil || record.forbidden {
-			s.violate(a.key, "outcome", "attempt %d hints %s, which is not applied", a.serial, s.name(&version.Head))
-			return
-		}
-		ends := a.deadline.Add(s.swarm.hintLifetime - s.swarm.timeout)
-		c.pending = newer(c.pending, &simHint{n.id, a.key, *version, record, intent, ends})
+	n := a.peers[target].Replica.(*simLink).n
+	if s.traced(a.key) {
+		s.note(a.key, "attempt %d hints %s for %s", a.serial, s.name(&version.Head), n.id)
 	}
+	if record == nil || record.forbidden {
+		s.violate(a.key, "outcome", "attempt %d hints %s, which is not applied", a.serial, s.name(&version.Head))
+		return
+	}
+	ends := a.deadline.Add(s.swarm.hintLifetime - s.swarm.timeout)
+	c.pending = newer(c.pending, &simHint{n.id, a.key, *version, record, intent, ends})
 	if !c.flushing {
 		c.flushing = true
 		s.plan(s.now.Add(s.upTo(20*time.Millisecond)), &simFlush{c, c.process})

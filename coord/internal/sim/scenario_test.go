@@ -193,9 +193,10 @@ func (s *scenario) ring(words []string) {
 
 // place sets a subject's replicas from the ring of an epoch, in order of
 // preference.
-func (s *scenario) place(sub *protocol.ReplicaPlan, epoch uint64) {
+func (s *scenario) place(sub *protocol.ReplicaPlan, epoch uint64, hedgeAfter time.Duration) {
 	r := s.rings[epoch]
-	sub.Epoch, sub.Targets, sub.Sets, sub.Outdated = epoch, nil, [2]protocol.ReplicaSet{}, false
+	var targets []protocol.Target
+	var sets [2]protocol.ReplicaSet
 	var old, next protocol.Set
 	for _, n := range s.nodes {
 		isOld := (len(r.old) == 0 || slices.Contains(r.old, n.id)) && n.id != r.lost
@@ -204,25 +205,27 @@ func (s *scenario) place(sub *protocol.ReplicaPlan, epoch uint64) {
 			continue
 		}
 		if isOld {
-			old = old.With(len(sub.Targets))
+			old = old.With(len(targets))
 		}
 		if isNew {
-			next = next.With(len(sub.Targets))
+			next = next.With(len(targets))
 		}
 		target := protocol.Target{Node: n.id}
 		target.Down = s.down(n.id)
-		sub.Targets = append(sub.Targets, target)
+		targets = append(targets, target)
 	}
-	if sub.RF = len(r.old); sub.RF == 0 {
-		sub.RF = len(s.nodes)
+	rf := len(r.old)
+	if rf == 0 {
+		rf = len(s.nodes)
 	}
-	sub.Sets[0] = protocol.NewReplicaSet(old, sub.RF)
+	sets[0] = protocol.NewReplicaSet(old, rf)
 	if r.lost != "" {
-		sub.Sets[0] = sub.Sets[0].Survivors(len(r.old), sub.RF)
+		sets[0] = sets[0].Survivors(len(r.old), rf)
 	}
 	if len(r.new) > 0 {
-		sub.Sets[1] = protocol.NewReplicaSet(next, len(r.new))
+		sets[1] = protocol.NewReplicaSet(next, len(r.new))
 	}
+	sub.Place(epoch, rf, targets, sets, hedgeAfter)
 }
 
 // down returns why a node cannot be reached, or nil.
@@ -316,11 +319,11 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sub := protocol.ReplicaPlan{Keyspace: tenantOfScenarios, Key: key, Level: level, HedgeAfter: parseDuration(t, options["hedge"])}
-	s.place(&sub, c.epoch)
 	started := s.now
 	deadline := started.Add(parseDuration(t, options["timeout"]))
-	sub.WaitUntil(deadline)
+	hedgeAfter := parseDuration(t, options["hedge"])
+	sub := protocol.NewReplicaPlan(tenantOfScenarios, key, 0, level, deadline)
+	s.place(&sub, c.epoch, hedgeAfter)
 	hedges, err := strconv.Atoi(options["hedges"])
 	if err != nil {
 		t.Fatal(err)
@@ -329,21 +332,21 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 	keyedRequest := coord.IdempotentRequest{Tenant: tenantOfScenarios, Key: key, IdempotencyKey: options["id"]}
 	op.place = func() {
 		c.epoch = s.epoch()
-		s.place(op.subject(), c.epoch)
+		s.place(op.subject(), c.epoch, hedgeAfter)
 	}
-	env := protocol.Environment{HLC: c.issuer, Hedges: protocol.NewHedgeBudget(hedges), Deadline: deadline}
+	env := protocol.NewEnvironment(c.issuer, hedges)
 	switch kind {
 	case "get":
 		op.read = &protocol.Read{ReplicaPlan: sub}
-		op.read.Prepare(env, time.Time{}, protocol.ReadOptions{})
+		op.read.Prepare(env, deadline, time.Time{}, protocol.ReadOptions{})
 	case "copy":
 		op.read = &protocol.Read{ReplicaPlan: sub}
-		op.read.Prepare(env, time.Time{}, protocol.ReadOptions{Mode: protocol.ModeCopy, AwaitRepair: true})
+		op.read.Prepare(env, deadline, time.Time{}, protocol.ReadOptions{Mode: protocol.ModeCopy, AwaitRepair: true})
 	default:
 		s.attempts++
 		req := coord.WriteRequest{Value: []byte(value), Delete: kind == "delete", IdempotencyKey: options["id"]}
 		op.write = &protocol.Write{ReplicaPlan: sub}
-		op.write.Prepare(env, &req, protocol.Fingerprint(req), coord.AttemptID{s.attempts})
+		op.write.Prepare(env, deadline, &req, coord.AttemptID{s.attempts})
 	}
 	crashed := c.crashed
 	op.records = func(step protocol.StoreStep, done func(coord.IdempotencyRecord, error)) {

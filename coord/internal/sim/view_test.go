@@ -103,7 +103,7 @@ type simWait struct {
 // outdate stops an attempt until the coordinator knows the ring of an epoch.
 func (a *simAttempt) outdate(epoch uint64) {
 	c := a.c
-	a.subject().Outdated = true
+	a.subject().Outdate()
 	c.waiting = append(c.waiting, simWait{a, a.gen, epoch})
 	if a.s.traced(a.key) {
 		a.s.note(a.key, "attempt %d waits for the ring of epoch %d", a.serial, epoch)

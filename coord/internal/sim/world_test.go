@@ -215,12 +215,9 @@ func (o *simOp) carryOut() {
 			o.carryOut()
 		})
 	}
-	sub := o.subject()
-	for _, s := range fx.Sends[:fx.N] {
-		call := &coord.Call{Kind: s.Kind, Intent: s.Intent, Keyspace: sub.Keyspace, Key: sub.Key, Token: sub.Token, Epoch: sub.Epoch}
-		if s.Kind == coord.CallApply {
-			call.Version = *o.machine().Outgoing(s.Phase)
-		}
+	for _, s := range fx.Sends() {
+		call := new(coord.Call)
+		fx.FillCall(call, o.machine(), s)
 		round := o.round
 		o.calls(call, int(s.Target), func(held coord.Version, err error) {
 			if !o.subject().Counts(round, o.round) {
@@ -241,7 +238,7 @@ const ringDelay = 10 * time.Millisecond
 
 // outdate stops the operation until its coordinator has the newest ring.
 func (o *simOp) outdate() {
-	o.subject().Outdated = true
+	o.subject().Outdate()
 	o.world.after(ringDelay, func() {
 		o.round++
 		o.place()
