@@ -1,8 +1,6 @@
 package protocol
 
 import (
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -131,23 +129,6 @@ func (w *Write) Start(now Instant, fx *Effects) {
 	w.askClocks(now, fx)
 }
 
-// openClocks begins the phase that asks for the replicas' clocks. It asks a
-// majority, except at level one.
-func (w *Write) openClocks() {
-	level := coord.Quorum
-	if w.level == coord.One || mutant.Planted == mutant.ClocksAtOne {
-		level = coord.One
-	}
-	w.clocks.open(w.Targets, w.at(level))
-}
-
-func (w *Write) openSends() {
-	w.sends.open(w.Targets, w.at(w.level))
-	if mutant.Planted == mutant.LiveMajority && w.level == coord.Quorum {
-		w.sends.tally.groups[0].need = coord.Majority((w.sends.tally.voters() &^ w.sends.tally.no).size())
-	}
-}
-
 // Restart continues with the replicas of a newer ring, which are already in
 // the replica plan. A phase counts responses of one ring only, so the current phase
 // begins again, with the same version if there is one.
@@ -188,38 +169,6 @@ func (w *Write) phaseName() string {
 	return "write"
 }
 
-// reachable reports whether enough replicas can be reached for the level. If
-// not, the write waits or fails before it sends anything. Otherwise it would
-// leave a partial value.
-func (w *Write) reachable(now Instant, fx *Effects) bool {
-	if w.sends.tally.verdict() != lost {
-		return true
-	}
-	if !w.awaitsReplicas(&w.sends, now) {
-		w.fail(w.unsent(), w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
-	}
-	return false
-}
-
-func (w *Write) askClocks(now Instant, fx *Effects) {
-	if !w.reachable(now, fx) {
-		return
-	}
-	if w.clocks.tally.verdict() == lost {
-		if !w.awaitsReplicas(&w.clocks, now) {
-			w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.phaseName(), &w.ReplicaPlan), fx)
-		}
-		return
-	}
-	for {
-		i, ok := w.clocks.next()
-		if !ok {
-			return
-		}
-		fx.call(coord.CallHead, 0, PhaseClocks, i)
-	}
-}
-
 // unsent returns the outcome of a write that has sent nothing to replicas. It
 // is not applied, unless an assignment was sent that may still take effect.
 func (w *Write) unsent() coord.Outcome {
@@ -243,178 +192,6 @@ func (w *Write) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 		w.proposer.reply(p, i, a, now, fx)
 		w.settle(fx)
 	}
-}
-
-func (w *Write) clockReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
-	if w.clocksOK || w.stage != writeGathering && w.stage != writeWaiting {
-		return
-	}
-	if err != nil {
-		w.clocks.fail(i, err)
-		if w.stage == writeGathering {
-			w.askClocks(now, fx)
-		}
-		return
-	}
-	w.observe(&held.Head)
-	w.clocks.tally.ack(i)
-	w.clocksOK = w.clocks.tally.verdict() == won
-	w.proceed(now, fx)
-}
-
-func (w *Write) observe(held *coord.Head) {
-	if !held.Exists() {
-		return
-	}
-	w.conflict.note(&w.seen, held)
-	if held.Compare(&w.seen) > 0 {
-		w.seen = *held
-	}
-	w.joined = w.joined.Join(held.Clock)
-}
-
-// proceed issues the version once the clocks are known and the idempotency
-// record is reserved.
-func (w *Write) proceed(now Instant, fx *Effects) {
-	if w.stage != writeGathering || !w.clocksOK || !w.owns || !w.reachable(now, fx) {
-		return
-	}
-	w.issue(max(w.seen.Timestamp, w.lowWaterMark))
-	if w.idempotent && mutant.Planted != mutant.MintAfterSend && mutant.Planted != mutant.NoMint {
-		w.stage = writeAssigning
-		w.assignSent = true
-		fx.Store = StepAssignVersion
-		return
-	}
-	w.send(now, fx)
-}
-
-// issue creates the write's version, above everything that was seen.
-func (w *Write) issue(seen int64) {
-	h, intent := w.hlc.issue(w.token, w.keyspace, w.key, seen, w.joined, w.delete)
-	switch {
-	case w.ttl == 0:
-	case intent == coord.IntentWrite:
-		h.Expires = h.Timestamp + int64(w.ttl)
-	default: // the timestamp is far ahead
-		if h.Expires = w.hlc.wall().Add(w.ttl).UnixNano(); h.Expires <= h.Timestamp {
-			h.History = h.Repeated()
-		}
-	}
-	w.version, w.intent = coord.Version{Head: h, Value: w.value}, intent
-}
-
-func (w *Write) send(now Instant, fx *Effects) {
-	w.stage = writeSending
-	for i := range w.Targets {
-		if w.Targets[i].Down == nil {
-			w.sends.asked = w.sends.asked.With(i)
-			fx.call(coord.CallApply, w.intent, PhaseSend, i)
-		}
-	}
-	w.decide(now, fx)
-}
-
-// poll continues after a wait for replicas, which may be back. A version is
-// only sent to replicas that have certainly not received it.
-func (w *Write) poll(now Instant, fx *Effects) {
-	switch w.stage {
-	case writeGathering:
-		w.openSends()
-		w.clocks.readmit(w.Targets)
-		w.hedgeAt = now.Add(w.hedgeAfter)
-		w.askClocks(now, fx)
-		w.proceed(now, fx)
-	case writeSending:
-		for back := w.sends.readmit(w.Targets); back != 0; back = back.without(back.first()) {
-			w.sends.asked = w.sends.asked.With(back.first())
-			fx.call(coord.CallApply, w.intent, PhaseSend, back.first())
-		}
-		w.decide(now, fx)
-	}
-}
-
-func (w *Write) sendReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
-	switch {
-	case err != nil && mutant.Planted == mutant.HintAcks:
-		w.sends.tally.ack(i)
-	case err != nil:
-		w.sends.fail(i, err)
-	case held.Compare(&w.version.Head) < 0:
-		w.sends.fail(i, fmt.Errorf("%w: it returned an older version than it was given", coord.ErrReplicaUnavailable))
-	default:
-		w.conflict.note(&w.version.Head, &held.Head)
-		w.sends.tally.ack(i)
-	}
-	w.decide(now, fx)
-	w.hint(fx)
-}
-
-// hint requests hints for the replicas that failed or were not asked, once it
-// is known that the version may have taken effect. Hints do not count as
-// acknowledgements.
-func (w *Write) hint(fx *Effects) {
-	failed := w.sends.tally.no &^ w.hinted
-	if w.proposer != nil && w.err == nil {
-		failed = w.proposer.missed() &^ w.hinted
-	}
-	if w.stage != writeResponded || w.sends.asked == 0 || failed == 0 {
-		return
-	}
-	if failure := (*coord.WriteError)(nil); errors.As(w.err, &failure) && failure.Outcome == coord.NotApplied && mutant.Planted != mutant.RefusedHinted {
-		return
-	}
-	w.hinted |= failed
-	fx.missed |= failed
-	fx.version, fx.committed = w.missing()
-}
-
-func (w *Write) decide(now Instant, fx *Effects) {
-	if w.stage != writeSending {
-		return
-	}
-	switch w.sends.tally.verdict() {
-	case won:
-		w.succeed(fx)
-	case lost:
-		if mutant.Planted == mutant.NewIdentity && w.intent == coord.IntentWrite {
-			w.issue(w.version.Timestamp)
-			w.intent = coord.IntentRepair
-			w.openSends()
-			w.send(now, fx)
-			return
-		}
-		if w.contend(now, fx) || w.awaitsReplicas(&w.sends, now) {
-			return
-		}
-		outcome := coord.InDoubt
-		if !w.assignSent && !w.sentBefore && w.sends.tally.yes == 0 && w.allRejected() {
-			outstanding := w.sends.asked &^ w.sends.tally.no
-			if outstanding != 0 && w.verdictAt == 0 {
-				// The write has failed. If the other replicas reject too, it
-				// was not applied, so it is worth waiting a moment.
-				w.verdictAt = now.Add(rejectionGrace)
-			}
-			if outstanding != 0 && now < w.verdictAt {
-				return
-			}
-			if outstanding == 0 {
-				outcome = coord.NotApplied
-			}
-		}
-		w.fail(outcome, w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
-	}
-}
-
-// allRejected reports whether every failure so far was a rejection, so that no
-// replica can have applied the version.
-func (w *Write) allRejected() bool {
-	for i := range w.Targets {
-		if w.sends.asked.has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRejected) {
-			return false
-		}
-	}
-	return true
 }
 
 func (w *Write) succeed(fx *Effects) {
@@ -450,47 +227,6 @@ func (w *Write) fail(outcome coord.Outcome, err error, fx *Effects) {
 	w.hint(fx)
 }
 
-// contend continues a write that replicas have rejected because of a conditional change.
-// It reports false if that is not so. The write becomes a conditional operation without a
-// condition.
-func (w *Write) contend(now Instant, fx *Effects) bool {
-	outbid, _, above := w.sends.preempted()
-	if !outbid {
-		return false
-	}
-	w.stage = writeContending
-	w.proposer = &proposer{ReplicaPlan: &w.ReplicaPlan, hlc: w.hlc, chooser: w, deadline: w.deadline, roundTrip: w.hedgeAfter,
-		above: above, attempts: []coord.Head{w.version.Head}}
-	w.proposer.begin(now, fx)
-	w.settle(fx)
-	return true
-}
-
-// needsValue implements chooser.
-func (w *Write) needsValue() bool { return false }
-
-// choose implements chooser: the write's version is proposed again.
-func (w *Write) choose(*coord.Version, coord.Ballot) (coord.Version, bool) {
-	again := w.version
-	again.History = w.version.Repeated()
-	return again, true
-}
-
-// settle ends the write if its conditional operation has ended.
-func (w *Write) settle(fx *Effects) {
-	c := w.proposer
-	switch {
-	case c.stage != proposerEnded:
-	case w.stage == writeResponded:
-		w.hint(fx)
-	case c.err != nil:
-		w.fail(c.outcome, c.err, fx)
-	default:
-		w.hinted = 0
-		w.succeed(fx)
-	}
-}
-
 // outgoing implements Machine.
 func (w *Write) outgoing(p Phase) *coord.Version {
 	if p >= PhasePrepare {
@@ -499,122 +235,8 @@ func (w *Write) outgoing(p Phase) *coord.Version {
 	return &w.version
 }
 
-// missing returns the version that hints are for, and whether it is committed.
-func (w *Write) missing() (v *coord.Version, committed bool) {
-	if w.proposer != nil && w.err == nil {
-		return w.proposer.result(), true
-	}
-	t := tally{groups: w.at(coord.Quorum), yes: w.sends.tally.yes}
-	return &w.version, t.verdict() == won
-}
-
 // Plan implements Machine.
 func (w *Write) Plan() *ReplicaPlan { return &w.ReplicaPlan }
 
 // Responded implements Machine.
 func (w *Write) Responded() bool { return w.stage == writeResponded }
-
-// Cancel implements Machine.
-func (w *Write) Cancel(err error, fx *Effects) {
-	w.Abandon(err, fx)
-	if !w.Responded() { // the version was sent or assigned
-		w.fail(coord.InDoubt, err, fx)
-	}
-}
-
-// WakeAt returns when the operation must be woken next.
-func (w *Write) WakeAt() Instant {
-	switch {
-	case w.stage == writeResponded:
-		return Never
-	case w.stage == writeContending:
-		return w.proposer.wakeAt()
-	case w.outdated:
-		return w.deadline
-	case w.retry.waits():
-		return min(w.deadline, w.retry.pollAt)
-	}
-	switch w.stage {
-	case writeWaiting:
-		return min(w.deadline, w.retryAt)
-	case writeGathering:
-		return min(w.deadline, w.hedgeAt)
-	case writeSending:
-		if w.verdictAt != 0 {
-			return min(w.deadline, w.verdictAt)
-		}
-	}
-	return w.deadline
-}
-
-// Wake handles the time at which the operation wanted to be woken.
-func (w *Write) Wake(now Instant, fx *Effects) {
-	switch {
-	case w.stage == writeResponded:
-	case w.stage == writeContending:
-		w.proposer.wake(now, fx)
-		w.settle(fx)
-	case now >= w.deadline:
-		w.expire(fx)
-	case w.outdated: // the newer ring may have other replicas
-	case w.retry.waits():
-		if w.retry.polls(now) {
-			w.poll(now, fx)
-		}
-	case w.stage == writeWaiting && now >= w.retryAt:
-		w.retryAt = Never
-		fx.Store = StepReserve
-	case w.stage == writeGathering && now >= w.hedgeAt:
-		w.hedgeAt = Never
-		switch {
-		case w.clocksOK || w.clocks.unasked() == 0:
-		case w.overdue || w.hedges.take():
-			i, _ := w.clocks.spare()
-			fx.call(coord.CallHead, 0, PhaseClocks, i)
-			fx.hedged()
-		default:
-			// The budget is for slow replicas. A replica that stays silent
-			// longer is treated as failed, and another one takes its place.
-			w.overdue, w.hedgeAt = true, now.Add(SilentAfter)
-		}
-	case w.stage == writeSending:
-		w.decide(now, fx)
-	}
-}
-
-func (w *Write) expire(fx *Effects) {
-	w.clocks.expired, w.sends.expired = true, true
-	switch w.stage {
-	case writeGathering:
-		if w.clocksOK {
-			w.fail(w.unsent(), fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
-			return
-		}
-		w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.phaseName(), &w.ReplicaPlan), fx)
-	case writeWaiting:
-		w.fail(coord.InDoubt, fmt.Errorf("%w: another attempt with this idempotency key is still in progress", coord.ErrIdempotencyUnavailable), fx)
-	case writeAssigning:
-		w.fail(coord.InDoubt, fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
-	case writeSending:
-		w.fail(coord.InDoubt, w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
-	}
-}
-
-// Abandon is called when the client has gone or its deadline has passed. It
-// cancels the write only if it has had no effect yet. A version that was
-// assigned or sent continues without the client. It returns the outcome to
-// report.
-func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
-	switch w.stage {
-	case writeGathering:
-		outcome := w.unsent()
-		w.fail(outcome, cause, fx)
-		return outcome
-	case writeWaiting:
-		w.fail(coord.InDoubt, cause, fx)
-	}
-	if mutant.Planted == mutant.GoneNotApplied {
-		return coord.NotApplied
-	}
-	return coord.InDoubt
-}

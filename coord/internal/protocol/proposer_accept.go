@@ -1,0 +1,102 @@
+package protocol
+
+import "github.com/pairdb/coordinator/coord"
+
+// propose sends a version under the ballot of the round.
+func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
+	next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
+	c.proposals.open(c.Targets, c.at(max(c.level, coord.Quorum))) // one is not enough
+	if c.proposals.tally.verdict() == lost {
+		// Nothing is sent, because it could not succeed.
+		c.stage, c.resumeAt = proposerPaused, c.deadline
+		c.lose(&c.proposals, "change", now, fx)
+		return
+	}
+	c.version, c.waiting = next, 0
+	if c.changes && len(next.History.Updates) > 0 {
+		c.attempts = append(c.attempts, next.Head)
+	}
+	c.stage = proposerProposing
+	c.resumeAt = now.Add(c.silence)
+	for i := range c.Targets {
+		if c.Targets[i].Down == nil {
+			c.proposals.asked = c.proposals.asked.With(i)
+			fx.call(coord.CallApply, coord.IntentPropose, PhasePropose, i)
+		}
+	}
+}
+
+// conclude ends the round if its proposal is decided.
+func (c *proposer) conclude(now Instant, fx *Effects) {
+	switch c.proposals.tally.verdict() {
+	case won:
+		c.finish()
+	case lost:
+		c.lose(&c.proposals, "change", now, fx)
+	}
+}
+
+// finish ends the operation, or leaves the rest to its owner.
+func (c *proposer) finish() {
+	switch {
+	case c.ending:
+		c.attempts, c.stage = nil, proposerVoid
+	case c.hold && !c.cleared && c.applied < 0:
+		c.stage = proposerDecided
+	default:
+		c.stage = proposerEnded
+	}
+}
+
+// proceed runs the decision that was held.
+func (c *proposer) proceed(now Instant, fx *Effects) {
+	c.cleared = true
+	next := c.next
+	c.next = coord.Version{}
+	switch {
+	case !next.Exists():
+		c.stage = proposerEnded
+	case c.stale:
+		c.round(now, fx)
+	default:
+		c.propose(next, now, fx)
+	}
+}
+
+// result returns the version that the key has after the operation.
+func (c *proposer) result() *coord.Version {
+	if c.version.Exists() {
+		return &c.version
+	}
+	return &c.found
+}
+
+// hint requests hints for the replicas that have missed the result of an operation that has
+// ended.
+func (c *proposer) hint(fx *Effects) {
+	if c.err != nil {
+		return
+	}
+	if missed := c.missed() &^ c.hinted; missed != 0 {
+		c.hinted |= missed
+		fx.missed, fx.version, fx.committed = missed, c.result(), true
+	}
+}
+
+// missed returns the replicas that may lack the result, if its value is known.
+func (c *proposer) missed() (missed Set) {
+	switch {
+	case c.version.Exists():
+		return c.proposals.tally.no
+	case c.applied < 0 && c.found.Compare(&c.earlier.Head) == 0:
+		return c.rejected
+	case c.applied < 0:
+		return 0
+	}
+	for i := range c.Targets {
+		if c.valued && c.heads[i].Compare(&c.found.Head) < 0 {
+			missed = missed.With(i)
+		}
+	}
+	return missed
+}

@@ -1,0 +1,183 @@
+package protocol
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// round starts a round with a new ballot.
+func (c *proposer) round(now Instant, fx *Effects) {
+	if now.Add(2*c.roundTrip) > c.deadline {
+		c.expire()
+		return
+	}
+	if len(c.attempts) >= maxAttempts {
+		c.doubt(fmt.Errorf("%w: %d attempts got no response", coord.ErrNoQuorum, len(c.attempts)))
+		return
+	}
+	c.ballot, c.intent = c.hlc.issue(c.token, c.keyspace, c.key, c.above+int64(c.lead), nil, false)
+	if c.version.Exists() {
+		c.earlier, c.rejected = c.version, c.proposals.tally.no
+	}
+	c.stage, c.hedged = proposerPreparing, false
+	c.heads, c.found, c.valued, c.age, c.version = [MaxTargets]coord.Head{}, coord.Version{}, true, 0, coord.Version{}
+	c.proposals, c.waiting, c.stale = quorumCall{}, 0, false
+	c.prepares.open(c.Targets, c.at(coord.Quorum))
+	c.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
+	c.resumeAt = now.Add(c.roundTrip)
+	c.prepare(now, fx)
+}
+
+func (c *proposer) prepare(now Instant, fx *Effects) {
+	if c.prepares.tally.verdict() == lost {
+		c.lose(&c.prepares, "prepare a change", now, fx)
+		return
+	}
+	for {
+		i, ok := c.prepares.next()
+		if !ok {
+			return
+		}
+		c.ask(i, fx)
+	}
+}
+
+func (c *proposer) ask(i int, fx *Effects) {
+	fx.call(coord.CallPrepare, c.intent, PhasePrepare, i)
+	fx.hold = holdTrips * c.roundTrip
+}
+
+// meet records what replica i holds.
+func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Duration) {
+	c.heads[i] = held.Head
+	valued = valued || !held.Exists() || held.Tombstone
+	switch order := held.Compare(&c.found.Head); {
+	case order > 0:
+		c.found, c.valued, c.age = *held, valued, age
+	case order == 0:
+		c.age = max(c.age, age)
+		if valued && !c.valued {
+			c.found.Value, c.valued = held.Value, true
+		}
+	}
+}
+
+// committed reports whether as many replicas as the level needs, and at least a quorum, hold
+// exactly what was found.
+func (c *proposer) committed() bool {
+	if mutant.Planted == mutant.RefusesUnsettled || !c.found.Exists() {
+		return true
+	}
+	t := tally{groups: c.at(max(c.level, coord.Quorum))}
+	for i := range c.Targets {
+		if c.heads[i].Compare(&c.found.Head) == 0 {
+			t.ack(i)
+		}
+	}
+	return t.verdict() == won
+}
+
+// decide acts on what a majority has returned.
+func (c *proposer) decide(now Instant, fx *Effects) {
+	if c.found.Compare(&c.seen.Head) < 0 && mutant.Planted != mutant.LoserStays {
+		c.found, c.valued = c.seen, true
+	}
+	if !c.valued && c.found.Compare(&c.earlier.Head) == 0 {
+		c.found.Value, c.valued = c.earlier.Value, true
+	}
+	if c.found.Timestamp >= c.ballot.Timestamp && mutant.Planted != mutant.SameToken && mutant.Planted != mutant.BallotBelowHeld {
+		// Only the writers differ. The fencing token of a lease is a timestamp.
+		c.exceed(c.found.Timestamp, now, fx)
+		return
+	}
+	c.applied = -1
+	for i := range c.attempts {
+		switch c.fate(&c.attempts[i]) {
+		case coord.FateApplied:
+			c.applied = i
+		case coord.FateUnknown:
+			c.doubt(fmt.Errorf("%w: the change got no answer, and other clients have changed the key since", coord.ErrNoQuorum))
+			return
+		}
+	}
+	c.ending = c.hold && c.applied < 0 && len(c.attempts) > 0
+	if len(c.attempts) == 0 {
+		c.cleared = false // what the record contains was not sent
+	}
+	if c.applied < 0 && !c.ending {
+		if !c.valued && c.chooser.needsValue() {
+			c.stage = proposerFetching
+			c.fetch(now, fx)
+			return
+		}
+		next, changed := c.chooser.choose(&c.found, c.ballot.Ballot())
+		if changed {
+			c.changes = true
+			if !c.restores {
+				next.Clock = c.count(next.Clock)
+			}
+			if c.hold {
+				next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
+				c.next, c.stage = next, proposerDecided
+				return
+			}
+			c.propose(next, now, fx)
+			return
+		}
+	}
+	// A lost attempt could still take effect, until a higher ballot is committed.
+	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RefusesBare
+	if settled && c.committed() {
+		c.finish()
+		c.release(fx)
+		return
+	}
+	if !c.valued {
+		c.stage = proposerFetching
+		c.fetch(now, fx)
+		return
+	}
+	c.changes = false
+	again := c.found
+	again.History = c.found.Repeated()
+	if !c.found.Exists() {
+		again.Tombstone = true
+	}
+	c.propose(again, now, fx)
+}
+
+// count returns the clock of the version to be proposed. A version that is sent again keeps
+// what its own clock counts.
+func (c *proposer) count(own coord.Clock) coord.Clock {
+	id := c.ballot.Writer.ID
+	counter := max(c.ballot.Clock.Counter(id), c.found.Clock.Counter(id)+1, own.Counter(id))
+	return c.found.Clock.Join(own).With(id, counter, c.ballot.Timestamp)
+}
+
+func (c *proposer) fate(attempt *coord.Head) coord.Fate {
+	switch fate := c.found.Fate(attempt); {
+	case mutant.Planted == mutant.ForgetsAttempts && attempt.History != nil,
+		mutant.Planted == mutant.WritesAgain && attempt.History == nil,
+		mutant.Planted == mutant.Guesses && fate == coord.FateUnknown:
+		return coord.FateLost
+	default:
+		return fate
+	}
+}
+
+// fetch asks one holder of the version that was found for its value.
+func (c *proposer) fetch(now Instant, fx *Effects) {
+	for i := range c.Targets {
+		if c.heads[i].Compare(&c.found.Head) == 0 && !c.fetches.asked.has(i) && !c.fetches.tally.no.has(i) {
+			c.fetches.asked = c.fetches.asked.With(i)
+			fx.call(coord.CallRead, 0, phaseFound, i)
+			return
+		}
+	}
+	if c.fetches.outstanding() == 0 {
+		c.backOff(now, fx)
+	}
+}

@@ -1,0 +1,111 @@
+package protocol
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// lose ends a round in which too few replicas agree.
+func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
+	outbid, busy, above := q.preempted()
+	if outbid {
+		c.above = max(c.above, above)
+		if !busy {
+			c.lead = min(max(2*c.lead, firstLead), maxLead)
+		}
+		c.backOff(now, fx)
+		return
+	}
+	c.release(fx)
+	if !c.awaitsReplicas(q, now) { // otherwise the retry window wakes it
+		c.fail(q.shortfall(what, c.ReplicaPlan))
+	}
+}
+
+// exceed ends a round whose ballot is not above a timestamp. The next one follows without a
+// pause, but as an event of its own, because all calls of one event carry the same ballot.
+func (c *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
+	c.release(fx)
+	c.above = max(c.above, timestamp)
+	c.stage, c.resumeAt = proposerPaused, now
+}
+
+// backOff waits with exponential backoff and jitter, so that competing proposers do not
+// livelock.
+func (c *proposer) backOff(now Instant, fx *Effects) {
+	c.release(fx)
+	c.stage = proposerPaused
+	c.lost++
+	spread := uint64(c.ballot.Timestamp) * 0x9e3779b97f4a7c15 >> 24
+	c.resumeAt = now.Add(time.Duration(spread) % (c.roundTrip << min(c.lost, maxBackoff)))
+}
+
+// release lets others prepare the key at once.
+func (c *proposer) release(fx *Effects) {
+	for ; c.waiting != 0; c.waiting = c.waiting.without(c.waiting.first()) {
+		fx.call(coord.CallRelease, 0, phaseRelease, c.waiting.first())
+	}
+}
+
+// restart begins another round with the replicas of a newer ring, because both phases
+// must use the same ring.
+func (c *proposer) restart(now Instant, fx *Effects) {
+	c.stale = true
+	if c.stage < proposerDecided && c.stage != proposerIdle {
+		c.round(now, fx)
+	}
+}
+
+func (c *proposer) wakeAt() Instant {
+	switch {
+	case c.stage == proposerEnded:
+		return Never
+	case c.outdated:
+		return c.deadline
+	case c.retry.waits():
+		return min(c.deadline, c.retry.pollAt)
+	case c.stage >= proposerDecided || c.stage == proposerIdle:
+		return c.deadline
+	}
+	return min(c.deadline, c.resumeAt)
+}
+
+func (c *proposer) wake(now Instant, fx *Effects) {
+	switch {
+	case c.stage == proposerEnded:
+	case now >= c.deadline:
+		c.expire()
+	case c.outdated: // the newer ring may have other replicas
+	case c.retry.waits():
+		if c.retry.polls(now) {
+			c.round(now, fx)
+		}
+	case now < c.resumeAt || c.stage >= proposerDecided || c.stage == proposerIdle:
+	case c.stage == proposerPreparing && !c.hedged:
+		c.hedged = true
+		c.resumeAt = now.Add(c.silence)
+		if i, ok := c.prepares.spare(); ok {
+			c.ask(i, fx)
+			fx.hedged()
+		}
+	case c.stage == proposerPaused:
+		c.round(now, fx)
+	default: // too many replicas are silent
+		c.silence *= 2
+		c.round(now, fx)
+	}
+}
+
+// expire ends the operation because there is no time for another round.
+func (c *proposer) expire() {
+	for _, q := range []*quorumCall{&c.prepares, &c.proposals} {
+		if outbid, _, _ := q.preempted(); !outbid && q.asked != 0 && q.tally.verdict() != won {
+			q.expired = true
+			c.fail(q.shortfall("change", c.ReplicaPlan))
+			return
+		}
+	}
+	c.fail(fmt.Errorf("%w: too many rounds were preempted", coord.ErrContention))
+}

@@ -1,0 +1,107 @@
+package protocol
+
+import (
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// openClocks begins the phase that asks for the replicas' clocks. It asks a
+// majority, except at level one.
+func (w *Write) openClocks() {
+	level := coord.Quorum
+	if w.level == coord.One || mutant.Planted == mutant.ClocksAtOne {
+		level = coord.One
+	}
+	w.clocks.open(w.Targets, w.at(level))
+}
+
+// reachable reports whether enough replicas can be reached for the level. If
+// not, the write waits or fails before it sends anything. Otherwise it would
+// leave a partial value.
+func (w *Write) reachable(now Instant, fx *Effects) bool {
+	if w.sends.tally.verdict() != lost {
+		return true
+	}
+	if !w.awaitsReplicas(&w.sends, now) {
+		w.fail(w.unsent(), w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
+	}
+	return false
+}
+
+func (w *Write) askClocks(now Instant, fx *Effects) {
+	if !w.reachable(now, fx) {
+		return
+	}
+	if w.clocks.tally.verdict() == lost {
+		if !w.awaitsReplicas(&w.clocks, now) {
+			w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.phaseName(), &w.ReplicaPlan), fx)
+		}
+		return
+	}
+	for {
+		i, ok := w.clocks.next()
+		if !ok {
+			return
+		}
+		fx.call(coord.CallHead, 0, PhaseClocks, i)
+	}
+}
+
+func (w *Write) clockReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
+	if w.clocksOK || w.stage != writeGathering && w.stage != writeWaiting {
+		return
+	}
+	if err != nil {
+		w.clocks.fail(i, err)
+		if w.stage == writeGathering {
+			w.askClocks(now, fx)
+		}
+		return
+	}
+	w.observe(&held.Head)
+	w.clocks.tally.ack(i)
+	w.clocksOK = w.clocks.tally.verdict() == won
+	w.proceed(now, fx)
+}
+
+func (w *Write) observe(held *coord.Head) {
+	if !held.Exists() {
+		return
+	}
+	w.conflict.note(&w.seen, held)
+	if held.Compare(&w.seen) > 0 {
+		w.seen = *held
+	}
+	w.joined = w.joined.Join(held.Clock)
+}
+
+// proceed issues the version once the clocks are known and the idempotency
+// record is reserved.
+func (w *Write) proceed(now Instant, fx *Effects) {
+	if w.stage != writeGathering || !w.clocksOK || !w.owns || !w.reachable(now, fx) {
+		return
+	}
+	w.issue(max(w.seen.Timestamp, w.lowWaterMark))
+	if w.idempotent && mutant.Planted != mutant.MintAfterSend && mutant.Planted != mutant.NoMint {
+		w.stage = writeAssigning
+		w.assignSent = true
+		fx.Store = StepAssignVersion
+		return
+	}
+	w.send(now, fx)
+}
+
+// issue creates the write's version, above everything that was seen.
+func (w *Write) issue(seen int64) {
+	h, intent := w.hlc.issue(w.token, w.keyspace, w.key, seen, w.joined, w.delete)
+	switch {
+	case w.ttl == 0:
+	case intent == coord.IntentWrite:
+		h.Expires = h.Timestamp + int64(w.ttl)
+	default: // the timestamp is far ahead
+		if h.Expires = w.hlc.wall().Add(w.ttl).UnixNano(); h.Expires <= h.Timestamp {
+			h.History = h.Repeated()
+		}
+	}
+	w.version, w.intent = coord.Version{Head: h, Value: w.value}, intent
+}

@@ -1,0 +1,160 @@
+package protocol
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+func (w *Write) openSends() {
+	w.sends.open(w.Targets, w.at(w.level))
+	if mutant.Planted == mutant.LiveMajority && w.level == coord.Quorum {
+		w.sends.tally.groups[0].need = coord.Majority((w.sends.tally.voters() &^ w.sends.tally.no).size())
+	}
+}
+
+func (w *Write) send(now Instant, fx *Effects) {
+	w.stage = writeSending
+	for i := range w.Targets {
+		if w.Targets[i].Down == nil {
+			w.sends.asked = w.sends.asked.With(i)
+			fx.call(coord.CallApply, w.intent, PhaseSend, i)
+		}
+	}
+	w.decide(now, fx)
+}
+
+func (w *Write) sendReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
+	switch {
+	case err != nil && mutant.Planted == mutant.HintAcks:
+		w.sends.tally.ack(i)
+	case err != nil:
+		w.sends.fail(i, err)
+	case held.Compare(&w.version.Head) < 0:
+		w.sends.fail(i, fmt.Errorf("%w: it returned an older version than it was given", coord.ErrReplicaUnavailable))
+	default:
+		w.conflict.note(&w.version.Head, &held.Head)
+		w.sends.tally.ack(i)
+	}
+	w.decide(now, fx)
+	w.hint(fx)
+}
+
+func (w *Write) decide(now Instant, fx *Effects) {
+	if w.stage != writeSending {
+		return
+	}
+	switch w.sends.tally.verdict() {
+	case won:
+		w.succeed(fx)
+	case lost:
+		if mutant.Planted == mutant.NewIdentity && w.intent == coord.IntentWrite {
+			w.issue(w.version.Timestamp)
+			w.intent = coord.IntentRepair
+			w.openSends()
+			w.send(now, fx)
+			return
+		}
+		if w.contend(now, fx) || w.awaitsReplicas(&w.sends, now) {
+			return
+		}
+		outcome := coord.InDoubt
+		if !w.assignSent && !w.sentBefore && w.sends.tally.yes == 0 && w.allRejected() {
+			outstanding := w.sends.asked &^ w.sends.tally.no
+			if outstanding != 0 && w.verdictAt == 0 {
+				// The write has failed. If the other replicas reject too, it
+				// was not applied, so it is worth waiting a moment.
+				w.verdictAt = now.Add(rejectionGrace)
+			}
+			if outstanding != 0 && now < w.verdictAt {
+				return
+			}
+			if outstanding == 0 {
+				outcome = coord.NotApplied
+			}
+		}
+		w.fail(outcome, w.sends.shortfall(w.phaseName(), &w.ReplicaPlan), fx)
+	}
+}
+
+// allRejected reports whether every failure so far was a rejection, so that no
+// replica can have applied the version.
+func (w *Write) allRejected() bool {
+	for i := range w.Targets {
+		if w.sends.asked.has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRejected) {
+			return false
+		}
+	}
+	return true
+}
+
+// hint requests hints for the replicas that failed or were not asked, once it
+// is known that the version may have taken effect. Hints do not count as
+// acknowledgements.
+func (w *Write) hint(fx *Effects) {
+	failed := w.sends.tally.no &^ w.hinted
+	if w.proposer != nil && w.err == nil {
+		failed = w.proposer.missed() &^ w.hinted
+	}
+	if w.stage != writeResponded || w.sends.asked == 0 || failed == 0 {
+		return
+	}
+	if failure := (*coord.WriteError)(nil); errors.As(w.err, &failure) && failure.Outcome == coord.NotApplied && mutant.Planted != mutant.RefusedHinted {
+		return
+	}
+	w.hinted |= failed
+	fx.missed |= failed
+	fx.version, fx.committed = w.missing()
+}
+
+// missing returns the version that hints are for, and whether it is committed.
+func (w *Write) missing() (v *coord.Version, committed bool) {
+	if w.proposer != nil && w.err == nil {
+		return w.proposer.result(), true
+	}
+	t := tally{groups: w.at(coord.Quorum), yes: w.sends.tally.yes}
+	return &w.version, t.verdict() == won
+}
+
+// contend continues a write that replicas have rejected because of a conditional change.
+// It reports false if that is not so. The write becomes a conditional operation without a
+// condition.
+func (w *Write) contend(now Instant, fx *Effects) bool {
+	outbid, _, above := w.sends.preempted()
+	if !outbid {
+		return false
+	}
+	w.stage = writeContending
+	w.proposer = &proposer{ReplicaPlan: &w.ReplicaPlan, hlc: w.hlc, chooser: w, deadline: w.deadline, roundTrip: w.hedgeAfter,
+		above: above, attempts: []coord.Head{w.version.Head}}
+	w.proposer.begin(now, fx)
+	w.settle(fx)
+	return true
+}
+
+// needsValue implements chooser.
+func (w *Write) needsValue() bool { return false }
+
+// choose implements chooser: the write's version is proposed again.
+func (w *Write) choose(*coord.Version, coord.Ballot) (coord.Version, bool) {
+	again := w.version
+	again.History = w.version.Repeated()
+	return again, true
+}
+
+// settle ends the write if its conditional operation has ended.
+func (w *Write) settle(fx *Effects) {
+	c := w.proposer
+	switch {
+	case c.stage != proposerEnded:
+	case w.stage == writeResponded:
+		w.hint(fx)
+	case c.err != nil:
+		w.fail(c.outcome, c.err, fx)
+	default:
+		w.hinted = 0
+		w.succeed(fx)
+	}
+}
