@@ -5,4 +5,7 @@
 // export, so a backup is consistent for each key, but not across keys. An import
 // never replaces a newer change, so it can be repeated. incremental.go explains
 // why an incremental export misses nothing.
+//
+// Unlike the other parts, a Service has no Run and no Stats: all its work happens in
+// the calls of clients, which receive the counts.
 package backup

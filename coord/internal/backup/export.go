@@ -157,7 +157,6 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	all := make([]coord.KeyVersion, len(window))
 	var keys []kv.Key
-	var transfers []*protocol.Transfer
 	var at []int
 	for i := range window {
 		all[i].Key = window[i].Key
@@ -165,15 +164,14 @@ func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluste
 			all[i].Version.Head = window[i].Newest
 			continue
 		}
-		keys = append(keys, kv.Key{Tenant: tenant, Name: window[i].Key})
-		transfers = append(transfers, new(protocol.Transfer))
+		keys = append(keys, kv.Key{Tenant: tenant, Name: window[i].Key, Transfer: new(protocol.Transfer)})
 		at = append(at, i)
 	}
-	if _, err := x.service.kv.TransferKeys(protocol.ModeRead, v, keys, transfers); err != nil {
+	if _, err := x.service.kv.ReadKeys(protocol.ModeRead, v, keys); err != nil {
 		return nil, err
 	}
 	for n, i := range at {
-		all[i].Version = transfers[n].Version
+		all[i].Version = keys[n].Transfer.Version
 	}
 	return slices.DeleteFunc(all, func(k coord.KeyVersion) bool { return !k.Version.Exists() }), nil
 }

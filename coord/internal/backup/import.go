@@ -31,15 +31,15 @@ func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.
 		}
 		n := min(importWindow, len(versions))
 		keys := make([]kv.Key, n)
-		transfers := make([]*protocol.Transfer, n)
 		for i := range n {
-			keys[i] = kv.Key{Tenant: tenant, Name: versions[i].Key}
-			transfers[i] = &protocol.Transfer{Restored: backdated(versions[i].Version)}
+			transfer := &protocol.Transfer{Restored: backdated(versions[i].Version)}
+			keys[i] = kv.Key{Tenant: tenant, Name: versions[i].Key, Transfer: transfer}
 		}
-		if _, err := s.kv.TransferKeys(protocol.ModeRestore, v, keys, transfers); err != nil {
+		if _, err := s.kv.ReadKeys(protocol.ModeRestore, v, keys); err != nil {
 			return result, err
 		}
-		for _, t := range transfers {
+		for _, key := range keys {
+			t := key.Transfer
 			// A restored version gets a higher ballot if a replica has promised one.
 			switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 			case newer:

@@ -13,8 +13,7 @@ type Options struct {
 	TombstoneGrace time.Duration // limits the age of the base of an incremental backup
 }
 
-// Service exports and imports the versions of tenants. It has no state and no
-// background work, and is safe for concurrent use.
+// Service exports and imports the versions of tenants. It is safe for concurrent use.
 type Service struct {
 	options Options
 	cluster *cluster.Cluster

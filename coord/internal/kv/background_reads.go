@@ -15,31 +15,21 @@ type readResult struct {
 	err   error
 }
 
-// ReadKeys runs one background read for each key at the same time and waits for all.
-// It returns the size of the values found. It is not an error if a key no
-// longer exists.
-func (x *Executor) ReadKeys(kind protocol.ReadMode, v *cluster.View, keys []Key) (bytes int64, err error) {
-	return x.TransferKeys(kind, v, keys, nil)
-}
-
-// TransferKeys is ReadKeys with a transfer for each key, unless transfers is
-// nil.
-func (x *Executor) TransferKeys(kind protocol.ReadMode, v *cluster.View, keys []Key, transfers []*protocol.Transfer) (bytes int64, err error) {
+// ReadKeys reads keys at quorum in a mode, all at the same time, and waits until their
+// stale replicas are repaired. It returns the size of the values found, and the first
+// error. It is not an error if a key no longer exists.
+func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key) (bytes int64, err error) {
 	results := make(chan readResult, len(keys))
 	started := 0
 	var failures []error
-	for i, k := range keys {
+	for _, k := range keys {
 		if err := x.cluster.Begin(); err != nil {
 			failures = append(failures, err)
 			break
 		}
 		o := x.open(opRead, v, k.Tenant, k.Name, coord.Quorum, time.Time{})
 		o.waiter = resultWaiter(results)
-		options := protocol.ReadOptions{Mode: kind, AwaitRepair: true}
-		if transfers != nil {
-			options.Transfer = transfers[i]
-		}
-		o.takeRead(nil, options)
+		o.takeRead(nil, protocol.ReadOptions{Mode: mode, AwaitRepair: true, Transfer: k.Transfer})
 		o.start()
 		started++
 	}
@@ -60,6 +50,8 @@ func (x *Executor) TransferKeys(kind protocol.ReadMode, v *cluster.View, keys []
 type Key struct {
 	Tenant *coord.Tenant
 	Name   string
+	// Transfer receives the version that is found, and provides the one to restore. It may be nil.
+	Transfer *protocol.Transfer
 }
 
 // resultWaiter receives the results of background reads. Its capacity must be the
@@ -80,7 +72,11 @@ func (w resultWaiter) Found(r coord.ReadResult, err error) {
 // StartTransfer starts a quorum read of a key in a mode, and returns at once. The
 // waiter is called when the transfer contains the version that was found. Ctx
 // limits only the wait for the tenant.
-func (x *Executor) StartTransfer(ctx context.Context, tenant, key string, kind protocol.ReadMode, into *protocol.Transfer, w coord.Waiter) {
+//
+// Watches use it instead of ReadKeys, because a slow key must not delay the events of
+// other keys: it needs no goroutine for each key, and responds as soon as a client's
+// read would.
+func (x *Executor) StartTransfer(ctx context.Context, tenant, key string, mode protocol.ReadMode, into *protocol.Transfer, w coord.Waiter) {
 	if err := x.cluster.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)
 		return
@@ -93,12 +89,12 @@ func (x *Executor) StartTransfer(ctx context.Context, tenant, key string, kind p
 				w.Found(coord.ReadResult{}, err)
 				return
 			}
-			x.StartTransfer(ctx, tenant, key, kind, into, w)
+			x.StartTransfer(ctx, tenant, key, mode, into, w)
 		}()
 		return
 	}
 	o := x.open(opRead, v, t, key, coord.Quorum, time.Time{})
 	o.waiter = w
-	o.takeRead(nil, protocol.ReadOptions{Mode: kind, Transfer: into})
+	o.takeRead(nil, protocol.ReadOptions{Mode: mode, Transfer: into})
 	o.start()
 }

@@ -12,4 +12,8 @@
 //     waits until the cluster knows it, and restarts the phase.
 //   - One coordinator has one proposal in flight for each key. Updates that
 //     arrive meanwhile are proposed together in the next one.
+//
+// The only background work, Executor.Run, fetches newer rings. An Executor has no
+// Stats, because it keeps no totals: it reports through coord.Events, and package
+// cluster counts the operations in flight.
 package kv

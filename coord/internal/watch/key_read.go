@@ -68,11 +68,11 @@ func (f *feed) newest(key string, least coord.Ballot, committed bool, since time
 
 // start begins to read the key. If the first read was not enough, the next one asks all replicas.
 func (l *keyRead) start() {
-	f, kind := l.feed, protocol.ModeRead
+	f, mode := l.feed, protocol.ModeRead
 	if l.tries > 0 {
-		kind = protocol.ModeRepair
+		mode = protocol.ModeRepair
 	}
-	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, kind, &l.Transfer, l)
+	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, mode, &l.Transfer, l)
 }
 
 // pause returns how long a read waits after the first report of a version, or after a read that has not
