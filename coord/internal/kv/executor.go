@@ -27,11 +27,12 @@ type Executor struct {
 	cluster *cluster.Cluster
 	handoff *handoff.Handoff
 
-	env    protocol.Environment
-	queue  Queue // of conditional operations
-	alarms alarms
-	rings  rings     // operations that wait for a newer ring
-	pool   sync.Pool // of operations
+	env     protocol.Environment
+	queue   Queue // of conditional operations
+	alarms  alarms
+	rings   rings     // operations that wait for a newer ring
+	pool    sync.Pool // of operations
+	futures sync.Pool
 }
 
 // New returns an Executor that passes the versions that replicas miss to hints.
@@ -39,7 +40,7 @@ type Executor struct {
 func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
 	x := &Executor{
 		options: options, cluster: c, handoff: hints, env: protocol.NewEnvironment(c.HLC, protocol.MaxHedges),
-		rings: rings{wake: make(chan struct{}, 1)}, pool: sync.Pool{New: newOperation},
+		rings: rings{wake: make(chan struct{}, 1)}, pool: sync.Pool{New: func() any { return new(operation) }}, futures: sync.Pool{New: newFuture},
 	}
 	x.alarms.init(c.Now)
 	return x

@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"context"
 	"sync"
 	"time"
 
@@ -48,7 +47,7 @@ type operation struct {
 	expires  time.Time        // deadline as wall clock time, for calls
 	limit    protocol.Instant // the caller's own deadline; Never if it is not before deadline
 	trace    *coord.Trace     // nil: not traced
-	waiter   coord.Waiter     // receives the response; nil if the caller waits in run
+	waiter   coord.Waiter     // receives the response; nil once it has, and for an update
 
 	peers      []*cluster.Peer // in the order of the replica plan's targets
 	peersBuf   [protocol.MaxTargets]*cluster.Peer
@@ -56,11 +55,10 @@ type operation struct {
 	clocks     [protocol.MaxTargets]cluster.NodeClock // by the peers, before the operation's version was decided on
 	calls      []outCall
 	used       int
-	attempt    uint32        // number of rings that the operation was tried with
-	rf         int           // of the tenant
-	transfers  bool          // it reads for a backup or a watch, so its write-backs are no read repairs
-	id         string        // of the tenant; calls contain its keyspace
-	responded  chan struct{} // capacity 1
+	attempt    uint32 // number of rings that the operation was tried with
+	rf         int    // of the tenant
+	transfers  bool   // it reads for a backup or a watch, so its write-backs are no read repairs
+	id         string // of the tenant; calls contain its keyspace
 }
 
 type operationKind uint8
@@ -80,10 +78,6 @@ type outCall struct {
 	sentAt  protocol.Instant
 	attempt uint32 // of the operation
 	send    protocol.Send
-}
-
-func newOperation() any {
-	return &operation{responded: make(chan struct{}, 1)}
 }
 
 // acquire takes an operation from the pool. It has one reference, for its
@@ -141,16 +135,6 @@ func (o *operation) place(v *cluster.View) {
 func (o *operation) start() {
 	o.machine.Start(o.started, &o.fx)
 	o.dispatch()
-}
-
-// run starts the operation, which must be locked. It waits for the response, the
-// caller's deadline, or the end of ctx.
-func (o *operation) run(ctx context.Context) {
-	o.start()
-	select {
-	case <-o.responded:
-	case <-ctx.Done():
-	}
 }
 
 // Done continues the operation with a finished call.
@@ -233,9 +217,7 @@ func (o *operation) dispatch() {
 	callback := false
 	if fx.Respond {
 		o.noteResponse()
-		if callback = o.waiter != nil || o.kind == opUpdate; !callback {
-			o.release()
-		}
+		callback = o.waiter != nil || o.kind == opUpdate
 	}
 	o.setAlarm()
 	// The operation may be recycled once mu is released and no reference is
@@ -254,14 +236,6 @@ func (o *operation) dispatch() {
 	}
 	if callback {
 		o.callBack()
-	}
-}
-
-// release lets the caller in run continue.
-func (o *operation) release() {
-	select {
-	case o.responded <- struct{}{}:
-	default: // it was released before, by its deadline
 	}
 }
 
@@ -328,10 +302,6 @@ func (o *operation) recycle() {
 	x := o.x
 	if o.timer != nil {
 		o.timer.Stop()
-	}
-	select {
-	case <-o.responded: // the caller left before the response came
-	default:
 	}
 	// A pooled operation must not keep values, keys and errors alive.
 	clear(o.calls[:o.used])

@@ -61,18 +61,19 @@ func (o *operation) leaveUpdate() {
 // operation alive until then.
 func (o *operation) callBack() {
 	o.mu.Lock()
-	o.callBackLocked()
+	o.callBackLocked(context.Background())
 }
 
-// callBackLocked does the same. mu is held before, and released after.
-func (o *operation) callBackLocked() {
+// callBackLocked does the same. If there is no response yet, ctx provides the cause of
+// the error. mu is held before, and released after.
+func (o *operation) callBackLocked(ctx context.Context) {
 	waiter := o.waiter
 	o.waiter = nil
 	switch o.kind {
 	case opWrite:
-		waiter.Written(o.leaveWrite(context.Background()))
+		waiter.Written(o.leaveWrite(ctx))
 	case opRead:
-		waiter.Found(o.leaveRead(context.Background()))
+		waiter.Found(o.leaveRead(ctx))
 	case opUpdate:
 		o.leaveUpdate()
 	}
@@ -83,11 +84,21 @@ func (o *operation) callBackLocked() {
 func (o *operation) expire() {
 	o.limit = protocol.Never
 	if o.waiter != nil {
-		o.callBackLocked()
+		o.callBackLocked(context.Background())
 		return
 	}
-	o.release()
 	o.dispatch()
+}
+
+// abandon ends the wait of w, because ctx has ended. It does nothing if w has its
+// response or is about to receive it. The operation may then belong to another caller.
+func (o *operation) abandon(ctx context.Context, w coord.Waiter) {
+	o.mu.Lock()
+	if o.waiter != w || o.machine.Responded() {
+		o.mu.Unlock()
+		return
+	}
+	o.callBackLocked(ctx)
 }
 
 func (o *operation) noteResponse() {

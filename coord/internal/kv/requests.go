@@ -10,21 +10,6 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Write writes a value, or deletes a key. It returns once the consistency
-// level has acknowledged the version. The other replicas receive it in the
-// background. If ctx ends first, the write is cancelled only if it has had no
-// effect yet. Every error is a *coord.WriteError with the outcome.
-func (x *Executor) Write(ctx context.Context, req coord.WriteRequest) (coord.WriteResult, error) {
-	o, err := x.enter(ctx, opWrite, req.Tenant, req.Key, req.Level, req.Deadline)
-	if err != nil {
-		return coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
-	}
-	o.takeWrite(&req)
-	o.run(ctx)
-	o.mu.Lock()
-	return o.leaveWrite(ctx)
-}
-
 // StartWrite starts a write and returns at once. The waiter receives the
 // response, at the latest when the request's deadline has passed.
 func (x *Executor) StartWrite(req coord.WriteRequest, w coord.Waiter) {
@@ -49,23 +34,13 @@ func (x *Executor) awaitTenantOfWrite(req coord.WriteRequest, w coord.Waiter) {
 	x.startWrite(v, t, &req, w)
 }
 
-func (x *Executor) startWrite(v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter) {
+// startWrite returns the operation, which may already have ended and been reused.
+func (x *Executor) startWrite(v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter) *operation {
 	o := x.open(opWrite, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = w
 	o.takeWrite(req)
 	o.start()
-}
-
-// Read returns the value of a key, or ErrKeyNotFound.
-func (x *Executor) Read(ctx context.Context, req coord.ReadRequest) (coord.ReadResult, error) {
-	o, err := x.enter(ctx, opRead, req.Tenant, req.Key, req.Level, req.Deadline)
-	if err != nil {
-		return coord.ReadResult{}, err
-	}
-	o.takeRead(req.Trace, protocol.ReadOptions{})
-	o.run(ctx)
-	o.mu.Lock()
-	return o.leaveRead(ctx)
+	return o
 }
 
 // StartRead starts a read and returns at once. The waiter receives the response,
@@ -92,31 +67,13 @@ func (x *Executor) awaitTenantOfRead(req coord.ReadRequest, w coord.Waiter) {
 	x.startRead(v, t, &req, w)
 }
 
-func (x *Executor) startRead(v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, w coord.Waiter) {
+// startRead does the same for a read.
+func (x *Executor) startRead(v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, w coord.Waiter) *operation {
 	o := x.open(opRead, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = w
 	o.takeRead(req.Trace, protocol.ReadOptions{})
 	o.start()
-}
-
-// enter prepares an operation for a caller that waits. The operation is
-// locked. The caller must fill in the request and run it.
-func (x *Executor) enter(ctx context.Context, kind operationKind, tenant, key string, level coord.Level, due time.Time) (*operation, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, cluster.AbandonError(ctx)
-	}
-	if err := x.cluster.Begin(); err != nil {
-		return nil, err
-	}
-	v, t, ok := x.cluster.ReadyTenant(tenant)
-	if !ok {
-		var err error
-		if v, t, err = x.cluster.AwaitTenant(ctx, tenant, due); err != nil {
-			x.cluster.End()
-			return nil, err
-		}
-	}
-	return x.open(kind, v, t, key, level, due), nil
+	return o
 }
 
 // open prepares an operation: its key, its replicas, and their order. The

@@ -9,26 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Update changes a key depending on its value. It returns once the consistency level has
-// accepted the change, or a quorum holds the value that made the UpdateFunc change nothing.
-// Every error is a *coord.WriteError with the outcome.
-func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
-	type outcome struct {
-		result coord.UpdateResult
-		err    error
-	}
-	done := make(chan outcome, 1)
-	t := x.enqueue(req, func(r coord.UpdateResult, err error) { done <- outcome{r, err} })
-	select {
-	case o := <-done:
-		return o.result, o.err
-	case <-ctx.Done():
-		t.Leave(cluster.AbandonError(ctx))
-		o := <-done
-		return o.result, o.err
-	}
-}
-
 // StartUpdate starts a conditional operation and returns at once. The callback receives the response, at
 // the latest when the request's deadline has passed. It must not block, and may be called
 // before StartUpdate has returned.
