@@ -13,8 +13,9 @@
 // finds less.
 //
 // A write reads the heads of a majority, issues a higher version (HLC), and sends
-// it to all replicas. A read that finds replicas in disagreement writes the
-// highest version back before it responds:
+// it to all replicas. If A and B hold 1 and 2, it sends at least 3, which is above
+// every write that has responded. A read that finds replicas in disagreement
+// writes the highest version back before it responds:
 //
 //	A  B  C
 //	2  1  1   the writer of version 2 has died
@@ -33,7 +34,9 @@
 // The invariant: no replica receives a version before the request's idempotency
 // record contains it. If coordinator 1 assigns version 7 and dies, a retry through
 // coordinator 2 finds 7 in the record and sends that same version. Replicas keep
-// the higher version, so the repeat changes nothing, even after another write.
+// the higher version, so the repeat changes nothing, even after another write. The
+// record has the role of a completion record in RIFL (Lee et al., "Implementing
+// Linearizability at Large Scale and Low Latency", 2015).
 //
 // # Topology changes
 //

@@ -17,11 +17,16 @@ import (
 // which needs no separate logical part because nanoseconds leave enough room.
 // The HLC also remembers the highest counter of each recently written key.
 //
+// The invariant: a version's timestamp is above that of every version that its
+// writer has seen or issued for the key, so the order agrees with causality.
+//
 // A timestamp is the wall clock, or one more than every timestamp seen or
-// issued, whichever is later. There is one exception, which keeps a broken
-// clock elsewhere from spreading. If a key's version is further ahead of the
-// wall clock than maxOffset, only the next timestamp of that key is raised
-// above it.
+// issued, whichever is later. If the wall clock reads 100 and a replica holds
+// 105, the next two timestamps are 106 and 107. Once it reads 110, the next is 110.
+//
+// There is one exception, which keeps a broken clock elsewhere from spreading.
+// If a key's version is further ahead of the wall clock than maxOffset, only the
+// next timestamp of that key is raised above it.
 type HLC struct {
 	writer    coord.Writer
 	wall      func() time.Time

@@ -462,7 +462,7 @@ func (r *Read) hedgeRead(now Instant, fx *Effects) {
 	switch {
 	case !asking && !fetching:
 	case !r.overdue && !r.hedges.take():
-		// As in write.wake, a silent replica needs no budget.
+		// As in Write.Wake, a silent replica needs no budget.
 		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
 	case asking:
 		i, _ := r.asks.spare()
