@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -64,7 +63,7 @@ func TestPausedStorageNode(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, patient)
 	client := c.Dial()
-	c.Storage[0].Cmd.Process.Signal(syscall.SIGSTOP)
+	c.Storage[0].Pause()
 	var workers sync.WaitGroup
 	for w := range 4 {
 		workers.Go(func() {
@@ -80,7 +79,7 @@ func TestPausedStorageNode(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	c.Storage[0].Cmd.Process.Signal(syscall.SIGCONT)
+	c.Storage[0].Resume()
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "v", "all") })
 }
 

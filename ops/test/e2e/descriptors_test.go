@@ -5,7 +5,6 @@ package e2e
 import (
 	"net"
 	"strings"
-	"syscall"
 	"testing"
 
 	"golang.org/x/net/http2"
@@ -67,12 +66,12 @@ func TestClientsCannotTakeAllDescriptors(t *testing.T) {
 func TestBurstOfConnectionsLeavesDescriptors(t *testing.T) {
 	node := harness.StartProgram(t, "/bin/sh", harness.ServingLine, "-c", `ulimit -n 64 && GOMAXPROCS=1 exec "$0" "$@"`,
 		harness.Program(), "storage", "-id", "n1", "-data", t.TempDir(), "-listen", "127.0.0.1:0")
-	must(t, node.Cmd.Process.Signal(syscall.SIGSTOP))
+	node.Pause()
 	defer connect(t, node.GRPC, 100)()
 	last, err := net.Dial("tcp", node.GRPC)
 	must(t, err)
 	defer last.Close()
-	must(t, node.Cmd.Process.Signal(syscall.SIGCONT))
+	node.Resume()
 	_, _ = last.Read(make([]byte, 1)) // returns when the node has reached the last connection
 	node.Kill()
 	if strings.Contains(node.Output(), "too many open files") {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -223,11 +222,9 @@ tracing {
 			t.Fatal(err)
 		}
 		slow := explained.Replicas[0].NodeId
-		process := c.Storage[slow[len(slow)-1]-'1'].Cmd.Process
-		if err := process.Signal(syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
-		defer process.Signal(syscall.SIGCONT)
+		process := c.Storage[slow[len(slow)-1]-'1']
+		process.Pause()
+		defer process.Resume()
 		ctx, trace := sampled()
 		if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "default", Key: "secret-cart", Consistency: "quorum"}); err != nil {
 			t.Fatal(err)

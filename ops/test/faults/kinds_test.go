@@ -64,9 +64,9 @@ func crash(s *server, hold func()) {
 }
 
 func suspend(s *server, hold func()) {
-	s.process.Cmd.Process.Signal(syscall.SIGSTOP)
+	s.process.Pause()
 	hold()
-	s.process.Cmd.Process.Signal(syscall.SIGCONT)
+	s.process.Resume()
 }
 
 // restartQuickly restarts the server three times, each time as soon as it is up.

@@ -118,10 +118,28 @@ func (p *Process) Kill() {
 }
 
 func (p *Process) kill() {
-	p.Cmd.Process.Signal(syscall.SIGCONT)
+	p.Resume()
 	p.Cmd.Process.Kill()
 	<-p.Done
 }
+
+// Pause suspends the process with SIGSTOP, and returns when all its threads have stopped.
+// Sending the signal is not enough: they go on until one of them gets a CPU to handle it.
+func (p *Process) Pause() {
+	p.T.Helper()
+	err := p.Cmd.Process.Signal(syscall.SIGSTOP)
+	for status := syscall.WaitStatus(0); err == nil && !status.Stopped(); {
+		if _, err = syscall.Wait4(p.Cmd.Process.Pid, &status, syscall.WUNTRACED, nil); errors.Is(err, syscall.EINTR) {
+			err = nil
+		}
+	}
+	if err != nil {
+		p.T.Errorf("pause %v: %v", p.Cmd.Args, err)
+	}
+}
+
+// Resume continues a paused process.
+func (p *Process) Resume() { p.Cmd.Process.Signal(syscall.SIGCONT) }
 
 // Terminate asks the process to end and returns its exit code.
 func (p *Process) Terminate() int {
