@@ -384,7 +384,7 @@ func (r *Read) Cancel(err error, fx *Effects) { r.fail(err, fx) }
 
 func (r *Read) respond(fx *Effects) {
 	if r.transfer != nil {
-		r.transfer.done(&r.best, r.repairs.asked != 0 || r.proposer != nil, r.asks.tally.yes == FirstN(len(r.Targets)))
+		r.fillTransfer()
 	}
 	if r.best.Live(r.wall) {
 		r.result = coord.ReadResult{Value: r.best.Value, Clock: r.best.Clock, Change: r.best.Change(), Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall}

@@ -9,10 +9,18 @@ type Transfer struct {
 	Version  coord.Version
 	Sent     bool // to at least one replica
 	Complete bool // all replicas have responded
+	// Stale is set if a replica that has responded still lacks the version. A read succeeds
+	// with a quorum.
+	Stale bool
 }
 
-func (t *Transfer) done(best *coord.Version, sent, complete bool) {
-	t.Version, t.Sent, t.Complete = *best, sent, complete
+// fillTransfer records the outcome of a read that responds.
+func (r *Read) fillTransfer() {
+	t := r.transfer
+	t.Version, t.Sent = r.best, r.repairs.asked != 0 || r.proposer != nil
+	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets))
+	// A proposer leaves hints for the replicas that it misses.
+	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0
 }
 
 // restores reports whether the read restores a version.

@@ -110,34 +110,51 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 			p.r.skipped.Add(1)
 			return ctx.Err()
 		}
-		stale := (*coord.StaleRingError)(nil)
-		if errors.As(failure, &stale) {
+		if errors.As(failure, new(*coord.StaleRingError)) {
 			return failure
 		}
 		found, next := cluster.MergeScans(answers)
-		var keys []kv.Key
-		for i := range found {
-			if k := &found[i]; len(k.Holders) < len(answers) {
-				keys = append(keys, kv.Key{Tenant: t, Name: k.Key})
-			}
-		}
-		for len(keys) > 0 {
-			n := min(repairWindow, len(keys))
-			bytes, err := p.r.kv.ReadKeys(protocol.ModeRepair, p.v, keys[:n])
-			if err != nil {
-				return fmt.Errorf("repair keys of tenant %q: %w", t.ID, err)
-			}
-			p.progress.Keys += int64(n)
-			p.progress.Bytes += bytes
-			p.r.repaired.Add(int64(n))
-			p.r.bytes.Add(bytes)
-			if err := cluster.Spend(ctx, p.throttle, bytes); err != nil {
+		stale := slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return len(k.Holders) == len(answers) })
+		for window := range slices.Chunk(stale, repairWindow) {
+			if err := p.repairKeys(ctx, s.Replicas, t, window); err != nil {
 				return err
 			}
-			keys = keys[n:]
 		}
 		if after = next; after == nil {
 			return nil
 		}
 	}
+}
+
+// repairKeys writes the newest versions of keys to the replicas that lack them.
+func (p *comparison) repairKeys(ctx context.Context, replicas []*cluster.Peer, t *coord.Tenant, stale []cluster.FoundKey) error {
+	keys := make([]kv.Key, len(stale))
+	for i := range stale {
+		keys[i] = kv.Key{Tenant: t, Name: stale[i].Key, Transfer: new(protocol.Transfer)}
+	}
+	bytes, err := p.r.kv.ReadKeys(protocol.ModeRepair, p.v, keys)
+	if err != nil {
+		return fmt.Errorf("repair keys of tenant %q: %w", t.ID, err)
+	}
+	var repaired int64
+	missed := false
+	for i, k := range keys {
+		if !k.Transfer.Stale {
+			repaired++
+		}
+		for _, replica := range replicas {
+			if (k.Transfer.Stale || !k.Transfer.Complete) && !cluster.Contains(stale[i].Holders, replica) {
+				p.silent[replica], missed = true, true
+			}
+		}
+	}
+	if missed {
+		p.progress.Skipped++
+		p.r.skipped.Add(1)
+	}
+	p.progress.Keys += repaired
+	p.progress.Bytes += bytes
+	p.r.repaired.Add(repaired)
+	p.r.bytes.Add(bytes)
+	return cluster.Spend(ctx, p.throttle, bytes)
 }

@@ -64,7 +64,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 			case p.Unavailable() != nil:
 				return nil
 			case silent[p]:
-				return fmt.Errorf("%w: it did not return all checksums or keys", coord.ErrReplicaUnavailable)
+				return fmt.Errorf("%w: it was not compared or repaired completely", coord.ErrReplicaUnavailable)
 			}
 		}
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)

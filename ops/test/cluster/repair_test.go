@@ -84,3 +84,30 @@ func TestReadRepairsStaleReplica(t *testing.T) {
 		expect(c, "keys on n3", len(n3.Contents()), 5)
 	}}.run(t)
 }
+
+// rejectsWrites is a node that responds to everything except applies.
+type rejectsWrites struct{ coord.Replica }
+
+func (r rejectsWrites) Do(call *coord.Call) {
+	if call.Kind == coord.CallApply {
+		call.Finish(coord.ErrDiskFull)
+		return
+	}
+	r.Replica.Do(call)
+}
+
+// The other replicas are a quorum, so each repair read succeeds.
+func TestRangesStayDirtyUntilTheyAreRepaired(t *testing.T) {
+	scenario{cluster.Config{Options: withoutAntiEntropy}, func(c *cluster.Cluster) {
+		n3 := c.Node("n3")
+		missWrites(c, n3, 20, "v")
+		c.Until("only dirty ranges are left", func() bool { return backlog(c, n3).Hints == 0 })
+		n3.Intercept(rejectsWrites{n3.Store()})
+		n3.SetReach(cluster.Up)
+		time.Sleep(30 * time.Second)
+		expect(c, "n3 has dirty ranges", backlog(c, n3).DirtyRanges > 0, true)
+		expect(c, "keys repaired", total(c, keysRepaired), 0)
+		n3.Restart()
+		c.Converge()
+	}}.run(t)
+}
