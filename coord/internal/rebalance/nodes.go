@@ -178,7 +178,7 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 	}
 	if next, err = topology.Queue(t, m); err == nil && m.Force && !m.AcceptLoss {
 		available := func(p *cluster.Peer) bool { return p.Unavailable() == nil }
-		if failure := r.rebuildable(next, m.ID, factors, available); failure != nil {
+		if failure := rebuildable(r.cluster.View(), next, m.ID, factors, available); failure != nil {
 			err = fmt.Errorf("%w: the data of node %q cannot be rebuilt without loss now: %w;"+
 				" wait for these nodes, or use accept_data_loss to continue without them", coord.ErrNodeInUse, m.Node, failure)
 		}
@@ -189,13 +189,13 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 // rebuildable returns an error if too few of the nodes respond that would rebuild
 // the data of a lost node. The migration, which is queued in t, would wait for
 // them, and so would operations. The check is skipped while another change is in
-// progress.
-func (r *Rebalancer) rebuildable(t coord.Topology, migration string, factors []int, usable func(*cluster.Peer) bool) error {
+// progress, or if v lacks a node of t.
+func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []int, usable func(*cluster.Peer) bool) error {
 	joint, err := topology.Begin(&t, migration, time.Time{})
 	if err != nil {
 		return nil
 	}
-	planned, err := r.cluster.View().Planned(joint)
+	planned, err := v.Planned(joint)
 	if err != nil {
 		return fmt.Errorf("plan migration %s: %w", migration, err)
 	}

@@ -64,7 +64,7 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 				if step.Next, err = queueOlder(t, m, v.Peers[id], uuid.NewString()); err != nil {
 					return step, err
 				}
-				if err := r.rebuildable(step.Next, m.ID, factors, intact); err != nil {
+				if err := rebuildable(v, step.Next, m.ID, factors, intact); err != nil {
 					return step, fmt.Errorf("the disks of storage nodes %s are older copies, and cannot be rebuilt: %w;"+
 						" nothing is changed until these nodes respond, or the older disks are accepted with: coordinator node accept-older %s",
 						strings.Join(older, ", "), err, strings.Join(older, " "))
@@ -110,7 +110,7 @@ func (r *Rebalancer) clear(ctx context.Context, v *cluster.View, next *coord.Mig
 	defer cancel()
 	factors, err := r.metadata.ReplicationFactors(ctx)
 	if err == nil {
-		err = r.rebuildable(v.Topology, next.ID, factors, v.Intact(ctx))
+		err = rebuildable(v, v.Topology, next.ID, factors, v.Intact(ctx))
 	}
 	if err != nil {
 		return false, fmt.Errorf("clear the older disk of storage node %s: %w", next.Node, err)
