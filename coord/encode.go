@@ -198,17 +198,17 @@ func (d *decoder) history(timestamp int64) *History {
 	if h.Plain.Timestamp = d.int63("plain write"); h.Plain.Timestamp != 0 {
 		h.Plain.Writer = Writer{d.id("writer of the plain write"), d.uvarint("incarnation of the plain write")}
 	}
-	edits := d.uvarint("number of updates")
-	if part > math.MaxUint32 || edits > MaxUpdates || h.Plain.Timestamp > timestamp {
+	updates := d.uvarint("number of updates")
+	if part > math.MaxUint32 || updates > MaxUpdates || h.Plain.Timestamp > timestamp {
 		d.fail("history")
 	}
-	for range edits {
+	for range updates {
 		if d.err != nil {
 			return nil
 		}
-		e := UpdateID{Timestamp: d.int63("edit")}
+		e := UpdateID{Timestamp: d.int63("update")}
 		if len(d.rest) < 4 || e.Timestamp == 0 || e.Timestamp > timestamp {
-			d.fail("edit")
+			d.fail("update")
 			return nil
 		}
 		e.Writer, d.rest = binary.BigEndian.Uint32(d.rest), d.rest[4:]

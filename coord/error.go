@@ -91,11 +91,11 @@ type QuorumError struct {
 	// Unasked means that no replica was asked, because too few can be reached. Have
 	// is their number.
 	Unasked bool
-	// Side is set while a topology change moves the key. It names the replica
+	// ReplicaSet is set while a topology change moves the key. It names the replica
 	// set that gave too few responses: the one "before" or the one "after" the
 	// change.
-	Side     string
-	Replicas []ReplicaError
+	ReplicaSet string
+	Replicas   []ReplicaError
 }
 
 func (e *QuorumError) Error() string {
@@ -105,8 +105,8 @@ func (e *QuorumError) Error() string {
 		did = "can be reached"
 	}
 	fmt.Fprintf(&b, "%s at %s: %d of %d required replicas %s", e.Phase, e.Level, e.Have, e.Need, did)
-	if e.Side != "" {
-		fmt.Fprintf(&b, " (those %s the topology change in progress)", e.Side)
+	if e.ReplicaSet != "" {
+		fmt.Fprintf(&b, " (those %s the topology change in progress)", e.ReplicaSet)
 	}
 	sep := ": "
 	for _, r := range e.Replicas {

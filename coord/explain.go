@@ -34,7 +34,7 @@ type ExplainedReplica struct {
 	Latency     time.Duration
 	P95         time.Duration // of recent reads, like Latency; 0 if there were none
 	Outstanding int           // calls that it has not responded to yet
-	Debt        HintBacklog
+	Backlog     HintBacklog
 }
 
 // ExplainedLevel is what a consistency level requires of a key's replicas.
@@ -65,5 +65,5 @@ type Copy struct {
 	// Relation is how the version's clock relates to that of the highest
 	// version: Equal, Before (outdated) or Concurrent (a conflict).
 	Relation Relation
-	Greatest bool // a read would return this version
+	Highest  bool // a read would return this version
 }

@@ -77,9 +77,9 @@ func (h *Head) conditional() bool { return h.History != nil && h.History.Plain !
 // Changed returns the history of a version that replaces h by a conditional change
 // under a ballot. Part is the number of the change among those proposed together.
 func (h *Head) Changed(b Ballot, part uint32) *History {
-	plain, edits := h.plain()
-	edits = append([]UpdateID{b.updateID()}, edits...)
-	return &History{Plain: plain, Updates: edits[:min(len(edits), MaxUpdates)], Part: part}
+	plain, updates := h.plain()
+	updates = append([]UpdateID{b.updateID()}, updates...)
+	return &History{Plain: plain, Updates: updates[:min(len(updates), MaxUpdates)], Part: part}
 }
 
 // Repeated returns the history of a version that has the content of h, and another
@@ -120,7 +120,7 @@ const (
 // Fate returns what h shows about an attempt to store a version. A quorum must have
 // promised a higher ballot than the attempt's before it returned h.
 func (h *Head) Fate(attempt *Head) Fate {
-	plain, edits := h.plain()
+	plain, updates := h.plain()
 	base, own := attempt.plain()
 	if len(own) == 0 {
 		// The attempt is a plain write. If a later one has replaced it, it took
@@ -131,11 +131,11 @@ func (h *Head) Fate(attempt *Head) Fate {
 		return FateLost
 	}
 	switch {
-	case slices.Contains(edits, own[0]):
+	case slices.Contains(updates, own[0]):
 		return FateApplied
 	case plain != base:
 		return FateUnknown
-	case len(own) > 1 && !slices.Contains(edits, own[1]), len(own) == 1 && len(edits) == MaxUpdates:
+	case len(own) > 1 && !slices.Contains(updates, own[1]), len(own) == 1 && len(updates) == MaxUpdates:
 		return FateUnknown // the change that it was based on is too long ago
 	}
 	return FateLost
@@ -152,9 +152,9 @@ type ChangeID struct {
 
 // Change returns the newest change of a version.
 func (h *Head) Change() ChangeID {
-	switch plain, edits := h.plain(); {
-	case len(edits) > 0:
-		return ChangeID{edits[0].Timestamp, edits[0].Writer, h.History.Part}
+	switch plain, updates := h.plain(); {
+	case len(updates) > 0:
+		return ChangeID{updates[0].Timestamp, updates[0].Writer, h.History.Part}
 	case plain.Timestamp == 0:
 		return ChangeID{}
 	default:

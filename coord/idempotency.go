@@ -67,7 +67,7 @@ type Idempotency interface {
 	// record, or the zero IdempotencyRecord if there is none. The assignment has
 	// succeeded if and only if the record belongs to attempt and is no longer
 	// RecordReserved.
-	AssignVersion(ctx context.Context, key IdempotentRequest, attempt AttemptID, version Head, answer []byte) (IdempotencyRecord, error)
+	AssignVersion(ctx context.Context, key IdempotentRequest, attempt AttemptID, version Head, response []byte) (IdempotencyRecord, error)
 	// Complete records that the assigned version (same timestamp and writer) has
 	// met level. It does nothing if there is no such record, or if the record
 	// has a higher level. The TTL does not change.

@@ -20,8 +20,8 @@ func LeaseKey(name string) string { return leasePrefix + name }
 // IsLeaseKey reports whether a key belongs to a lease.
 func IsLeaseKey(key string) bool { return strings.HasPrefix(key, leasePrefix) }
 
-// LeaseAnswer is the response of the UpdateFuncs of leases.
-type LeaseAnswer struct {
+// LeaseResponse is the response of the UpdateFuncs of leases.
+type LeaseResponse struct {
 	// Token is the fencing token of the lease that was acquired. Zero stands for the
 	// timestamp of the change.
 	Token int64
@@ -38,16 +38,16 @@ func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
 	return func(found State, _ time.Time) (Mutation, any) {
 		held, err := leaseOf(&found)
 		if err != nil {
-			return Mutation{}, LeaseAnswer{Err: err}
+			return Mutation{}, LeaseResponse{Err: err}
 		}
 		next := lease{holder: holder, ttl: ttl}
 		if left := held.left(&found); left > 0 {
 			if held.holder != holder {
-				return Mutation{}, LeaseAnswer{Left: left, Holder: held.holder}
+				return Mutation{}, LeaseResponse{Left: left, Holder: held.holder}
 			}
 			next.token = held.token
 		}
-		return Mutation{Kind: MutationSet, Value: next.encode()}, LeaseAnswer{Token: next.token}
+		return Mutation{Kind: MutationSet, Value: next.encode()}, LeaseResponse{Token: next.token}
 	}
 }
 
@@ -58,13 +58,13 @@ func ReleaseLease(token int64) UpdateFunc {
 		held, err := leaseOf(&found)
 		switch left := held.left(&found); {
 		case err != nil:
-			return Mutation{}, LeaseAnswer{Err: err}
+			return Mutation{}, LeaseResponse{Err: err}
 		case held.token == token:
-			return Mutation{Kind: MutationDelete}, LeaseAnswer{}
+			return Mutation{Kind: MutationDelete}, LeaseResponse{}
 		case left > 0:
-			return Mutation{}, LeaseAnswer{Left: left, Holder: held.holder}
+			return Mutation{}, LeaseResponse{Left: left, Holder: held.holder}
 		}
-		return Mutation{}, LeaseAnswer{}
+		return Mutation{}, LeaseResponse{}
 	}
 }
 

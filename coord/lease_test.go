@@ -10,29 +10,29 @@ type leases struct{ state State }
 
 // run runs an UpdateFunc some time after the last change. It returns the fencing token of a
 // lease that was acquired.
-func (l *leases) run(edit UpdateFunc, after time.Duration) (token int64, answer LeaseAnswer) {
+func (l *leases) run(update UpdateFunc, after time.Duration) (token int64, response LeaseResponse) {
 	l.state.Age += after
-	next, got := edit(l.state, time.Now())
-	answer = got.(LeaseAnswer)
+	next, got := update(l.state, time.Now())
+	response = got.(LeaseResponse)
 	if next.Kind == MutationNone {
-		return 0, answer
+		return 0, response
 	}
 	change := ChangeID{Timestamp: l.state.Change.Timestamp + 100, Writer: 1}
 	l.state = State{Exists: next.Kind == MutationSet, Value: next.Value, Change: change}
-	if token = answer.Token; token == 0 {
+	if token = response.Token; token == 0 {
 		token = change.Timestamp
 	}
-	return token, answer
+	return token, response
 }
 
 func TestLease(t *testing.T) {
 	const ttl = 10 * time.Second
 	l := new(leases)
-	expect := func(what string, edit UpdateFunc, after time.Duration, token int64, holder string, left time.Duration) {
+	expect := func(what string, update UpdateFunc, after time.Duration, token int64, holder string, left time.Duration) {
 		t.Helper()
-		got, answer := l.run(edit, after)
-		if answer.Err != nil || answer.Holder != holder || answer.Left != left || got != token {
-			t.Fatalf("%s: token %d, %+v; want token %d, or %v left for %q", what, got, answer, token, left, holder)
+		got, response := l.run(update, after)
+		if response.Err != nil || response.Holder != holder || response.Left != left || got != token {
+			t.Fatalf("%s: token %d, %+v; want token %d, or %v left for %q", what, got, response, token, left, holder)
 		}
 	}
 	a, b := AcquireLease("a", ttl), AcquireLease("b", ttl)
@@ -57,8 +57,8 @@ func TestLease(t *testing.T) {
 func TestUnknownLeaseFormats(t *testing.T) {
 	for _, stored := range []string{"", "\x02", "\x01", "\x01\x80", "\x01\x02", "\x01\x02\xff"} {
 		found := State{Exists: true, Value: []byte(stored)}
-		for name, edit := range map[string]UpdateFunc{"acquire": AcquireLease("a", time.Minute), "release": ReleaseLease(1)} {
-			if next, answer := edit(found, time.Now()); next.Kind != MutationNone || answer.(LeaseAnswer).Err == nil {
+		for name, update := range map[string]UpdateFunc{"acquire": AcquireLease("a", time.Minute), "release": ReleaseLease(1)} {
+			if next, response := update(found, time.Now()); next.Kind != MutationNone || response.(LeaseResponse).Err == nil {
 				t.Errorf("%s accepts %q", name, stored)
 			}
 		}

@@ -45,9 +45,9 @@ type StorageNode struct {
 	// Joined is the version of the topology with which the node became a member, or 0. A
 	// node that has left and joined again has another one.
 	Joined uint64 `json:"joined,omitempty"`
-	// Unswept is the epoch since which the node may hold keys that it does not
+	// CleanupEpoch is the epoch since which the node may hold keys that it does not
 	// own, or 0. The node receives no range until it has dropped them.
-	Unswept uint64 `json:"unswept,omitempty"`
+	CleanupEpoch uint64 `json:"unswept,omitempty"`
 	// Generation is the highest known generation of its disk. A disk with a
 	// lower one is an older copy, and has no vote.
 	Generation uint64 `json:"generation,omitempty"`

@@ -11,14 +11,14 @@ func TestPromises(t *testing.T) {
 	second := int64(time.Second)
 	at := func(s int64, id string) Ballot { return Ballot{wall.UnixNano() + s, Writer{id, 1}} }
 	key, other := &Position{1, "t", "k"}, &Position{2, "t", "other"}
-	prepare := func(p *Promises, k *Position, b Ballot, held *Head, floor int64, now time.Duration) *PreemptedError {
+	prepare := func(p *Promises, k *Position, b Ballot, held *Head, mark int64, now time.Duration) *PreemptedError {
 		t.Helper()
-		_, err := p.Prepare(k, b, IntentWrite, held, floor, now, 10*time.Millisecond)
-		outbid := (*PreemptedError)(nil)
-		if err != nil && !errors.As(err, &outbid) {
+		_, err := p.Prepare(k, b, IntentWrite, held, mark, now, 10*time.Millisecond)
+		preempted := (*PreemptedError)(nil)
+		if err != nil && !errors.As(err, &preempted) {
 			t.Fatal(err)
 		}
-		return outbid
+		return preempted
 	}
 	clock := func() time.Time { return wall }
 	p := NewPromises(0, clock, time.Minute)
@@ -37,7 +37,7 @@ func TestPromises(t *testing.T) {
 		t.Error("a ballot below the version that is held is accepted")
 	}
 	if err := prepare(p, key, at(8, "b"), held, at(8, "").Timestamp, 5*time.Millisecond); err == nil {
-		t.Error("a ballot at the floor is accepted")
+		t.Error("a ballot at the low-water mark is accepted")
 	}
 	if _, err := p.Prepare(key, at(3600*second, "b"), IntentWrite, held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRejected) || errors.As(err, new(*PreemptedError)) {
 		t.Errorf("a ballot an hour ahead: %v", err)
@@ -50,11 +50,11 @@ func TestPromises(t *testing.T) {
 	promised := p.Of(key).Timestamp
 	wall = wall.Add(-10 * time.Minute)
 	if alone, behind := p.LowWaterMark(key, 0), p.LowWaterMark(key, promised-1); alone != 0 || behind != promised {
-		t.Errorf("after the clock was corrected the floor is %d, and %d in a range that is ahead", alone, behind)
+		t.Errorf("after the clock was corrected the low-water mark is %d, and %d in a range that is ahead", alone, behind)
 	}
 	wall = wall.Add(10 * time.Minute)
-	if floor := p.LowWaterMark(key, 0); floor != promised {
-		t.Errorf("the floor is %d", floor)
+	if mark := p.LowWaterMark(key, 0); mark != promised {
+		t.Errorf("the low-water mark is %d", mark)
 	}
 	restarted := NewPromises(stored, clock, time.Minute)
 	if err := prepare(restarted, other, at(6, "b"), new(Head), 0, 0); err == nil || err.Above != stored {
@@ -87,12 +87,12 @@ func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
 	}
 }
 
-func TestFloorRefusesProposals(t *testing.T) {
+func TestMarkRejectsProposals(t *testing.T) {
 	wall := time.Unix(1000, 0)
 	proposal := Head{Timestamp: wall.UnixNano(), Writer: Writer{ID: "c1", Incarnation: 1}}
 	for ahead, want := range map[time.Duration]bool{-1: true, 0: false, time.Minute: false, time.Hour: false} {
 		if store, err := Admit(new(Head), wall.Add(ahead).UnixNano(), Ballot{}, &proposal, IntentPropose, wall, time.Minute); store != want {
-			t.Errorf("a floor %v ahead: stored %t, %v", ahead, store, err)
+			t.Errorf("a low-water mark %v ahead: stored %t, %v", ahead, store, err)
 		}
 	}
 }

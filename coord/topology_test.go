@@ -10,7 +10,7 @@ import (
 func TestTopologyEncoding(t *testing.T) {
 	want := Topology{
 		Version: 3, Epoch: 2,
-		Nodes: []StorageNode{{ID: "a", Host: "h", Port: 1, VirtualNodes: 8, Status: NodeActive}, {ID: "b", VirtualNodes: 1, Status: NodeDraining, Unswept: 1}},
+		Nodes: []StorageNode{{ID: "a", Host: "h", Port: 1, VirtualNodes: 8, Status: NodeActive}, {ID: "b", VirtualNodes: 1, Status: NodeDraining, CleanupEpoch: 1}},
 		Gone:  []string{"c"},
 		Migrations: []Migration{{
 			ID: "1", Kind: MigrationRemove, Status: MigrationPending, Node: "b", Force: true, AcceptLoss: true, CreatedAt: time.Unix(7, 0).UTC(),

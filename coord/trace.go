@@ -68,12 +68,12 @@ const (
 	// TraceHint means that a hint is made for a replica that missed the
 	// version.
 	TraceHint
-	// TraceAnswer means that the result is known.
-	TraceAnswer
+	// TraceResponse means that the result is known.
+	TraceResponse
 )
 
 func (k TraceKind) String() string {
-	return [...]string{"skip", "send", "reply", "record", "recorded", "hint", "answer"}[k]
+	return [...]string{"skip", "send", "reply", "record", "recorded", "hint", "response"}[k]
 }
 
 // TraceStep is one step of an operation.
@@ -82,8 +82,8 @@ type TraceStep struct {
 	Kind TraceKind
 	Node string // for a skip, send, reply or hint
 	// What is the part of the operation. For a call it is clocks, send, read,
-	// fetch or repair. For an idempotency record it is reserve, mint (assign the version), complete
-	// or release.
+	// fetch or repair. For an idempotency record it is reserve, assign, complete,
+	// release or retract.
 	What  string
 	Hedge bool          // for a send: an additional call, because another replica is slow
 	Took  time.Duration // for a reply

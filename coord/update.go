@@ -52,8 +52,8 @@ type UpdateRequest struct {
 	// and Decode convert its response. They are needed only with an IdempotencyKey.
 	IdempotencyKey string
 	Fingerprint    Fingerprint
-	Encode         func(answer any) []byte // at most MaxResponseBytes-1
-	Decode         func([]byte) (answer any, err error)
+	Encode         func(response any) []byte // at most MaxResponseBytes-1
+	Decode         func([]byte) (response any, err error)
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
 	Trace    *Trace

@@ -73,7 +73,7 @@ func checkpointBound(t *testing.T, m *metadataTest) {
 			t.Errorf("%q does not say %s", err, part)
 		}
 	}
-	wantCheckpoint(t, m, "after what was refused", "c", most, a, b)
+	wantCheckpoint(t, m, "after what was rejected", "c", most, a, b)
 }
 
 // checkpointsConcurrently saves checkpoints at the same time. One of them must

@@ -60,17 +60,17 @@ func Hints(t *testing.T, newStore func(t *testing.T, bounds HintBounds) OpenHint
 		{"drop", HintBounds{}, dropHints},
 		{"drop what was replaced", HintBounds{}, dropReplacedHints},
 		{"expire", HintBounds{}, expireHints},
-		{"owe", HintBounds{}, oweRanges},
+		{"mark dirty", HintBounds{}, markDirtyRanges},
 		{"settle", HintBounds{}, settleRanges},
 		{"settle concurrently", HintBounds{}, settleConcurrently},
-		{"debts", HintBounds{}, hintDebts},
+		{"backlogs", HintBounds{}, hintBacklogs},
 		{"ended context", HintBounds{}, hintsEndedContext},
 		{"closed", HintBounds{}, hintsClosed},
 		{"reopen", HintBounds{}, hintsReopen},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			t.Cleanup(cancel)
 			test.run(t, &hintTest{ctx: ctx, openStore: newStore(t, test.bounds)})
 		})
@@ -109,10 +109,10 @@ func (h *hintTest) drop(t *testing.T, s coord.Hints, hints ...coord.Hint) {
 	}
 }
 
-func (h *hintTest) owe(t *testing.T, s coord.Hints, node string, ranges ...uint16) {
+func (h *hintTest) markDirty(t *testing.T, s coord.Hints, node string, ranges ...uint16) {
 	t.Helper()
 	if err := s.MarkDirty(h.ctx, node, ranges); err != nil {
-		t.Fatalf("owe %d ranges to %q: %v", len(ranges), node, err)
+		t.Fatalf("mark %d ranges dirty for %q: %v", len(ranges), node, err)
 	}
 }
 
@@ -133,27 +133,27 @@ func (h *hintTest) wantHints(t *testing.T, what, node string, want []coord.Hint,
 	}
 }
 
-// wantDebts checks what every handle returns.
-func (h *hintTest) wantDebts(t *testing.T, what string, want []coord.HintBacklog, stores ...coord.Hints) {
+// wantBacklogs checks what every handle returns.
+func (h *hintTest) wantBacklogs(t *testing.T, what string, want []coord.HintBacklog, stores ...coord.Hints) {
 	t.Helper()
 	for i, s := range stores {
 		got, err := s.Backlogs(h.ctx)
 		if err != nil {
-			t.Fatalf("%s: debts: %v", what, err)
+			t.Fatalf("%s: backlogs: %v", what, err)
 		}
 		same := func(a, b coord.HintBacklog) bool {
 			return a.Oldest.Equal(b.Oldest) && a.Oldest.IsZero() == b.Oldest.IsZero() &&
 				a.Node == b.Node && a.Hints == b.Hints && a.Bytes == b.Bytes && a.DirtyRanges == b.DirtyRanges
 		}
 		if !slices.EqualFunc(got, want, same) {
-			t.Errorf("%s: handle %d tells the debts %+v, want %+v", what, i, got, want)
+			t.Errorf("%s: handle %d returns the backlogs %+v, want %+v", what, i, got, want)
 		}
 	}
 }
 
-// debtOf returns the debt of a node with these hints, and a number of owed
+// backlogOf returns the backlog of a node with these hints, and a number of dirty
 // ranges.
-func debtOf(ranges int, hints ...coord.Hint) coord.HintBacklog {
+func backlogOf(ranges int, hints ...coord.Hint) coord.HintBacklog {
 	d := coord.HintBacklog{DirtyRanges: ranges}
 	for i := range hints {
 		h := &hints[i]
@@ -248,14 +248,14 @@ func rangesOf(hints []coord.Hint) int {
 func noHints(t *testing.T, h *hintTest) {
 	s := h.open(t)
 	h.wantHints(t, "of an empty store", "n1", nil, s)
-	h.wantDebts(t, "of an empty store", nil, s)
+	h.wantBacklogs(t, "of an empty store", nil, s)
 	h.put(t, s, "c1")
 	h.drop(t, s)
-	h.owe(t, s, "n1")
+	h.markDirty(t, s, "n1")
 	if n, err := s.ExpireHints(h.ctx, inAnHour(), 10); n != 0 || err != nil {
 		t.Errorf("expire in an empty store: %d, %v", n, err)
 	}
-	h.wantDebts(t, "after nothing was put, dropped, owed and expired", nil, s)
+	h.wantBacklogs(t, "after nothing was put, dropped, marked and expired", nil, s)
 }
 
 // everyHintCall calls each method of the interface.
@@ -267,19 +267,19 @@ func everyHintCall(ctx context.Context, s coord.Hints, call func(name string, er
 	call("DropHints", s.DropHints(ctx, []coord.Hint{missed("n1", "k", 1, "v")}))
 	_, err = s.ExpireHints(ctx, inAnHour(), 10)
 	call("ExpireHints", err)
-	call("Owe", s.MarkDirty(ctx, "n1", []uint16{1}))
+	call("MarkDirty", s.MarkDirty(ctx, "n1", []uint16{1}))
 	_, err = s.DirtyRanges(ctx, "n2")
-	call("Owed", err)
+	call("DirtyRanges", err)
 	call("Settle", s.MarkClean(ctx, "n2", []uint16{5}))
 	_, err = s.Backlogs(ctx)
-	call("Debts", err)
+	call("Backlogs", err)
 }
 
 func hintsEndedContext(t *testing.T, h *hintTest) {
 	s := h.open(t)
 	hint := missed("n1", "k", 1, "v")
 	h.put(t, s, "c1", hint)
-	h.owe(t, s, "n2", 5)
+	h.markDirty(t, s, "n2", 5)
 	cancelled, cancel := context.WithCancel(h.ctx)
 	cancel()
 	expired, cancel := context.WithDeadline(h.ctx, time.Now().Add(-time.Second))
@@ -291,7 +291,7 @@ func hintsEndedContext(t *testing.T, h *hintTest) {
 	}
 	// The cancelled calls had no effect, and the handle still works.
 	h.wantHints(t, "after cancelled calls", "n1", []coord.Hint{hint}, s)
-	h.wantDebts(t, "after cancelled calls", []coord.HintBacklog{debtOf(0, hint), {Node: "n2", DirtyRanges: 1}}, s)
+	h.wantBacklogs(t, "after cancelled calls", []coord.HintBacklog{backlogOf(0, hint), {Node: "n2", DirtyRanges: 1}}, s)
 }
 
 func hintsClosed(t *testing.T, h *hintTest) {
@@ -312,15 +312,15 @@ func hintsReopen(t *testing.T, h *hintTest) {
 	hints := missedMany("n1", 20, 1, "v")
 	h.put(t, s, "c1", hints...)
 	h.drop(t, s, hints[3])
-	h.owe(t, s, "n2", 1, 2)
+	h.markDirty(t, s, "n2", 1, 2)
 	if err := s.Close(); err != nil {
 		t.Fatalf("close: %v", err)
 	}
 	hints = slices.Delete(hints, 3, 4)
 	s = h.open(t)
 	h.wantHints(t, "after a restart", "n1", hints, s)
-	h.wantDebts(t, "after a restart", []coord.HintBacklog{debtOf(0, hints...), {Node: "n2", DirtyRanges: 2}}, s)
-	h.wantOwed(t, "after a restart", "n2", []uint16{1, 2}, s)
+	h.wantBacklogs(t, "after a restart", []coord.HintBacklog{backlogOf(0, hints...), {Node: "n2", DirtyRanges: 2}}, s)
+	h.wantDirty(t, "after a restart", "n2", []uint16{1, 2}, s)
 	own, err := s.Hints(h.ctx, "n1", "c1", anHourAgo(), nil, 100, math.MaxInt64)
 	if err != nil {
 		t.Fatal(err)

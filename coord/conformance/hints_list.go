@@ -96,7 +96,7 @@ func listHintBytes(t *testing.T, h *hintTest) {
 			got = append(got, page...)
 			last := positionOf(&page[len(page)-1])
 			after = &last
-			size := debtOf(0, page...).Bytes
+			size := backlogOf(0, page...).Bytes
 			if size-page[len(page)-1].Size() > maxBytes {
 				t.Errorf("at most %d bytes: a page of %d hints goes on beyond them", maxBytes, len(page))
 			}
@@ -208,7 +208,7 @@ func dropHints(t *testing.T, h *hintTest) {
 	for range 2 { // repeating it, or dropping a hint that never existed, changes nothing
 		h.wantHints(t, "after a drop", "n1", left, a, b)
 		h.wantHints(t, "after a drop", "n2", others, a, b)
-		h.wantDebts(t, "after a drop", []coord.HintBacklog{debtOf(0, left...), debtOf(0, others...)}, a, b)
+		h.wantBacklogs(t, "after a drop", []coord.HintBacklog{backlogOf(0, left...), backlogOf(0, others...)}, a, b)
 		h.drop(t, a, hints[1], hints[4], hints[4], missed("n1", "never", 1, "v"), missed("n3", hints[0].Key, 1, "v"))
 	}
 	// The value and the age of a dropped hint do not matter.
@@ -218,7 +218,7 @@ func dropHints(t *testing.T, h *hintTest) {
 	h.wantHints(t, "after a drop without the value", "n1", left[1:], a, b)
 	h.drop(t, a, left...)
 	h.drop(t, b, others...)
-	h.wantDebts(t, "after the last drop", nil, a, b)
+	h.wantBacklogs(t, "after the last drop", nil, a, b)
 	// A dropped hint can be stored again.
 	h.put(t, a, "c1", hints[1])
 	h.wantHints(t, "put again", "n1", hints[1:2], a, b)
@@ -239,7 +239,7 @@ func dropReplacedHints(t *testing.T, h *hintTest) {
 			h.drop(t, a, stored)
 		}
 	}
-	h.wantDebts(t, "after all drops", nil, a, b)
+	h.wantBacklogs(t, "after all drops", nil, a, b)
 }
 
 func expireHints(t *testing.T, h *hintTest) {
@@ -263,25 +263,25 @@ func expireHints(t *testing.T, h *hintTest) {
 	}
 	expire("before the first", since(0), 100, 0)
 	expire("with a limit of none", since(100), 0, 0)
-	h.wantDebts(t, "nothing expired", []coord.HintBacklog{debtOf(0, one...), debtOf(0, two...)}, s, other)
+	h.wantBacklogs(t, "nothing expired", []coord.HintBacklog{backlogOf(0, one...), backlogOf(0, two...)}, s, other)
 	expire("the first five", since(5), 100, 5) // a hint exactly at the time is kept
-	h.wantDebts(t, "five expired", []coord.HintBacklog{debtOf(rangesOf(one[:5]), one[5:]...), debtOf(0, two...)}, s, other)
+	h.wantBacklogs(t, "five expired", []coord.HintBacklog{backlogOf(rangesOf(one[:5]), one[5:]...), backlogOf(0, two...)}, s, other)
 	expire("at most four of the next ten", since(15), 4, 4)
 	expire("the others of the next ten", since(15), 6, 6)
 	expire("no more of them", since(15), 6, 0)
 	left := slices.Clone(one[15:])
-	h.wantDebts(t, "fifteen expired", []coord.HintBacklog{debtOf(rangesOf(one[:15]), left...), debtOf(0, two...)}, s, other)
+	h.wantBacklogs(t, "fifteen expired", []coord.HintBacklog{backlogOf(rangesOf(one[:15]), left...), backlogOf(0, two...)}, s, other)
 	sortHints(left)
 	h.wantHints(t, "fifteen expired", "n1", left, s, other)
 	expire("more than there are", since(1000), 20, 20)
 	expire("all that are left", since(1000), 20, 5)
-	h.wantDebts(t, "all expired", []coord.HintBacklog{
+	h.wantBacklogs(t, "all expired", []coord.HintBacklog{
 		{Node: "n1", DirtyRanges: rangesOf(one)}, {Node: "n2", DirtyRanges: rangesOf(two)},
 	}, s, other)
 	h.wantHints(t, "all expired", "n1", nil, s, other)
 	// Replaying a hint that has expired in the meantime changes nothing.
 	h.drop(t, s, one...)
-	h.wantDebts(t, "all expired, then dropped", []coord.HintBacklog{
+	h.wantBacklogs(t, "all expired, then dropped", []coord.HintBacklog{
 		{Node: "n1", DirtyRanges: rangesOf(one)}, {Node: "n2", DirtyRanges: rangesOf(two)},
 	}, s, other)
 }

@@ -36,15 +36,15 @@ func putHints(t *testing.T, h *hintTest) {
 	tombstone.Version.Tombstone = true
 	clockless := missed("n1", "clockless", 17, "v")
 	clockless.Version.Clock = nil
-	greatest := missed("n1", "greatest", math.MaxInt64, "v")
-	greatest.Since = since(5)
-	greatest.Version.Writer = coord.Writer{ID: strings.Repeat("w", 256), Incarnation: math.MaxUint64}
-	greatest.Version.Clock = pruned
-	want := []coord.Hint{plain, empty, absent, binary, tombstone, clockless, greatest}
+	highest := missed("n1", "highest", math.MaxInt64, "v")
+	highest.Since = since(5)
+	highest.Version.Writer = coord.Writer{ID: strings.Repeat("w", 256), Incarnation: math.MaxUint64}
+	highest.Version.Clock = pruned
+	want := []coord.Hint{plain, empty, absent, binary, tombstone, clockless, highest}
 	h.put(t, a, "c1", want...)
 	sortHints(want)
 	h.wantHints(t, "as they were put", "n1", want, a, b)
-	h.wantDebts(t, "as they were put", []coord.HintBacklog{debtOf(0, want...)}, a, b)
+	h.wantBacklogs(t, "as they were put", []coord.HintBacklog{backlogOf(0, want...)}, a, b)
 	h.wantHints(t, "of another node", "n2", nil, a, b)
 }
 
@@ -54,9 +54,9 @@ func putLargeHint(t *testing.T, h *hintTest) {
 	large := missed("n1", "large", 1, value)
 	h.put(t, a, "c1", large)
 	h.wantHints(t, "a value of 10 MiB", "n1", []coord.Hint{large}, b)
-	h.wantDebts(t, "a value of 10 MiB", []coord.HintBacklog{debtOf(0, large)}, b)
+	h.wantBacklogs(t, "a value of 10 MiB", []coord.HintBacklog{backlogOf(0, large)}, b)
 	h.drop(t, b, large)
-	h.wantDebts(t, "dropped", nil, a, b)
+	h.wantBacklogs(t, "dropped", nil, a, b)
 }
 
 func putOddHints(t *testing.T, h *hintTest) {
@@ -75,16 +75,16 @@ func putOddHints(t *testing.T, h *hintTest) {
 		}
 	}
 	h.put(t, s, "c1", all...)
-	var debts []coord.HintBacklog
+	var backlogs []coord.HintBacklog
 	for node, hints := range byNode {
 		sortHints(hints)
 		h.wantHints(t, fmt.Sprintf("of node %q", node), node, hints, s, other)
-		debts = append(debts, debtOf(0, hints...))
+		backlogs = append(backlogs, backlogOf(0, hints...))
 	}
-	slices.SortFunc(debts, func(a, b coord.HintBacklog) int { return cmp.Compare(a.Node, b.Node) })
-	h.wantDebts(t, "by node", debts, s, other)
+	slices.SortFunc(backlogs, func(a, b coord.HintBacklog) int { return cmp.Compare(a.Node, b.Node) })
+	h.wantBacklogs(t, "by node", backlogs, s, other)
 	h.drop(t, other, all...)
-	h.wantDebts(t, "dropped", nil, s, other)
+	h.wantBacklogs(t, "dropped", nil, s, other)
 }
 
 // versionsOfOneKey returns hints for one key, from the least version to the
@@ -106,7 +106,7 @@ func putNewestHint(t *testing.T, h *hintTest) {
 	a, b := h.open(t), h.open(t)
 	for i, node := range []string{"rising", "falling", "one group", "one group falling"} {
 		versions := versionsOfOneKey(node, "k")
-		greatest := versions[len(versions)-1]
+		highest := versions[len(versions)-1]
 		if strings.HasSuffix(node, "falling") {
 			slices.Reverse(versions)
 		}
@@ -117,16 +117,16 @@ func putNewestHint(t *testing.T, h *hintTest) {
 		} else {
 			h.put(t, a, "c1", versions...)
 		}
-		h.wantHints(t, node, node, []coord.Hint{greatest}, a, b)
-		h.put(t, b, "c2", greatest)
-		h.put(t, a, "c1", greatest, greatest)
-		h.wantHints(t, node+", then the same again", node, []coord.Hint{greatest}, a, b)
+		h.wantHints(t, node, node, []coord.Hint{highest}, a, b)
+		h.put(t, b, "c2", highest)
+		h.put(t, a, "c1", highest, highest)
+		h.wantHints(t, node+", then the same again", node, []coord.Hint{highest}, a, b)
 	}
-	var debts []coord.HintBacklog
+	var backlogs []coord.HintBacklog
 	for _, node := range []string{"falling", "one group", "one group falling", "rising"} {
-		debts = append(debts, debtOf(0, versionsOfOneKey(node, "k")[4]))
+		backlogs = append(backlogs, backlogOf(0, versionsOfOneKey(node, "k")[4]))
 	}
-	h.wantDebts(t, "one hint each", debts, a, b)
+	h.wantBacklogs(t, "one hint each", backlogs, a, b)
 	// Put every pair, in both orders.
 	for _, x := range versionsOfOneKey("pairs", "") {
 		for _, y := range versionsOfOneKey("pairs", "") {
@@ -149,11 +149,11 @@ func putReplacesWhole(t *testing.T, h *hintTest) {
 	old, current := missed("n1", "k", 10, strings.Repeat("x", 5000)), missed("n1", "k", 20, "short")
 	other := missed("n1", "other", 15, "stays")
 	h.put(t, s, "c1", old, other)
-	h.wantDebts(t, "before", []coord.HintBacklog{debtOf(0, old, other)}, s)
+	h.wantBacklogs(t, "before", []coord.HintBacklog{backlogOf(0, old, other)}, s)
 	h.put(t, s, "c2", current)
-	h.wantDebts(t, "replaced by a smaller one", []coord.HintBacklog{debtOf(0, current, other)}, s)
+	h.wantBacklogs(t, "replaced by a smaller one", []coord.HintBacklog{backlogOf(0, current, other)}, s)
 	h.put(t, s, "c1", old)
-	h.wantDebts(t, "then the old one again", []coord.HintBacklog{debtOf(0, current, other)}, s)
+	h.wantBacklogs(t, "then the old one again", []coord.HintBacklog{backlogOf(0, current, other)}, s)
 	for coordinator, want := range map[string][]coord.Hint{"c1": {other}, "c2": {current}, "c3": nil} {
 		got, err := s.Hints(h.ctx, "n1", coordinator, anHourAgo(), nil, 10, math.MaxInt64)
 		if err != nil {
@@ -163,7 +163,7 @@ func putReplacesWhole(t *testing.T, h *hintTest) {
 	}
 	larger := missed("n1", "k", 30, strings.Repeat("y", 9000))
 	h.put(t, s, "c1", larger)
-	h.wantDebts(t, "replaced by a larger one", []coord.HintBacklog{debtOf(0, larger, other)}, s)
+	h.wantBacklogs(t, "replaced by a larger one", []coord.HintBacklog{backlogOf(0, larger, other)}, s)
 }
 
 // putAllOrNone interrupts PutHints at random times. A group must be stored
@@ -192,13 +192,13 @@ func putAllOrNone(t *testing.T, h *hintTest) {
 			whole++
 		}
 	}
-	debts, err := reader.Backlogs(h.ctx)
-	if err != nil || len(debts) != whole {
-		t.Errorf("%d nodes are owed hints, %v; want %d", len(debts), err, whole)
+	backlogs, err := reader.Backlogs(h.ctx)
+	if err != nil || len(backlogs) != whole {
+		t.Errorf("%d nodes have hints, %v; want %d", len(backlogs), err, whole)
 	}
-	for _, d := range debts {
+	for _, d := range backlogs {
 		if d.Hints != group {
-			t.Errorf("debt %+v, want %d hints", d, group)
+			t.Errorf("backlog %+v, want %d hints", d, group)
 		}
 	}
 }
@@ -210,12 +210,12 @@ func putHintsConcurrently(t *testing.T, h *hintTest) {
 	var reader sync.WaitGroup
 	reader.Go(func() { // hints of a group appear at the same time
 		for {
-			debts, err := stores[0].Backlogs(h.ctx)
+			backlogs, err := stores[0].Backlogs(h.ctx)
 			if err != nil {
-				t.Errorf("debts: %v", err)
+				t.Errorf("backlogs: %v", err)
 				return
 			}
-			for _, d := range debts {
+			for _, d := range backlogs {
 				if d.Node != "shared" && d.Hints%group != 0 {
 					t.Errorf("%d hints are stored while groups of %d are being put", d.Hints, group)
 				}
@@ -246,16 +246,16 @@ func putHintsConcurrently(t *testing.T, h *hintTest) {
 	}
 	close(done)
 	reader.Wait()
-	greatest := int64(0)
+	highest := int64(0)
 	for w := range writers {
 		for g := range groups {
-			greatest = max(greatest, int64(1+(g*7+w*3)%41))
+			highest = max(highest, int64(1+(g*7+w*3)%41))
 		}
 		if n := len(h.list(t, stores[1], fmt.Sprintf("n%d", w))); n != groups*group {
 			t.Errorf("writer %d put %d hints, %d are there", w, groups*group, n)
 		}
 	}
-	h.wantHints(t, "the key that all put", "shared", []coord.Hint{missed("shared", "k", greatest, "v")}, stores...)
+	h.wantHints(t, "the key that all put", "shared", []coord.Hint{missed("shared", "k", highest, "v")}, stores...)
 }
 
 func boundHintCount(t *testing.T, h *hintTest) {
@@ -273,24 +273,24 @@ func boundHintCount(t *testing.T, h *hintTest) {
 		t.Fatalf("with room for one hint %d were stored: %s", len(kept), nameHints(kept))
 	}
 	lost := slices.DeleteFunc(slices.Clone(third), func(x coord.Hint) bool { return x.Key == kept[0].Key })
-	full := []coord.HintBacklog{debtOf(0, first...), debtOf(0, second...), debtOf(rangesOf(lost), kept...)}
-	h.wantDebts(t, "full", full, s, other)
+	full := []coord.HintBacklog{backlogOf(0, first...), backlogOf(0, second...), backlogOf(rangesOf(lost), kept...)}
+	h.wantBacklogs(t, "full", full, s, other)
 	// A repeated or older version does not exceed the limit.
 	h.put(t, s, "c1", first[2], missed("n1", first[3].Key, 1, "older"))
-	h.wantDebts(t, "full, and the same again", full, s, other)
+	h.wantBacklogs(t, "full, and the same again", full, s, other)
 	newer := missed("n1", first[2].Key, 500, "newer")
 	h.put(t, s, "c2", newer)
 	first[2] = newer
-	full[0] = debtOf(0, first...)
+	full[0] = backlogOf(0, first...)
 	h.wantHints(t, "full, and one replaced", "n1", first, s, other)
-	h.wantDebts(t, "full, and one replaced", full, s, other)
+	h.wantBacklogs(t, "full, and one replaced", full, s, other)
 	h.put(t, s, "c1", lost...)
-	h.wantDebts(t, "full, and those without room again", full, s, other)
+	h.wantBacklogs(t, "full, and those without room again", full, s, other)
 	// Dropping hints makes room.
 	h.drop(t, s, first[0])
 	h.put(t, other, "c1", lost[0])
-	h.wantDebts(t, "one dropped and one put", []coord.HintBacklog{
-		debtOf(0, first[1:]...), full[1], debtOf(rangesOf(lost), kept[0], lost[0]),
+	h.wantBacklogs(t, "one dropped and one put", []coord.HintBacklog{
+		backlogOf(0, first[1:]...), full[1], backlogOf(rangesOf(lost), kept[0], lost[0]),
 	}, s, other)
 }
 
@@ -307,17 +307,17 @@ func boundHintBytes(t *testing.T, h *hintTest) {
 	}
 	a, b := at("n1", "a", 1, 6000), at("n2", "b", 1, 4000) // exactly the limit
 	h.put(t, s, "c1", a, b)
-	h.wantDebts(t, "at the bound", []coord.HintBacklog{debtOf(0, a), debtOf(0, b)}, s)
+	h.wantBacklogs(t, "at the bound", []coord.HintBacklog{backlogOf(0, a), backlogOf(0, b)}, s)
 	none := missed("n3", "c", 1, "")
 	h.put(t, s, "c1", none)
-	owed := coord.HintBacklog{Node: "n3", DirtyRanges: 1}
-	h.wantDebts(t, "one beyond the bound", []coord.HintBacklog{debtOf(0, a), debtOf(0, b), owed}, s)
+	dirty := coord.HintBacklog{Node: "n3", DirtyRanges: 1}
+	h.wantBacklogs(t, "one beyond the bound", []coord.HintBacklog{backlogOf(0, a), backlogOf(0, b), dirty}, s)
 	// If a hint grows beyond the limit, its previous version may be kept or
-	// dropped, but the range must be owed to the node.
+	// dropped, but the range must be dirty for the node.
 	h.put(t, s, "c1", at("n1", "a", 2, 6001))
-	debts, err := s.Backlogs(h.ctx)
-	if err != nil || len(debts) != 3 || debts[0].DirtyRanges != 1 || debts[0].Bytes+debts[1].Bytes > 10_000 {
-		t.Errorf("a hint that grew beyond the bound: debts %+v, %v; want its range owed to n1 and the bound kept", debts, err)
+	backlogs, err := s.Backlogs(h.ctx)
+	if err != nil || len(backlogs) != 3 || backlogs[0].DirtyRanges != 1 || backlogs[0].Bytes+backlogs[1].Bytes > 10_000 {
+		t.Errorf("a hint that grew beyond the bound: backlogs %+v, %v; want its range dirty for n1 and the bound kept", backlogs, err)
 	}
 	for _, hint := range h.list(t, s, "n1") {
 		if hint.Version.Compare(&a.Version.Head) != 0 {
@@ -346,18 +346,18 @@ func boundHintsConcurrently(t *testing.T, h *hintTest) {
 			t.Fatal(err)
 		}
 	}
-	debts, err := stores[0].Backlogs(h.ctx)
+	backlogs, err := stores[0].Backlogs(h.ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	stored := int64(0)
-	for _, d := range debts {
+	for _, d := range backlogs {
 		stored += d.Hints
 		if lost := 20 - d.Hints; lost > 0 && d.DirtyRanges == 0 || int64(d.DirtyRanges) > lost {
-			t.Errorf("%s has %d of 20 hints and is owed %d ranges", d.Node, d.Hints, d.DirtyRanges)
+			t.Errorf("%s has %d of 20 hints and %d dirty ranges", d.Node, d.Hints, d.DirtyRanges)
 		}
 	}
-	if stored != 50 || len(debts) != 6 {
-		t.Errorf("%d hints of %d nodes are stored, want 50 of 6", stored, len(debts))
+	if stored != 50 || len(backlogs) != 6 {
+		t.Errorf("%d hints of %d nodes are stored, want 50 of 6", stored, len(backlogs))
 	}
 }

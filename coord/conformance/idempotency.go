@@ -42,30 +42,30 @@ func Idempotency(t *testing.T, suite IdempotencySuite) {
 		{"reserving again under one attempt is the same record", reserveAgain},
 		{"a reservation ends with its lease", leaseEnds},
 		{"a reservation is not prolonged by asking", leaseNotProlonged},
-		{"mint decides the version", mintDecides},
-		{"mint without a record makes none", mintWithoutRecord},
-		{"mint of another attempt changes nothing", mintOfAnother},
-		{"the same mint again changes nothing", mintAgain},
-		{"another version of the same attempt changes nothing", mintOtherVersion},
-		{"a mint after the lease fails", mintAfterLease},
-		{"a mint after another attempt took over fails", mintAfterTakeover},
-		{"a minted record outlives its lease", mintedOutlivesLease},
-		{"a minted record ends with the TTL", mintedEnds},
+		{"assignment decides the version", assignDecides},
+		{"assignment without a record makes none", assignWithoutRecord},
+		{"assignment of another attempt changes nothing", assignOfAnother},
+		{"the same assignment again changes nothing", assignAgain},
+		{"another version of the same attempt changes nothing", assignOtherVersion},
+		{"an assignment after the lease fails", assignAfterLease},
+		{"an assignment after another attempt took over fails", assignAfterTakeover},
+		{"an assigned record outlives its lease", assignedOutlivesLease},
+		{"an assigned record ends with the TTL", assignedEnds},
 		{"complete notes the level", completeNotes},
 		{"complete only raises the level", completeRaises},
 		{"complete of another version does nothing", completeOther},
-		{"complete without a minted record does nothing", completeWithoutMint},
+		{"complete without an assigned record does nothing", completeUnassigned},
 		{"complete leaves the TTL as it is", completeKeepsTTL},
 		{"release ends a reservation", releaseEnds},
 		{"release of another attempt does nothing", releaseOfAnother},
-		{"release of a minted record does nothing", releaseOfMinted},
-		{"retract removes a minted record", retractRemoves},
+		{"release of an assigned record does nothing", releaseOfAssigned},
+		{"retract removes an assigned record", retractRemoves},
 		{"retract of another attempt or version does nothing", retractOfAnother},
 		{"records of other tenants, keys and idempotency keys are apart", recordsApart},
 		{"of 64 concurrent reserves one owns the record", concurrentReserves},
-		{"of 64 concurrent mints one version holds", concurrentMints},
+		{"of 64 concurrent assignments one version holds", concurrentAssignments},
 		{"a context that has ended is an error", contextEnded},
-		{"ping answers", pingAnswers},
+		{"ping responds", pingResponds},
 		{"another coordinator sees the same records", peerSees},
 		{"after reopening everything is there", reopenKeepsRecords},
 	} {
@@ -91,7 +91,7 @@ var recorded = coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: "i
 func attemptID(n int) coord.AttemptID     { return coord.AttemptID{byte(n), byte(n >> 8), 0xa} }
 func fingerprint(n int) coord.Fingerprint { return coord.Fingerprint{byte(n), byte(n >> 8), 0xf} }
 
-func minted(n int) coord.Head {
+func assigned(n int) coord.Head {
 	v := version(1_700_000_000_000_000_000+int64(n), "c1", "")
 	v.Clock = v.Clock.With("c2", 7, v.Timestamp-5)
 	return v.Head
@@ -111,17 +111,17 @@ func (c *recordCase) reserve(attempt int) coord.IdempotencyRecord {
 	return c.reserveKey(recorded, attempt)
 }
 
-func (c *recordCase) mint(attempt int, version coord.Head) coord.IdempotencyRecord {
+func (c *recordCase) assign(attempt int, version coord.Head) coord.IdempotencyRecord {
 	c.t.Helper()
-	record, err := c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, answerOf(&version))
+	record, err := c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, responseOf(&version))
 	if err != nil {
-		c.t.Fatalf("mint: %v", err)
+		c.t.Fatalf("assignment: %v", err)
 	}
 	return record
 }
 
-// answerOf returns the response that is assigned with a version: none, a short or a long one.
-func answerOf(version *coord.Head) []byte {
+// responseOf returns the response that is assigned with a version: none, a short or a long one.
+func responseOf(version *coord.Head) []byte {
 	if !version.Exists() {
 		return nil
 	}
@@ -145,13 +145,13 @@ func (c *recordCase) release(attempt int) {
 func (c *recordCase) want(got, want coord.IdempotencyRecord) {
 	c.t.Helper()
 	if got.State != want.State || got.Fingerprint != want.Fingerprint || got.Attempt != want.Attempt ||
-		got.Level != want.Level || !sameHead(got.Version, want.Version) || !bytes.Equal(got.Response, answerOf(&got.Version)) {
+		got.Level != want.Level || !sameHead(got.Version, want.Version) || !bytes.Equal(got.Response, responseOf(&got.Version)) {
 		c.t.Errorf("got record %s, want %s", recordText(got), recordText(want))
 	}
 }
 
 func recordText(c coord.IdempotencyRecord) string {
-	return fmt.Sprintf("{state %d, fingerprint %x, attempt %x, level %s, minted %s}",
+	return fmt.Sprintf("{state %d, fingerprint %x, attempt %x, level %s, assigned %s}",
 		c.State, c.Fingerprint[:3], c.Attempt[:3], c.Level, &c.Version)
 }
 
@@ -176,14 +176,14 @@ func reservedRecord(attempt int) coord.IdempotencyRecord {
 	return coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fingerprint(attempt), Attempt: attemptID(attempt)}
 }
 
-func mintedRecord(attempt int, version coord.Head) coord.IdempotencyRecord {
+func assignedRecord(attempt int, version coord.Head) coord.IdempotencyRecord {
 	record := reserved(attempt)
 	record.State, record.Version = coord.RecordAssigned, version
 	return record
 }
 
 func doneRecord(attempt int, version coord.Head, level coord.Level) coord.IdempotencyRecord {
-	record := mintedRecord(attempt, version)
+	record := assignedRecord(attempt, version)
 	record.State, record.Level = coord.RecordDone, level
 	return record
 }
@@ -220,115 +220,115 @@ func leaseNotProlonged(c *recordCase) {
 	c.want(c.reserve(3), reserved(3))
 }
 
-func mintDecides(c *recordCase) {
+func assignDecides(c *recordCase) {
 	c.reserve(1)
-	c.want(c.mint(1, minted(1)), mintedRecord(1, minted(1)))
-	c.stands(mintedRecord(1, minted(1)))
+	c.want(c.assign(1, assigned(1)), assignedRecord(1, assigned(1)))
+	c.stands(assignedRecord(1, assigned(1)))
 }
 
-func mintWithoutRecord(c *recordCase) {
-	c.want(c.mint(1, minted(1)), coord.IdempotencyRecord{})
+func assignWithoutRecord(c *recordCase) {
+	c.want(c.assign(1, assigned(1)), coord.IdempotencyRecord{})
 	c.standsNot(2)
 }
 
-func mintOfAnother(c *recordCase) {
+func assignOfAnother(c *recordCase) {
 	c.reserve(1)
-	c.want(c.mint(2, minted(2)), reserved(1))
-	c.want(c.mint(1, minted(1)), mintedRecord(1, minted(1)))
-	c.want(c.mint(2, minted(2)), mintedRecord(1, minted(1)))
+	c.want(c.assign(2, assigned(2)), reserved(1))
+	c.want(c.assign(1, assigned(1)), assignedRecord(1, assigned(1)))
+	c.want(c.assign(2, assigned(2)), assignedRecord(1, assigned(1)))
 }
 
-func mintAgain(c *recordCase) {
+func assignAgain(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
-	c.want(c.mint(1, minted(1)), mintedRecord(1, minted(1)))
-	c.complete(minted(1), coord.One)
-	c.want(c.mint(1, minted(1)), doneRecord(1, minted(1), coord.One))
+	c.assign(1, assigned(1))
+	c.want(c.assign(1, assigned(1)), assignedRecord(1, assigned(1)))
+	c.complete(assigned(1), coord.One)
+	c.want(c.assign(1, assigned(1)), doneRecord(1, assigned(1), coord.One))
 }
 
-func mintOtherVersion(c *recordCase) {
+func assignOtherVersion(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
-	c.want(c.mint(1, minted(2)), mintedRecord(1, minted(1)))
-	c.stands(mintedRecord(1, minted(1)))
+	c.assign(1, assigned(1))
+	c.want(c.assign(1, assigned(2)), assignedRecord(1, assigned(1)))
+	c.stands(assignedRecord(1, assigned(1)))
 }
 
-func mintAfterLease(c *recordCase) {
+func assignAfterLease(c *recordCase) {
 	c.reserve(1)
 	c.advance(recordLease + recordLease/10)
-	c.want(c.mint(1, minted(1)), coord.IdempotencyRecord{})
+	c.want(c.assign(1, assigned(1)), coord.IdempotencyRecord{})
 	c.standsNot(2)
 }
 
-func mintAfterTakeover(c *recordCase) {
+func assignAfterTakeover(c *recordCase) {
 	c.reserve(1)
 	c.advance(recordLease + recordLease/10)
 	c.standsNot(2)
-	c.want(c.mint(1, minted(1)), reserved(2))
-	c.want(c.mint(2, minted(2)), mintedRecord(2, minted(2)))
-	c.want(c.mint(1, minted(1)), mintedRecord(2, minted(2)))
+	c.want(c.assign(1, assigned(1)), reserved(2))
+	c.want(c.assign(2, assigned(2)), assignedRecord(2, assigned(2)))
+	c.want(c.assign(1, assigned(1)), assignedRecord(2, assigned(2)))
 }
 
-func mintedOutlivesLease(c *recordCase) {
+func assignedOutlivesLease(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
+	c.assign(1, assigned(1))
 	c.advance(recordLease * 2)
-	c.stands(mintedRecord(1, minted(1)))
-	c.want(c.mint(1, minted(1)), mintedRecord(1, minted(1)))
+	c.stands(assignedRecord(1, assigned(1)))
+	c.want(c.assign(1, assigned(1)), assignedRecord(1, assigned(1)))
 }
 
-func mintedEnds(c *recordCase) {
+func assignedEnds(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
+	c.assign(1, assigned(1))
 	c.advance(recordTTL + recordTTL/10)
-	c.want(c.mint(1, minted(1)), coord.IdempotencyRecord{})
+	c.want(c.assign(1, assigned(1)), coord.IdempotencyRecord{})
 	c.standsNot(2)
 }
 
 func completeNotes(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
-	c.complete(minted(1), coord.Quorum)
-	c.stands(doneRecord(1, minted(1), coord.Quorum))
+	c.assign(1, assigned(1))
+	c.complete(assigned(1), coord.Quorum)
+	c.stands(doneRecord(1, assigned(1), coord.Quorum))
 }
 
 func completeRaises(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
+	c.assign(1, assigned(1))
 	for _, step := range []struct{ level, want coord.Level }{
 		{coord.One, coord.One}, {coord.Quorum, coord.Quorum}, {coord.One, coord.Quorum},
 		{coord.Quorum, coord.Quorum}, {coord.All, coord.All}, {coord.Quorum, coord.All},
 	} {
-		c.complete(minted(1), step.level)
-		c.stands(doneRecord(1, minted(1), step.want))
+		c.complete(assigned(1), step.level)
+		c.stands(doneRecord(1, assigned(1), step.want))
 	}
 }
 
 func completeOther(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
-	c.complete(minted(2), coord.Quorum)
-	writer := minted(1)
+	c.assign(1, assigned(1))
+	c.complete(assigned(2), coord.Quorum)
+	writer := assigned(1)
 	writer.Writer.Incarnation++
 	c.complete(writer, coord.Quorum)
-	c.stands(mintedRecord(1, minted(1)))
+	c.stands(assignedRecord(1, assigned(1)))
 }
 
-func completeWithoutMint(c *recordCase) {
-	c.complete(minted(1), coord.Quorum)
+func completeUnassigned(c *recordCase) {
+	c.complete(assigned(1), coord.Quorum)
 	c.standsNot(1)
-	c.complete(minted(1), coord.Quorum)
+	c.complete(assigned(1), coord.Quorum)
 	c.stands(reserved(1))
 }
 
 func completeKeepsTTL(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
+	c.assign(1, assigned(1))
 	c.advance(recordTTL * 6 / 10)
-	c.complete(minted(1), coord.One)
-	c.stands(doneRecord(1, minted(1), coord.One))
+	c.complete(assigned(1), coord.One)
+	c.stands(doneRecord(1, assigned(1), coord.One))
 	c.advance(recordTTL * 6 / 10)
-	c.complete(minted(1), coord.All)
+	c.complete(assigned(1), coord.All)
 	c.standsNot(2)
 }
 
@@ -336,7 +336,7 @@ func releaseEnds(c *recordCase) {
 	c.release(1)
 	c.reserve(1)
 	c.release(1)
-	c.want(c.mint(1, minted(1)), coord.IdempotencyRecord{})
+	c.want(c.assign(1, assigned(1)), coord.IdempotencyRecord{})
 	c.standsNot(2)
 }
 
@@ -346,14 +346,14 @@ func releaseOfAnother(c *recordCase) {
 	c.stands(reserved(1))
 }
 
-func releaseOfMinted(c *recordCase) {
+func releaseOfAssigned(c *recordCase) {
 	c.reserve(1)
-	c.mint(1, minted(1))
+	c.assign(1, assigned(1))
 	c.release(1)
-	c.stands(mintedRecord(1, minted(1)))
-	c.complete(minted(1), coord.One)
+	c.stands(assignedRecord(1, assigned(1)))
+	c.complete(assigned(1), coord.One)
 	c.release(1)
-	c.stands(doneRecord(1, minted(1), coord.One))
+	c.stands(doneRecord(1, assigned(1), coord.One))
 }
 
 func (c *recordCase) retract(attempt int, version coord.Head) {
@@ -364,24 +364,24 @@ func (c *recordCase) retract(attempt int, version coord.Head) {
 }
 
 func retractRemoves(c *recordCase) {
-	c.retract(1, minted(1))
+	c.retract(1, assigned(1))
 	c.reserve(1)
-	c.mint(1, minted(1))
-	c.retract(1, minted(1))
+	c.assign(1, assigned(1))
+	c.retract(1, assigned(1))
 	c.want(c.reserve(2), reservedRecord(2))
 }
 
 func retractOfAnother(c *recordCase) {
 	c.reserve(1)
-	c.retract(1, minted(1))
+	c.retract(1, assigned(1))
 	c.want(c.reserve(2), reservedRecord(1))
-	c.mint(1, minted(1))
-	c.retract(2, minted(1))
-	c.retract(1, minted(2))
-	c.stands(mintedRecord(1, minted(1)))
-	c.complete(minted(1), coord.One)
-	c.retract(1, minted(1))
-	c.stands(doneRecord(1, minted(1), coord.One))
+	c.assign(1, assigned(1))
+	c.retract(2, assigned(1))
+	c.retract(1, assigned(2))
+	c.stands(assignedRecord(1, assigned(1)))
+	c.complete(assigned(1), coord.One)
+	c.retract(1, assigned(1))
+	c.stands(doneRecord(1, assigned(1), coord.One))
 }
 
 func recordsApart(c *recordCase) {
@@ -444,19 +444,19 @@ func concurrentReserves(c *recordCase) {
 	}
 }
 
-func concurrentMints(c *recordCase) {
+func concurrentAssignments(c *recordCase) {
 	c.reserve(1)
 	records := c.concurrently(64, func(n int) (coord.IdempotencyRecord, error) {
 		attempt := 1
 		if n%4 == 0 {
 			attempt = n // this attempt has not reserved
 		}
-		version := minted(n)
-		return c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, answerOf(&version))
+		version := assigned(n)
+		return c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, responseOf(&version))
 	})
 	final := c.reserve(999)
 	if final.State != coord.RecordAssigned || final.Attempt != attemptID(1) {
-		c.t.Fatalf("got record %s, want one that attempt 1 has minted", recordText(final))
+		c.t.Fatalf("got record %s, want one that attempt 1 has assigned", recordText(final))
 	}
 	for _, record := range records {
 		if record.State == coord.RecordAssigned {
@@ -476,7 +476,7 @@ func contextEnded(c *recordCase) {
 	}
 }
 
-func pingAnswers(c *recordCase) {
+func pingResponds(c *recordCase) {
 	if err := c.store.Ping(c.ctx); err != nil {
 		c.t.Error(err)
 	}
@@ -492,12 +492,12 @@ func peerSees(c *recordCase) {
 	c.store = peer
 	c.stands(reserved(1))
 	c.store = first
-	c.mint(1, minted(1))
+	c.assign(1, assigned(1))
 	c.store = peer
-	c.stands(mintedRecord(1, minted(1)))
-	c.complete(minted(1), coord.Quorum)
+	c.stands(assignedRecord(1, assigned(1)))
+	c.complete(assigned(1), coord.Quorum)
 	c.store = first
-	c.stands(doneRecord(1, minted(1), coord.Quorum))
+	c.stands(doneRecord(1, assigned(1), coord.Quorum))
 }
 
 func reopenKeepsRecords(c *recordCase) {
@@ -507,12 +507,12 @@ func reopenKeepsRecords(c *recordCase) {
 	c.reserve(1)
 	c.store = c.suite.Reopen(c.t, c.store)
 	c.stands(reserved(1))
-	c.mint(1, minted(1))
+	c.assign(1, assigned(1))
 	c.store = c.suite.Reopen(c.t, c.store)
-	c.stands(mintedRecord(1, minted(1)))
-	c.complete(minted(1), coord.Quorum)
+	c.stands(assignedRecord(1, assigned(1)))
+	c.complete(assigned(1), coord.Quorum)
 	c.store = c.suite.Reopen(c.t, c.store)
-	c.stands(doneRecord(1, minted(1), coord.Quorum))
+	c.stands(doneRecord(1, assigned(1), coord.Quorum))
 	c.advance(recordTTL + recordTTL/10)
 	c.standsNot(2)
 }

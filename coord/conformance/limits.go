@@ -48,7 +48,7 @@ func tenantLimits(t *testing.T, m *metadataTest) {
 	if _, err := a.SetTenantLimits(m.ctx, "shop", coord.LimitsChange{Concurrency: number(7)}); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.After(patience)
+	deadline := time.After(timeout)
 	for {
 		select {
 		case c := <-w.changes:

@@ -15,9 +15,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// patience is the timeout of calls that should succeed, and of waiting for
+// timeout limits calls that should succeed, and waiting for
 // others.
-const patience = 30 * time.Second
+const timeout = 30 * time.Second
 
 // OpenMetadata opens another handle to the same store, as another coordinator
 // would, or the same one after a restart. It fails the test if it cannot.
@@ -81,7 +81,7 @@ func Metadata(t *testing.T, newStore func(t *testing.T) OpenMetadata) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			t.Cleanup(cancel)
 			test.run(t, &metadataTest{ctx: ctx, openStore: newStore(t)})
 		})
@@ -292,7 +292,7 @@ func tenantNotFound(t *testing.T, m *metadataTest) {
 		wantErr(t, fmt.Sprintf("delete %q", id), deleted, coord.ErrTenantNotFound)
 		for _, err := range []error{err, deleted} {
 			if errors.Is(err, coord.ErrMetadataUnavailable) {
-				t.Errorf("tenant %q: an answer must not pass for the lack of one: %v", id, err)
+				t.Errorf("tenant %q: a response must not pass for the lack of one: %v", id, err)
 			}
 		}
 	}

@@ -49,7 +49,7 @@ func WantTaken(t *testing.T, h coord.Metadata, id string) string {
 			wantErr(t, "acquire "+id, err, coord.ErrNodeIDTaken, context.DeadlineExceeded)
 			return fmt.Sprint(err)
 		}
-		if wait > patience {
+		if wait > timeout {
 			t.Fatal(err)
 		}
 	}
@@ -77,10 +77,10 @@ func identityTaken(t *testing.T, m *metadataTest) {
 		t.Fatal(err)
 	}
 	for name, h := range map[string]coord.Metadata{"the same handle": a, "another handle": b} {
-		refusal := WantTaken(t, h, "c1")
+		rejection := WantTaken(t, h, "c1")
 		for _, part := range []string{"c1", strconv.Itoa(os.Getpid()), host} {
-			if !strings.Contains(refusal, part) {
-				t.Errorf("second acquire by %s: %q does not name the holder: it lacks %q", name, refusal, part)
+			if !strings.Contains(rejection, part) {
+				t.Errorf("second acquire by %s: %q does not name the holder: it lacks %q", name, rejection, part)
 			}
 		}
 	}

@@ -28,8 +28,8 @@ type ReplicaSuite struct {
 	MaxClockOffset time.Duration
 }
 
-// answerTimeout is how long to wait for a call that should be responded.
-const answerTimeout = 30 * time.Second
+// responseTimeout is how long to wait for a call that should get a response.
+const responseTimeout = 30 * time.Second
 
 // Replica checks everything that coord.Replica promises.
 func Replica(t *testing.T, suite ReplicaSuite) {
@@ -51,22 +51,22 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 		{"binary values and keys come back as they are", binaryContent},
 		{"a value of 10 MiB under a key of 1 KiB", greatValue},
 		{"a full clock comes back as it is", fullClock},
-		{"the answer belongs to its receiver", answerIsOwned},
+		{"the response belongs to its receiver", responseIsOwned},
 		{"what a call was given remains its caller's", givenIsKept},
 		{"keys, tenants and prefixes of each other are apart", keysApart},
-		{"of many concurrent applies to a key the greatest stays", concurrentApplies},
+		{"of many concurrent applies to a key the highest stays", concurrentApplies},
 		{"heads and reads never fall while a key is written", readsNeverFall},
-		{"a new write far ahead of the clock is refused", farAheadRefused},
+		{"a new write far ahead of the clock is rejected", farAheadRejected},
 		{"a repair far ahead of the clock is accepted", farAheadRepair},
 		{"a new write just above what is held is accepted", justAboveAccepted},
-		{"a version that cannot be stored is refused", malformedRefused},
+		{"a version that cannot be stored is rejected", malformedRejected},
 		{"a scan returns a tenant's keys in order", scanOrder},
 		{"a scan keeps to its tenant and prefix", scanTenantAndPrefix},
 		{"a scan in pages returns what one page does", scanPages},
 		{"a scan stops when its context ends", scanCancelled},
 		{"a scan since a moment finds what was stored after it", scanSince},
-		{"a call whose deadline has passed is not answered", deadlinePassed},
-		{"what does not fit in the queue is refused and has no effect", fullQueue},
+		{"a call whose deadline has passed gets no response", deadlinePassed},
+		{"what does not fit in the queue is rejected and has no effect", fullQueue},
 		{"describe says who the node is", describe},
 		{"after reopening everything is there", reopenKeeps},
 		{"sizes of keyspaces", sizes},
@@ -94,24 +94,24 @@ func (c *replicaCase) open() {
 	c.r = c.suite.Open(c.t)
 }
 
-// answers collects finished calls.
-type answers chan *coord.Call
+// responses collects finished calls.
+type responses chan *coord.Call
 
-func (a answers) Done(c *coord.Call) { a <- c }
+func (a responses) Done(c *coord.Call) { a <- c }
 
 func (c *replicaCase) do(call *coord.Call) *coord.Call {
 	c.t.Helper()
-	done := make(answers, 1)
+	done := make(responses, 1)
 	call.Caller = done
 	if call.Deadline.IsZero() {
-		call.Deadline = time.Now().Add(answerTimeout)
+		call.Deadline = time.Now().Add(responseTimeout)
 	}
 	call.Token = ring.KeyToken(call.Keyspace, call.Key)
 	c.r.Do(call)
 	select {
 	case <-done:
-	case <-time.After(2 * answerTimeout):
-		c.t.Fatalf("%s of key %q: no answer", call.Kind, call.Key)
+	case <-time.After(2 * responseTimeout):
+		c.t.Fatalf("%s of key %q: no response", call.Kind, call.Key)
 	}
 	return call
 }
@@ -123,7 +123,7 @@ func (c *replicaCase) apply(tenant, key string, v coord.Version) coord.Head {
 		c.t.Fatalf("apply %s to key %.40q: %v", &v.Head, key, call.Err)
 	}
 	if call.Held.Value != nil {
-		c.t.Errorf("the answer to an apply holds a value")
+		c.t.Errorf("the response to an apply holds a value")
 	}
 	return call.Held.Head
 }
@@ -135,7 +135,7 @@ func (c *replicaCase) head(tenant, key string) coord.Head {
 		c.t.Fatalf("head of key %.40q: %v", key, call.Err)
 	}
 	if call.Held.Value != nil {
-		c.t.Errorf("the answer to a head holds a value")
+		c.t.Errorf("the response to a head holds a value")
 	}
 	return call.Held.Head
 }
@@ -189,21 +189,21 @@ func deletion(timestamp int64, writer string) coord.Version {
 func (c *replicaCase) wantHeld(got coord.Head, want coord.Version) {
 	c.t.Helper()
 	if !sameHead(got, want.Head) {
-		c.t.Errorf("the apply was answered with %s, want %s", &got, &want.Head)
+		c.t.Errorf("the apply returned %s, want %s", &got, &want.Head)
 	}
 }
 
-func (c *replicaCase) refused(call *coord.Call) {
+func (c *replicaCase) rejected(call *coord.Call) {
 	c.t.Helper()
 	if !errors.Is(call.Err, coord.ErrReplicaRejected) {
-		c.t.Errorf("got error %v, want one that wraps ErrReplicaRefused", call.Err)
+		c.t.Errorf("got error %v, want one that wraps ErrReplicaRejected", call.Err)
 	}
 }
 
-func farAheadRefused(c *replicaCase) {
+func farAheadRejected(c *replicaCase) {
 	c.open()
 	far := version(now()+int64(c.suite.MaxClockOffset+time.Hour), "c1", "far")
-	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: far}))
+	c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: far}))
 	c.holds("t", "k", coord.Version{})
 	near := version(now()+int64(c.suite.MaxClockOffset/2), "c1", "near")
 	c.wantHeld(c.apply("t", "k", near), near)
@@ -233,11 +233,11 @@ func justAboveAccepted(c *replicaCase) {
 	c.wantHeld(c.apply("t", "k", above), above)
 	c.holds("t", "k", above)
 	tooFar := version(far+int64(time.Minute), "c2", "far above")
-	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
+	c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
 	c.holds("t", "k", above)
 }
 
-func malformedRefused(c *replicaCase) {
+func malformedRejected(c *replicaCase) {
 	c.open()
 	held := version(now(), "c1", "held")
 	c.apply("t", "k", held)
@@ -250,7 +250,7 @@ func malformedRefused(c *replicaCase) {
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)
-		c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
+		c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
 		c.holds("t", "k", held)
 	}
 }
@@ -263,9 +263,9 @@ func deadlinePassed(c *replicaCase) {
 			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: version(now(), "c1", "late"), Deadline: past,
 		})
 		if call.Err == nil {
-			c.t.Errorf("%s: answered after its deadline", kind)
+			c.t.Errorf("%s: responded after its deadline", kind)
 		} else if !errors.Is(call.Err, coord.ErrReplicaRejected) && !errors.Is(call.Err, coord.ErrReplicaUnavailable) {
-			c.t.Errorf("%s: got error %v, want ErrReplicaRefused or ErrReplicaUnavailable", kind, call.Err)
+			c.t.Errorf("%s: got error %v, want ErrReplicaRejected or ErrReplicaUnavailable", kind, call.Err)
 		}
 		if errors.Is(call.Err, coord.ErrReplicaRejected) {
 			c.holds("t", "k", coord.Version{})
@@ -279,37 +279,37 @@ func fullQueue(c *replicaCase) {
 	}
 	c.r = c.suite.OpenNarrow(c.t)
 	const calls = 5000
-	done := make(answers, 2*calls)
+	done := make(responses, 2*calls)
 	at := now()
 	for i := range calls {
 		key := fmt.Sprint("k", i)
 		token := ring.KeyToken("t", key)
-		deadline := time.Now().Add(answerTimeout)
+		deadline := time.Now().Add(responseTimeout)
 		c.r.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: token,
 			Deadline: deadline, Version: version(at, "c1", key), Caller: done,
 		})
 		c.r.Do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: token, Deadline: deadline, Caller: done})
 	}
-	refused := map[coord.CallKind][]string{}
-	answered := map[coord.CallKind]int{}
+	rejected := map[coord.CallKind][]string{}
+	responded := map[coord.CallKind]int{}
 	for range 2 * calls {
 		switch call := <-done; {
 		case call.Err == nil:
-			answered[call.Kind]++
+			responded[call.Kind]++
 		case errors.Is(call.Err, coord.ErrReplicaRejected):
-			refused[call.Kind] = append(refused[call.Kind], call.Key)
+			rejected[call.Kind] = append(rejected[call.Kind], call.Key)
 		default:
-			c.t.Fatalf("%s: got error %v, want ErrReplicaRefused", call.Kind, call.Err)
+			c.t.Fatalf("%s: got error %v, want ErrReplicaRejected", call.Kind, call.Err)
 		}
 	}
-	if answered[coord.CallApply] == 0 || answered[coord.CallRead] == 0 || len(refused[coord.CallApply]) == 0 {
-		c.t.Fatalf("answered %v; refused %d applies and %d reads; want some of each",
-			answered, len(refused[coord.CallApply]), len(refused[coord.CallRead]))
+	if responded[coord.CallApply] == 0 || responded[coord.CallRead] == 0 || len(rejected[coord.CallApply]) == 0 {
+		c.t.Fatalf("responded %v; rejected %d applies and %d reads; want some of each",
+			responded, len(rejected[coord.CallApply]), len(rejected[coord.CallRead]))
 	}
-	for _, key := range refused[coord.CallApply] {
+	for _, key := range rejected[coord.CallApply] {
 		if held := c.head("t", key); held.Exists() {
-			c.t.Fatalf("the apply to %s was refused and yet took effect: %s", key, &held)
+			c.t.Fatalf("the apply to %s was rejected and yet took effect: %s", key, &held)
 		}
 	}
 }

@@ -19,7 +19,7 @@ var changesCases = []struct {
 	{"committed versions are not reported again", repairsNotReported},
 	{"changes of other keyspaces are apart", changesApart},
 	{"changes survive reopening", changesSurvive},
-	{"a position from another log is refused", strangePosition},
+	{"a position from another log is rejected", strangePosition},
 	{"a call waits for a change", changesAwaited},
 }
 
@@ -129,23 +129,23 @@ func strangePosition(c *replicaCase) {
 func changesAwaited(c *replicaCase) {
 	c.open()
 	from := c.end("t")
-	type answer struct {
+	type response struct {
 		page coord.ChangesPage
 		err  error
 	}
-	answers := make(chan answer, 1)
+	responses := make(chan response, 1)
 	go func() {
-		page, err := c.r.Changes(context.Background(), coord.ChangesRequest{Keyspace: "t", After: from, Limit: 10, Wait: answerTimeout})
-		answers <- answer{page, err}
+		page, err := c.r.Changes(context.Background(), coord.ChangesRequest{Keyspace: "t", After: from, Limit: 10, Wait: responseTimeout})
+		responses <- response{page, err}
 	}()
 	c.apply("t", "a", version(now(), "c1", "value"))
 	select {
-	case a := <-answers:
+	case a := <-responses:
 		if a.err != nil || len(a.page.Changes) != 1 {
 			c.t.Errorf("got %+v, error %v", a.page, a.err)
 		}
-	case <-time.After(answerTimeout):
-		c.t.Error("no answer")
+	case <-time.After(responseTimeout):
+		c.t.Error("no response")
 	}
 	next := c.reported("t", from, "a")
 	if page, err := c.r.Changes(context.Background(), coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: time.Millisecond}); err != nil || len(page.Changes) != 0 {
@@ -153,7 +153,7 @@ func changesAwaited(c *replicaCase) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if _, err := c.r.Changes(ctx, coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: answerTimeout}); !errors.Is(err, coord.ErrReplicaUnavailable) {
+	if _, err := c.r.Changes(ctx, coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: responseTimeout}); !errors.Is(err, coord.ErrReplicaUnavailable) {
 		c.t.Errorf("with a context that has ended: error %v", err)
 	}
 }

@@ -13,7 +13,7 @@ func describeBytes(c *replicaCase) {
 	v := version(now(), "c1", "")
 	v.Value = noise(1 << 20)
 	c.apply("t", "large", v)
-	for deadline := time.Now().Add(answerTimeout); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(responseTimeout); ; time.Sleep(10 * time.Millisecond) {
 		got := c.describe().Bytes
 		if got >= 1<<20 && got < 2<<20 {
 			break
@@ -76,17 +76,17 @@ func olderDisk(c *replicaCase) {
 	}
 	for _, call := range callsAt(1) {
 		call.Generation = 4
-		c.refused(c.do(call))
+		c.rejected(c.do(call))
 		c.holds("t", call.Key, coord.Version{})
 	}
 	if d := c.describe(); d.Epoch != 0 {
-		c.t.Errorf("a refused call has raised the epoch to %d", d.Epoch)
+		c.t.Errorf("a rejected call has raised the epoch to %d", d.Epoch)
 	}
 	if _, err := c.r.Scan(context.Background(), coord.ScanRequest{Generation: 4, Span: ring.Everything(), Limit: 1}); err == nil {
-		c.t.Error("a scan was answered")
+		c.t.Error("a scan got a response")
 	}
 	if _, err := c.r.LowWaterMarks(context.Background(), 0, 4, []coord.LowWaterMark{{Range: 1, Timestamp: 1}}); err == nil {
-		c.t.Error("a floor was raised")
+		c.t.Error("a low-water mark was raised")
 	}
 	if _, err := c.r.Advance(context.Background(), 4, 9); err == nil {
 		c.t.Error("the generation was raised")
@@ -104,7 +104,7 @@ func clearOlder(c *replicaCase) {
 	for _, key := range held {
 		c.apply("t", key, version(at, "c1", "v"))
 	}
-	c.floors([]coord.LowWaterMark{{Range: 5, Timestamp: 5}}, coord.LowWaterMark{Range: 5, Timestamp: 5})
+	c.marks([]coord.LowWaterMark{{Range: 5, Timestamp: 5}}, coord.LowWaterMark{Range: 5, Timestamp: 5})
 	c.adopt(4, []byte("four"))
 	c.advance(0, 3, 3)
 	before := c.describe()
@@ -116,7 +116,7 @@ func clearOlder(c *replicaCase) {
 	}
 	clear(3, false)
 	if d := c.describe(); d.UUID != before.UUID || d.Keys != before.Keys {
-		c.t.Errorf("after a refused clear: got %+v, want %+v", d, before)
+		c.t.Errorf("after a rejected clear: got %+v, want %+v", d, before)
 	}
 	empty := func() {
 		c.t.Helper()
@@ -126,10 +126,10 @@ func clearOlder(c *replicaCase) {
 		if d := c.describe(); d.UUID != "fresh" || d.Keys != 0 || d.Generation != 0 || d.Epoch != 4 || string(d.Topology) != "four" {
 			c.t.Errorf("after a clear: got %+v", d)
 		}
-		c.floors(nil)
-		sums, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
-		if err != nil || len(sums) != 1 || len(sums[0]) != 0 {
-			c.t.Errorf("after a clear: got sums %v, error %v", sums, err)
+		c.marks(nil)
+		checksums, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+		if err != nil || len(checksums) != 1 || len(checksums[0]) != 0 {
+			c.t.Errorf("after a clear: got checksums %v, error %v", checksums, err)
 		}
 	}
 	clear(4, true)

@@ -19,13 +19,13 @@ func (c *replicaCase) drop(tenant, key string, h coord.Head) *coord.Call {
 	return call
 }
 
-// floorOf checks the low-water mark that head and read calls return.
-func (c *replicaCase) floorOf(tenant, key string, want int64) {
+// markOf checks the low-water mark that head and read calls return.
+func (c *replicaCase) markOf(tenant, key string, want int64) {
 	c.t.Helper()
 	for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
 		call := c.do(&coord.Call{Kind: kind, Keyspace: tenant, Key: key})
 		if call.Err != nil || call.LowWaterMark != want {
-			c.t.Errorf("%s of key %q: floor %d and error %v, want %d", kind, key, call.LowWaterMark, call.Err, want)
+			c.t.Errorf("%s of key %q: low-water mark %d and error %v, want %d", kind, key, call.LowWaterMark, call.Err, want)
 		}
 	}
 }
@@ -39,12 +39,12 @@ func dropExactly(c *replicaCase) {
 		"older": version(v.Timestamp-1, "c1", ""), "newer": version(v.Timestamp+1, "c1", ""), "of another writer": version(v.Timestamp, "c2", ""),
 	} {
 		if call := c.drop("t", "k", other.Head); !sameHead(call.Held.Head, v.Head) {
-			c.t.Errorf("drop of a version that is %s: answered with %s, want %s", name, &call.Held.Head, &v.Head)
+			c.t.Errorf("drop of a version that is %s: returned %s, want %s", name, &call.Held.Head, &v.Head)
 		}
 		c.holds("t", "k", v)
 	}
 	if call := c.drop("t", "k", v.Head); call.Held.Exists() {
-		c.t.Errorf("after the drop the answer is %s, want absent", &call.Held.Head)
+		c.t.Errorf("after the drop the response is %s, want absent", &call.Held.Head)
 	}
 	c.holds("t", "k", coord.Version{})
 	c.wantPositions(c.scan("t", "", 10), nil)
@@ -73,30 +73,30 @@ func dropSizes(c *replicaCase) {
 	}
 }
 
-func dropFloor(c *replicaCase) {
+func dropMark(c *replicaCase) {
 	c.open()
 	at := now()
-	c.floorOf("t", "k", 0)
+	c.markOf("t", "k", 0)
 	first, second := deletion(at, "c1"), deletion(at-100, "c1")
 	c.apply("t", "k", first)
-	c.floorOf("t", "k", 0)
+	c.markOf("t", "k", 0)
 	c.drop("t", "k", first.Head)
-	c.floorOf("t", "k", at)
+	c.markOf("t", "k", at)
 	c.holds("t", "k", coord.Version{})
-	c.outbid(c.send(coord.IntentWrite, "k", second))
+	c.preempted(c.send(coord.IntentWrite, "k", second))
 	c.send(coord.IntentRepair, "k", second)
 	c.holds("t", "k", second)
 	c.drop("t", "k", second.Head)
-	c.floorOf("t", "k", at) // the highest one is kept
+	c.markOf("t", "k", at) // the highest one is kept
 	again := version(at+1, "c1", "again")
 	c.apply("t", "k", again)
 	c.holds("t", "k", again)
-	c.floorOf("t", "k", at)
+	c.markOf("t", "k", at)
 	// A key in another range has no low-water mark.
 	for i := 0; ; i++ {
 		key := fmt.Sprint("other", i)
 		if coord.RangeOf(ring.KeyToken("t", key)) != coord.RangeOf(ring.KeyToken("t", "k")) {
-			c.floorOf("t", key, 0)
+			c.markOf("t", key, 0)
 			return
 		}
 	}
@@ -112,7 +112,7 @@ func dropLive(c *replicaCase) {
 	c.apply("t", "k", ends)
 	c.drop("t", "k", ends.Head)
 	c.holds("t", "k", coord.Version{})
-	c.floorOf("t", "k", 0)
+	c.markOf("t", "k", 0)
 }
 
 func dropExpired(c *replicaCase) {
@@ -123,25 +123,25 @@ func dropExpired(c *replicaCase) {
 	c.holds("t", "k", v) // the engine decides what has expired
 	c.drop("t", "k", v.Head)
 	c.holds("t", "k", coord.Version{})
-	c.floorOf("t", "k", v.Timestamp)
+	c.markOf("t", "k", v.Timestamp)
 }
 
-// aboveFloor drops a tombstone with a timestamp from a broken clock. The next
+// aboveMark drops a tombstone with a timestamp from a broken clock. The next
 // version must be above it, and so must be accepted.
-func aboveFloor(c *replicaCase) {
+func aboveMark(c *replicaCase) {
 	c.open()
 	gone := deletion(now()+int64(c.suite.MaxClockOffset+time.Hour), "c1")
 	c.repair("k", gone)
 	c.drop("t", "k", gone.Head)
 	tooFar := version(gone.Timestamp+int64(time.Minute), "c2", "far above")
-	c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
+	c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: tooFar}))
 	c.holds("t", "k", coord.Version{})
 	above := version(gone.Timestamp+1, "c2", "just above")
 	c.wantHeld(c.apply("t", "k", above), above)
 	c.holds("t", "k", above)
 }
 
-func floorKept(c *replicaCase) {
+func markKept(c *replicaCase) {
 	if c.suite.Reopen == nil {
 		c.t.Fatal("the suite needs Reopen")
 	}
@@ -151,50 +151,50 @@ func floorKept(c *replicaCase) {
 	c.drop("t", "k", gone.Head)
 	keys := c.describe().Keys
 	c.r = c.suite.Reopen(c.t, c.r)
-	c.floorOf("t", "k", gone.Timestamp)
+	c.markOf("t", "k", gone.Timestamp)
 	c.holds("t", "k", coord.Version{})
 	if got := c.describe().Keys; got != keys {
 		c.t.Errorf("%d keys are counted after reopening, %d before", got, keys)
 	}
 }
 
-// floors checks all low-water marks after raising some.
-func (c *replicaCase) floors(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
+// marks checks all low-water marks after raising some.
+func (c *replicaCase) marks(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
 	c.t.Helper()
 	got, err := c.r.LowWaterMarks(context.Background(), 0, 0, raise)
 	if err != nil {
-		c.t.Fatalf("raise floors %v: %v", raise, err)
+		c.t.Fatalf("raise low-water marks %v: %v", raise, err)
 	}
 	slices.SortFunc(want, func(f, g coord.LowWaterMark) int { return int(f.Range) - int(g.Range) })
 	if !slices.Equal(got, want) {
-		c.t.Errorf("after raising %v the floors are %v, want %v", raise, got, want)
+		c.t.Errorf("after raising %v the low-water marks are %v, want %v", raise, got, want)
 	}
 }
 
-func floorRange(key string) uint16 { return coord.RangeOf(ring.KeyToken("t", key)) }
+func markRange(key string) uint16 { return coord.RangeOf(ring.KeyToken("t", key)) }
 
-func floorsRaised(c *replicaCase) {
+func marksRaised(c *replicaCase) {
 	c.open()
-	c.floors(nil)
+	c.marks(nil)
 	gone := deletion(now(), "c1")
 	c.apply("t", "k", gone)
 	c.drop("t", "k", gone.Head)
-	own := coord.LowWaterMark{Range: floorRange("k"), Timestamp: gone.Timestamp}
-	c.floors(nil, own)
+	own := coord.LowWaterMark{Range: markRange("k"), Timestamp: gone.Timestamp}
+	c.marks(nil, own)
 	other := coord.LowWaterMark{Range: own.Range ^ 1, Timestamp: 7}
-	c.floors([]coord.LowWaterMark{{Range: own.Range, Timestamp: own.Timestamp - 1}, other}, own, other)
-	c.floorOf("t", "k", own.Timestamp)
+	c.marks([]coord.LowWaterMark{{Range: own.Range, Timestamp: own.Timestamp - 1}, other}, own, other)
+	c.markOf("t", "k", own.Timestamp)
 	own.Timestamp, other.Timestamp = own.Timestamp+5, 8
-	c.floors([]coord.LowWaterMark{own, other}, own, other)
-	c.floorOf("t", "k", own.Timestamp)
+	c.marks([]coord.LowWaterMark{own, other}, own, other)
+	c.markOf("t", "k", own.Timestamp)
 	// Raise the low-water marks of all ranges.
 	all := make([]coord.LowWaterMark, 1<<coord.RangeBits)
 	for i := range all {
 		all[i] = coord.LowWaterMark{Range: uint16(i), Timestamp: own.Timestamp + int64(i)}
 	}
-	c.floors(all, all...)
-	c.floors(nil, all...)
-	c.floorOf("t", "k", own.Timestamp+int64(own.Range))
+	c.marks(all, all...)
+	c.marks(nil, all...)
+	c.markOf("t", "k", own.Timestamp+int64(own.Range))
 }
 
 func raisedKept(c *replicaCase) {
@@ -202,21 +202,21 @@ func raisedKept(c *replicaCase) {
 		c.t.Fatal("the suite needs Reopen")
 	}
 	c.open()
-	raise := []coord.LowWaterMark{{Range: floorRange("k"), Timestamp: now()}}
-	c.floors(raise, raise...)
+	raise := []coord.LowWaterMark{{Range: markRange("k"), Timestamp: now()}}
+	c.marks(raise, raise...)
 	c.r = c.suite.Reopen(c.t, c.r)
-	c.floors(nil, raise...)
-	c.floorOf("t", "k", raise[0].Timestamp)
+	c.marks(nil, raise...)
+	c.markOf("t", "k", raise[0].Timestamp)
 }
 
-func floorsMalformed(c *replicaCase) {
+func marksMalformed(c *replicaCase) {
 	c.open()
 	for _, f := range []coord.LowWaterMark{{Range: 1 << coord.RangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1}} {
 		if _, err := c.r.LowWaterMarks(context.Background(), 0, 0, []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f}); err == nil {
-			c.t.Errorf("floor %d of range %d was accepted", f.Timestamp, f.Range)
+			c.t.Errorf("low-water mark %d of range %d was accepted", f.Timestamp, f.Range)
 		}
 	}
-	c.floors(nil)
+	c.marks(nil)
 }
 
 func expiryKept(c *replicaCase) {
@@ -243,7 +243,7 @@ func expiryMalformed(c *replicaCase) {
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)
-		c.refused(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
+		c.rejected(c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: v}))
 		c.holds("t", "k", coord.Version{})
 	}
 }

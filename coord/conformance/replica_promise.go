@@ -17,17 +17,17 @@ var promiseCases = []struct {
 }{
 	{"a prepare returns what is held, with a short value", prepareReturns},
 	{"a prepare sees applies that are not durable yet", prepareSeesApplies},
-	{"a lower ballot is refused", lowerBallotRefused},
-	{"plain writes below a promise are refused, repairs are not", plainBelowPromise},
-	{"a replica with a conditional version refuses what is below it", belowConditional},
-	{"a new version of a key must be above its promise", floorIncludesPromise},
+	{"a lower ballot is rejected", lowerBallotRejected},
+	{"plain writes below a promise are rejected, repairs are not", plainBelowPromise},
+	{"a replica with a conditional version rejects what is below it", belowConditional},
+	{"a new version of a key must be above its promise", markIncludesPromise},
 	{"other ballots wait until the holder releases its own", busyUntilReleased},
 	{"a proposal that a plain write has overtaken ends the wait, too", overtakenProposal},
 	{"promises survive reopening", promisesSurvive},
 	{"a repair does not lower a promise from before a reopening", repairKeepsPromise},
 	{"a promise far ahead survives reopening, and leaves other ranges alone", promiseFarAhead},
 	{"a plain write that expires before its timestamp promises nothing", expiresBeforeTimestamp},
-	{"promises move with the data, as floors", promisesMove},
+	{"promises move with the data, as low-water marks", promisesMove},
 	{"a conditional version comes back with its history", historyKept},
 }
 
@@ -45,13 +45,13 @@ func (c *replicaCase) promised(key string, timestamp int64, writer string) coord
 	return call.Held
 }
 
-func (c *replicaCase) outbid(call *coord.Call) *coord.PreemptedError {
+func (c *replicaCase) preempted(call *coord.Call) *coord.PreemptedError {
 	c.t.Helper()
-	refusal := (*coord.PreemptedError)(nil)
-	if !errors.As(call.Err, &refusal) || !errors.Is(call.Err, coord.ErrReplicaRejected) {
-		c.t.Fatalf("%s of %s: error %v, want an outbid one", call.Kind, &call.Version.Head, call.Err)
+	rejection := (*coord.PreemptedError)(nil)
+	if !errors.As(call.Err, &rejection) || !errors.Is(call.Err, coord.ErrReplicaRejected) {
+		c.t.Fatalf("%s of %s: error %v, want a preempted one", call.Kind, &call.Version.Head, call.Err)
 	}
-	return refusal
+	return rejection
 }
 
 func (c *replicaCase) send(intent coord.Intent, key string, v coord.Version) *coord.Call {
@@ -97,8 +97,8 @@ func prepareSeesApplies(c *replicaCase) {
 	c.open()
 	for range 200 {
 		v := version(now(), "c1", "value")
-		applied, prepared := make(answers, 1), make(answers, 1)
-		deadline := time.Now().Add(answerTimeout)
+		applied, prepared := make(responses, 1), make(responses, 1)
+		deadline := time.Now().Add(responseTimeout)
 		c.r.Do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k", Version: v, Deadline: deadline, Caller: applied})
 		c.r.Do(&coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: "k", Version: version(now(), "c2", ""), Deadline: deadline, Caller: prepared})
 		first, second := <-applied, <-prepared
@@ -111,20 +111,20 @@ func prepareSeesApplies(c *replicaCase) {
 	}
 }
 
-func lowerBallotRefused(c *replicaCase) {
+func lowerBallotRejected(c *replicaCase) {
 	c.open()
 	at := now()
 	c.promised("k", at, "c2")
 	for _, lower := range []*coord.Call{c.prepare("k", at-1, "c3", 0), c.prepare("k", at, "c1", 0)} {
-		if refusal := c.outbid(lower); refusal.Above != at || refusal.Busy {
-			c.t.Errorf("%+v, want above %d", refusal, at)
+		if rejection := c.preempted(lower); rejection.Above != at || rejection.Busy {
+			c.t.Errorf("%+v, want above %d", rejection, at)
 		}
 	}
 	c.promised("k", at, "c2")
 	c.promised("k", at, "c3")
 	c.apply("t", "held", version(at, "c2", "value"))
-	c.outbid(c.prepare("held", at, "c2", 0))
-	c.outbid(c.prepare("held", at-1, "c3", 0))
+	c.preempted(c.prepare("held", at, "c2", 0))
+	c.preempted(c.prepare("held", at-1, "c3", 0))
 	c.promised("held", at, "c3")
 }
 
@@ -133,8 +133,8 @@ func plainBelowPromise(c *replicaCase) {
 	at := now()
 	c.promised("k", at, "c2")
 	lower := version(at-1, "c1", "plain")
-	c.outbid(c.send(coord.IntentWrite, "k", lower))
-	c.outbid(c.send(coord.IntentPropose, "k", lower))
+	c.preempted(c.send(coord.IntentWrite, "k", lower))
+	c.preempted(c.send(coord.IntentPropose, "k", lower))
 	c.holds("t", "k", coord.Version{})
 	if call := c.send(coord.IntentRepair, "k", lower); call.Err != nil {
 		c.t.Errorf("repair: %v", call.Err)
@@ -152,8 +152,8 @@ func belowConditional(c *replicaCase) {
 	if call := c.send(coord.IntentPropose, "k", next); call.Err != nil {
 		c.t.Fatal(call.Err)
 	}
-	c.outbid(c.send(coord.IntentPropose, "k", changed(first, at+5, "c1", "other")))
-	c.outbid(c.send(coord.IntentWrite, "k", version(at+5, "c1", "other")))
+	c.preempted(c.send(coord.IntentPropose, "k", changed(first, at+5, "c1", "other")))
+	c.preempted(c.send(coord.IntentWrite, "k", version(at+5, "c1", "other")))
 	// The same version again is acknowledged, and a repair with an older one changes nothing.
 	for _, call := range []*coord.Call{c.send(coord.IntentPropose, "k", next), c.send(coord.IntentRepair, "k", first)} {
 		if call.Err != nil || !sameHead(call.Held.Head, next.Head) {
@@ -163,18 +163,18 @@ func belowConditional(c *replicaCase) {
 	// A later plain write does not end the promise.
 	last := version(at+20, "c1", "last")
 	c.apply("t", "k", last)
-	c.outbid(c.send(coord.IntentPropose, "k", changed(first, at+5, "c1", "other")))
+	c.preempted(c.send(coord.IntentPropose, "k", changed(first, at+5, "c1", "other")))
 	c.holds("t", "k", last)
 }
 
-func floorIncludesPromise(c *replicaCase) {
+func markIncludesPromise(c *replicaCase) {
 	c.open()
 	at := now()
 	c.apply("t", "k", version(at-10, "c1", "value"))
 	c.promised("k", at, "c2")
 	for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
 		if call := c.do(&coord.Call{Kind: kind, Keyspace: "t", Key: "k"}); call.Err != nil || call.LowWaterMark < at {
-			c.t.Errorf("%s: floor %d, error %v, want at least %d", kind, call.LowWaterMark, call.Err, at)
+			c.t.Errorf("%s: low-water mark %d, error %v, want at least %d", kind, call.LowWaterMark, call.Err, at)
 		}
 	}
 }
@@ -186,8 +186,8 @@ func busyUntilReleased(c *replicaCase) {
 		c.t.Fatal(call.Err)
 	}
 	for _, writer := range []string{"c2", "c1"} { // a coordinator has several operations on a key
-		if refusal := c.outbid(c.prepare("k", at+1, writer, 0)); !refusal.Busy {
-			c.t.Errorf("%s: %+v, want busy", writer, refusal)
+		if rejection := c.preempted(c.prepare("k", at+1, writer, 0)); !rejection.Busy {
+			c.t.Errorf("%s: %+v, want busy", writer, rejection)
 		}
 	}
 	c.apply("t", "k", version(at+1, "c2", "plain")) // plain writes are not held up
@@ -228,9 +228,9 @@ func promisesSurvive(c *replicaCase) {
 	c.send(coord.IntentPropose, "changed", changed(first, at+10, "c2", "next"))
 	c.apply("t", "changed", version(at+20, "c1", "last"))
 	c.r = c.suite.Reopen(c.t, c.r)
-	c.outbid(c.prepare("promised", at-1, "c3", 0))
-	c.outbid(c.send(coord.IntentWrite, "promised", version(at-1, "c3", "")))
-	c.outbid(c.send(coord.IntentPropose, "changed", changed(first, at+5, "c1", "other")))
+	c.preempted(c.prepare("promised", at-1, "c3", 0))
+	c.preempted(c.send(coord.IntentWrite, "promised", version(at-1, "c3", "")))
+	c.preempted(c.send(coord.IntentPropose, "changed", changed(first, at+5, "c1", "other")))
 }
 
 func repairKeepsPromise(c *replicaCase) {
@@ -242,7 +242,7 @@ func repairKeepsPromise(c *replicaCase) {
 	if call := c.send(coord.IntentRepair, "k", old); call.Err != nil {
 		c.t.Fatal(call.Err)
 	}
-	c.outbid(c.send(coord.IntentPropose, "k", changed(old, at-1, "c3", "late")))
+	c.preempted(c.send(coord.IntentPropose, "k", changed(old, at-1, "c3", "late")))
 }
 
 func promiseFarAhead(c *replicaCase) {
@@ -260,7 +260,7 @@ func promiseFarAhead(c *replicaCase) {
 		c.t.Fatal(call.Err)
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
-	c.outbid(c.send(coord.IntentPropose, "k", changed(coord.Version{}, far, "c1", "lower")))
+	c.preempted(c.send(coord.IntentPropose, "k", changed(coord.Version{}, far, "c1", "lower")))
 	c.promised("other", now(), "c1")
 }
 
@@ -273,7 +273,7 @@ func expiresBeforeTimestamp(c *replicaCase) {
 			c.t.Fatal(call.Err)
 		}
 	}
-	c.floorOf("t", "k", 0)
+	c.markOf("t", "k", 0)
 }
 
 func promisesMove(c *replicaCase) {
@@ -283,22 +283,22 @@ func promisesMove(c *replicaCase) {
 	if err := c.r.Adopt(context.Background(), 2, nil); err != nil { // a change of the ring begins
 		c.t.Fatal(err)
 	}
-	floors, err := c.r.LowWaterMarks(context.Background(), 2, 0, nil)
-	if err != nil || len(floors) == 0 {
-		c.t.Fatalf("floors %v, error %v", floors, err)
+	marks, err := c.r.LowWaterMarks(context.Background(), 2, 0, nil)
+	if err != nil || len(marks) == 0 {
+		c.t.Fatalf("low-water marks %v, error %v", marks, err)
 	}
-	for _, f := range floors {
+	for _, f := range marks {
 		if f.Timestamp < at {
-			c.t.Fatalf("the floor of range %d is %d, and the node has promised %d", f.Range, f.Timestamp, at)
+			c.t.Fatalf("the low-water mark of range %d is %d, and the node has promised %d", f.Range, f.Timestamp, at)
 		}
 	}
 	c.open() // a node that has promised nothing
-	if _, err := c.r.LowWaterMarks(context.Background(), 0, 0, floors); err != nil {
+	if _, err := c.r.LowWaterMarks(context.Background(), 0, 0, marks); err != nil {
 		c.t.Fatal(err)
 	}
-	c.outbid(c.prepare("k", at-1, "c1", 0))
-	c.outbid(c.send(coord.IntentWrite, "k", version(at-1, "c1", "plain")))
-	c.outbid(c.send(coord.IntentPropose, "k", version(at-1, "c1", "plain")))
+	c.preempted(c.prepare("k", at-1, "c1", 0))
+	c.preempted(c.send(coord.IntentWrite, "k", version(at-1, "c1", "plain")))
+	c.preempted(c.send(coord.IntentPropose, "k", version(at-1, "c1", "plain")))
 }
 
 func historyKept(c *replicaCase) {

@@ -15,7 +15,7 @@ import (
 // their positions in order.
 func (c *replicaCase) fill(tenant, prefix string, n int) []coord.Position {
 	c.t.Helper()
-	done := make(answers, n)
+	done := make(responses, n)
 	at := now()
 	positions := make([]coord.Position, n)
 	for i := range n {
@@ -27,7 +27,7 @@ func (c *replicaCase) fill(tenant, prefix string, n int) []coord.Position {
 		positions[i] = coord.Position{Token: ring.KeyToken(tenant, key), Keyspace: tenant, Key: key}
 		c.r.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: tenant, Key: key,
-			Token: positions[i].Token, Deadline: time.Now().Add(answerTimeout), Version: v, Caller: done,
+			Token: positions[i].Token, Deadline: time.Now().Add(responseTimeout), Version: v, Caller: done,
 		})
 	}
 	for range n {

@@ -16,34 +16,34 @@ var topologyCases = []struct {
 	name string
 	run  func(*replicaCase)
 }{
-	{"an epoch is adopted with a call of any kind, and lower ones are refused", epochOfCalls},
+	{"an epoch is adopted with a call of any kind, and lower ones are rejected", epochOfCalls},
 	{"an epoch and its topology are kept", epochKept},
 	{"calls without an epoch are not checked", epochUnknown},
 	{"what is read at an epoch holds all that lower ones did", epochFence},
 	{"a drop forgets just the version that it names", dropExactly},
 	{"a drop of any size of value lets another one take its place", dropSizes},
-	{"a dropped tombstone leaves a floor", dropFloor},
-	{"a dropped value that has not expired leaves no floor", dropLive},
-	{"a dropped value that has expired leaves a floor", dropExpired},
-	{"a write just above a floor is accepted, however far ahead", aboveFloor},
-	{"floors outlast a reopening", floorKept},
-	{"floors are listed, and raised but not lowered", floorsRaised},
-	{"raised floors outlast a reopening", raisedKept},
-	{"floors that no range can have are refused", floorsMalformed},
+	{"a dropped tombstone leaves a low-water mark", dropMark},
+	{"a dropped value that has not expired leaves no low-water mark", dropLive},
+	{"a dropped value that has expired leaves a low-water mark", dropExpired},
+	{"a write just above a low-water mark is accepted, however far ahead", aboveMark},
+	{"low-water marks outlast a reopening", markKept},
+	{"low-water marks are listed, and raised but not lowered", marksRaised},
+	{"raised low-water marks outlast a reopening", raisedKept},
+	{"low-water marks that no range can have are rejected", marksMalformed},
 	{"an expiry comes back as it is", expiryKept},
-	{"an expiry that no version can have is refused", expiryMalformed},
-	{"a message for another incarnation of the node is refused", otherIncarnation},
+	{"an expiry that no version can have is rejected", expiryMalformed},
+	{"a message for another incarnation of the node is rejected", otherIncarnation},
 	{"the node's clock continues and its incarnations are counted", clockGoesOn},
 	{"a scan keeps to its span, of one keyspace or all", scanSpan},
 	{"a scan for old tombstones omits values and recent tombstones", scanDead},
-	{"sums are those of what is held", sumsOfHeld},
-	{"sums of many keyspaces", sumsOfManyKeyspaces},
-	{"equal nodes have equal sums, whatever the way there", sumsEqual},
-	{"sums after a reopening are those before", sumsReopened},
-	{"scans, sums and floors at a lower epoch are refused, at a higher one adopt it", epochOfScans},
+	{"checksums are those of what is held", checksumsOfHeld},
+	{"checksums of many keyspaces", checksumsOfManyKeyspaces},
+	{"equal nodes have equal checksums, whatever the way there", checksumsEqual},
+	{"checksums after a reopening are those before", checksumsReopened},
+	{"scans, checksums and low-water marks at a lower epoch are rejected, at a higher one adopt it", epochOfScans},
 	{"describe knows the size", describeBytes},
 	{"a generation rises only if something has changed, and is kept", generationRises},
-	{"everything is refused if a greater generation of the disk is known", olderDisk},
+	{"everything is rejected if a greater generation of the disk is known", olderDisk},
 	{"only an older disk can be cleared", clearOlder},
 }
 
@@ -54,7 +54,7 @@ func (c *replicaCase) wantStale(err error, epoch uint64) {
 		c.t.Errorf("got error %v, want that the replica knows epoch %d", err, epoch)
 	}
 	if !errors.Is(err, coord.ErrReplicaRejected) {
-		c.t.Errorf("got error %v, want one that wraps ErrReplicaRefused", err)
+		c.t.Errorf("got error %v, want one that wraps ErrReplicaRejected", err)
 	}
 }
 
@@ -170,11 +170,11 @@ func epochFence(c *replicaCase) {
 	at := now()
 	for round := uint64(1); round <= rounds; round++ {
 		key := fmt.Sprint("k", round)
-		done := make(answers, writers)
+		done := make(responses, writers)
 		for w := range writers {
 			c.r.Do(&coord.Call{
 				Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
-				Epoch: round, Deadline: time.Now().Add(answerTimeout), Version: version(at+int64(w), "c1", "v"), Caller: done,
+				Epoch: round, Deadline: time.Now().Add(responseTimeout), Version: version(at+int64(w), "c1", "v"), Caller: done,
 			})
 		}
 		kind := coord.CallHead
@@ -206,7 +206,7 @@ func epochFence(c *replicaCase) {
 // heard waits until the node's clock is known.
 func (c *replicaCase) heard() (incarnation uint64, clock time.Duration) {
 	c.t.Helper()
-	for deadline := time.Now().Add(answerTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(responseTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		if heard := c.r.Heartbeat(); heard.Incarnation != 0 {
 			return heard.Incarnation, heard.Clock
 		}
@@ -232,7 +232,7 @@ func otherIncarnation(c *replicaCase) {
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
 	for _, call := range mutations() {
-		c.refused(c.do(call))
+		c.rejected(c.do(call))
 	}
 	c.holds("t", "k", coord.Version{})
 	c.holds("t", "held", v)
@@ -252,7 +252,7 @@ func otherIncarnation(c *replicaCase) {
 func clockGoesOn(c *replicaCase) {
 	c.open()
 	incarnation, first := c.heard()
-	for deadline := time.Now().Add(answerTimeout); ; {
+	for deadline := time.Now().Add(responseTimeout); ; {
 		c.head("t", "k")
 		again, clock := c.heard()
 		if again != incarnation || clock < first {
@@ -278,7 +278,7 @@ func epochOfScans(c *replicaCase) {
 		_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Epoch: epoch, Spans: []ring.Span{ring.Everything()}})
 		return err
 	}
-	floors := func(epoch uint64) error {
+	marks := func(epoch uint64) error {
 		_, err := c.r.LowWaterMarks(context.Background(), epoch, 0, nil)
 		return err
 	}
@@ -287,7 +287,7 @@ func epochOfScans(c *replicaCase) {
 		return err
 	}
 	at := uint64(1)
-	for name, ask := range map[string]func(uint64) error{"scan": scan, "sums": sum, "floors": floors, "raised floors": raise} {
+	for name, ask := range map[string]func(uint64) error{"scan": scan, "checksums": sum, "low-water marks": marks, "raised low-water marks": raise} {
 		at += 2
 		if err := ask(at); err != nil {
 			c.t.Fatalf("%s at a higher epoch: %v", name, err)

@@ -171,7 +171,7 @@ func givenIsKept(c *replicaCase) {
 	}
 }
 
-func answerIsOwned(c *replicaCase) {
+func responseIsOwned(c *replicaCase) {
 	c.open()
 	for i, size := range []int{100, 100_000} {
 		key := fmt.Sprint("k", i)
@@ -201,7 +201,7 @@ func concurrentApplies(c *replicaCase) {
 	c.open()
 	const writers, writes = 16, 40
 	at := now()
-	done := make(answers, writers*writes)
+	done := make(responses, writers*writes)
 	var group sync.WaitGroup
 	for w := range writers {
 		group.Go(func() {
@@ -209,7 +209,7 @@ func concurrentApplies(c *replicaCase) {
 				v := version(at+int64(i*writers+w), fmt.Sprint("c", w), fmt.Sprint(i, "/", w))
 				c.r.Do(&coord.Call{
 					Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",
-					Token: ring.KeyToken("t", "k"), Deadline: time.Now().Add(answerTimeout), Version: v, Caller: done,
+					Token: ring.KeyToken("t", "k"), Deadline: time.Now().Add(responseTimeout), Version: v, Caller: done,
 				})
 			}
 		})
@@ -220,7 +220,7 @@ func concurrentApplies(c *replicaCase) {
 		if call.Err != nil {
 			c.t.Errorf("apply: %v", call.Err)
 		} else if call.Held.Head.Compare(&call.Version.Head) < 0 {
-			c.t.Errorf("applied %s, answered with the lesser %s", &call.Version.Head, &call.Held.Head)
+			c.t.Errorf("applied %s, returned the lesser %s", &call.Version.Head, &call.Held.Head)
 		}
 	}
 	const last = writers*writes - 1
@@ -237,7 +237,7 @@ func readsNeverFall(c *replicaCase) {
 	var group sync.WaitGroup
 	for r := range readers {
 		group.Go(func() {
-			done := make(answers, 1)
+			done := make(responses, 1)
 			var seen [keys]coord.Head
 			for i := r; ; i++ {
 				select {
@@ -253,7 +253,7 @@ func readsNeverFall(c *replicaCase) {
 				key := fmt.Sprint("k", k)
 				c.r.Do(&coord.Call{
 					Kind: kind, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key),
-					Deadline: time.Now().Add(answerTimeout), Caller: done,
+					Deadline: time.Now().Add(responseTimeout), Caller: done,
 				})
 				call := <-done
 				if call.Err != nil {

@@ -36,7 +36,7 @@ func topologyDocument(t *testing.T, m *metadataTest) {
 		s.Next.Epoch, s.Next.TenantsEpoch = math.MaxInt64, 7
 		for i, id := range sortedOddIDs(t) {
 			s.Next.Nodes = append(s.Next.Nodes, coord.StorageNode{
-				ID: id, UUID: strings.Repeat("u", i), Host: "h" + id, Port: 1 + i, VirtualNodes: 1 + i*100, Unswept: uint64(i),
+				ID: id, UUID: strings.Repeat("u", i), Host: "h" + id, Port: 1 + i, VirtualNodes: 1 + i*100, CleanupEpoch: uint64(i),
 				Status: []coord.NodeStatus{coord.NodeActive, coord.NodeInactive, coord.NodeDraining}[i%3],
 			})
 			s.Next.Gone = append(s.Next.Gone, "gone-"+id)
@@ -66,7 +66,7 @@ func topologyDocument(t *testing.T, m *metadataTest) {
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("an epoch out of range: got %v, want a plain error", err)
 	}
-	wantTopology(t, m, "after what was refused", large, a, b)
+	wantTopology(t, m, "after what was rejected", large, a, b)
 }
 
 func outdatedVersion(t *testing.T, m *metadataTest) {
@@ -82,10 +82,10 @@ func outdatedVersion(t *testing.T, m *metadataTest) {
 			})
 			wantErr(t, fmt.Sprintf("version %d by %s", version, name), err, coord.ErrMigrationConflict)
 			if errors.Is(err, coord.ErrMetadataUnavailable) {
-				t.Errorf("version %d by %s: an answer must not pass for the lack of one: %v", version, name, err)
+				t.Errorf("version %d by %s: a response must not pass for the lack of one: %v", version, name, err)
 			}
 		}
-		wantTopology(t, m, "after refused steps", want, h)
+		wantTopology(t, m, "after rejected steps", want, h)
 		wantTenant(t, m, shop, h)
 	}
 }

@@ -65,7 +65,7 @@ func watch(t *testing.T, m *metadataTest, h coord.Metadata) *watching {
 // want waits for changes, in any order.
 func (w *watching) want(t *testing.T, what string, want ...coord.MetadataEvent) {
 	t.Helper()
-	late := time.NewTimer(patience)
+	late := time.NewTimer(timeout)
 	defer late.Stop()
 	for want = slices.Clone(want); len(want) > 0; {
 		select {
@@ -76,7 +76,7 @@ func (w *watching) want(t *testing.T, what string, want ...coord.MetadataEvent) 
 				t.Errorf("%s: told of %+v, want %+v", what, c, want)
 			}
 		case <-late.C:
-			t.Errorf("%s: not told of %+v within %v", what, want, patience)
+			t.Errorf("%s: not told of %+v within %v", what, want, timeout)
 			return
 		}
 	}

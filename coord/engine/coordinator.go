@@ -65,7 +65,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.repairer = repair.New(state, c.kv, repair.Options{
 		Metadata: o.Metadata, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
-	c.rebalancer = rebalance.New(state, c.kv, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, SweepDelay: o.SweepDelay})
+	c.rebalancer = rebalance.New(state, c.kv, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay})
 	c.collector = gc.New(state, o.Metadata, gc.Options{
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})

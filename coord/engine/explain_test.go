@@ -92,7 +92,7 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 			return byNode
 		}
 		for node, copy := range inspect() {
-			if copy.Err != nil || copy.Version.Exists() || copy.Greatest {
+			if copy.Err != nil || copy.Version.Exists() || copy.Highest {
 				t.Errorf("before any write %s holds %+v", node, copy)
 			}
 		}
@@ -114,8 +114,8 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 				if node == "n2" {
 					want, relation = "old", coord.Before
 				}
-				if copy.Err != nil || string(copy.Version.Value) != want || copy.Relation != relation || copy.Greatest != (relation == coord.Equal) {
-					t.Errorf("%s holds %s %q, relation %v, highest %t, error %v", node, copy.Version.String(), copy.Version.Value, copy.Relation, copy.Greatest, copy.Err)
+				if copy.Err != nil || string(copy.Version.Value) != want || copy.Relation != relation || copy.Highest != (relation == coord.Equal) {
+					t.Errorf("%s holds %s %q, relation %v, highest %t, error %v", node, copy.Version.String(), copy.Version.Value, copy.Relation, copy.Highest, copy.Err)
 				}
 			}
 		}

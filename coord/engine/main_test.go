@@ -25,7 +25,7 @@ func run(t *testing.T, test func(*testing.T)) {
 // lifetimes, so that nothing expires or is collected during a test.
 func newCluster(t *testing.T, nodes int) *cluster.Cluster {
 	return cluster.New(t, cluster.Config{Nodes: nodes, VirtualNodes: 32, Latency: 100 * time.Microsecond, Options: func(o *engine.Options) {
-		o.HintLifetime, o.TombstoneGrace, o.RepairInterval, o.SweepDelay = 0, 0, 0, 0
+		o.HintLifetime, o.TombstoneGrace, o.RepairInterval, o.CleanupDelay = 0, 0, 0, 0
 		o.ReplayInterval = 20 * time.Millisecond
 	}})
 }

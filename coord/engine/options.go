@@ -48,11 +48,11 @@ type Options struct {
 	MaxClockOffset time.Duration
 
 	// CopyRate limits how many bytes per second topology changes, repairs and
-	// exports read. Default 64 MiB. SweepDelay is how long nodes keep ranges
+	// exports read. Default 64 MiB. CleanupDelay is how long nodes keep ranges
 	// that they no longer own after a change, unless they need them removed
 	// earlier. Default 1 min.
-	CopyRate   int64
-	SweepDelay time.Duration
+	CopyRate     int64
+	CleanupDelay time.Duration
 
 	// RepairInterval is the approximate time for one comparison of all
 	// replicas. Comparisons run continuously. Default 1 min.
@@ -97,7 +97,7 @@ func (o *Options) complete() error {
 	o.ReplayInterval = cmp.Or(o.ReplayInterval, time.Second)
 	o.HintLifetime = cmp.Or(o.HintLifetime, coord.DefaultHintLifetime)
 	o.CopyRate = cmp.Or(o.CopyRate, 64<<20)
-	o.SweepDelay = cmp.Or(o.SweepDelay, time.Minute)
+	o.CleanupDelay = cmp.Or(o.CleanupDelay, time.Minute)
 	o.RepairInterval = cmp.Or(o.RepairInterval, time.Minute)
 	o.IdempotencyTTL = cmp.Or(o.IdempotencyTTL, coord.DefaultIdempotencyTTL)
 	least := max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime

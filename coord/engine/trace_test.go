@@ -65,12 +65,12 @@ func TestTraceOfAWriteAndARead(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines := outline(t, trace)
-		response := slices.Index(lines, "answer")
+		response := slices.Index(lines, "response")
 		if unhedged(lines, "send clocks") != 2 || count(lines, "reply clocks") < 2 || count(lines, "send send") != 3 || response < 0 ||
-			count(lines[:response], "reply send") < 2 || count(lines, "record reserve") != 1 || count(lines, "recorded mint") != 1 {
+			count(lines[:response], "reply send") < 2 || count(lines, "record reserve") != 1 || count(lines, "recorded assign") != 1 {
 			t.Errorf("an idempotent write:\n%s", strings.Join(lines, "\n"))
 		}
-		if assigned, send := slices.Index(lines, "recorded mint"), slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(l, "send send") }); assigned > send {
+		if assigned, send := slices.Index(lines, "recorded assign"), slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(l, "send send") }); assigned > send {
 			t.Errorf("sent before its version was assigned:\n%s", strings.Join(lines, "\n"))
 		}
 		if _, _, winner := trace.Steps(); !winner.Exists() || winner.Clock.Counter("c1") != 1 {
@@ -81,12 +81,12 @@ func TestTraceOfAWriteAndARead(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines = outline(t, trace)
-		if unhedged(lines, "send read") != 2 || count(lines, "reply read") < 2 || count(lines, "answer") != 1 {
+		if unhedged(lines, "send read") != 2 || count(lines, "reply read") < 2 || count(lines, "response") != 1 {
 			t.Errorf("a read:\n%s", strings.Join(lines, "\n"))
 		}
 		steps, _, _ := trace.Steps()
 		for i, s := range steps {
-			if s.At < 0 || i > 0 && s.Kind == coord.TraceAnswer && s.At < steps[0].At {
+			if s.At < 0 || i > 0 && s.Kind == coord.TraceResponse && s.At < steps[0].At {
 				t.Errorf("step %d at %v", i, s.At)
 			}
 		}

@@ -29,7 +29,7 @@ func zonesOf(t *testing.T, e *engine.Coordinator) (recorded, placed map[string]s
 func TestClusterAdoptsZones(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 6)
-		e := start(c, func(o *engine.Options) { o.Zone, o.SweepDelay = "b", time.Millisecond })
+		e := start(c, func(o *engine.Options) { o.Zone, o.CleanupDelay = "b", time.Millisecond })
 		const keys = 50
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "value", coord.All)
@@ -127,7 +127,7 @@ func TestClusterAdoptsZones(t *testing.T) {
 func TestLostZoneIsRemoved(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 9)
-		e := start(c, func(o *engine.Options) { o.SweepDelay = time.Hour })
+		e := start(c, func(o *engine.Options) { o.CleanupDelay = time.Hour })
 		for i := range 50 {
 			put(t, e, fmt.Sprint(i), "value", coord.All)
 		}

@@ -43,10 +43,10 @@ var traces = map[string]*pb.Trace{
 		step(310, "reply", "storage-3", "clocks", holds(oldVersion, "dominated")),
 		step(350, "reply", "storage-2", "clocks", holds("absent", "")),
 		step(400, "recorded", "", "reserve", nil),
-		step(402, "record", "", "mint", nil), step(640, "recorded", "", "mint", nil),
+		step(402, "record", "", "assign", nil), step(640, "recorded", "", "assign", nil),
 		step(644, "send", "storage-2", "send", nil), step(645, "send", "storage-3", "send", nil), step(646, "send", "storage-1", "send", nil),
 		step(1100, "reply", "storage-2", "send", holds(newVersion, "same")), step(1180, "reply", "storage-1", "send", holds(newVersion, "same")),
-		step(1181, "answer", "", "", nil),
+		step(1181, "response", "", "", nil),
 	}},
 	"trace-conflict.txt": {Version: newVersion, Steps: []*pb.TraceStep{
 		step(10, "send", "storage-2", "read", nil), step(11, "send", "storage-3", "read", nil),
@@ -54,7 +54,7 @@ var traces = map[string]*pb.Trace{
 		step(320, "reply", "storage-3", "read", holds(newVersion, "same")),
 		step(322, "send", "storage-3", "fetch", nil), step(600, "reply", "storage-3", "fetch", holds(newVersion, "same")),
 		step(602, "send", "storage-2", "repair", nil), step(990, "reply", "storage-2", "repair", holds(newVersion, "same")),
-		step(991, "answer", "", "", nil),
+		step(991, "response", "", "", nil),
 	}},
 	"trace-dead.txt": {Version: newVersion, Steps: []*pb.TraceStep{
 		step(0, "skip", "storage-1", "", fails("connection refused")),
@@ -63,18 +63,18 @@ var traces = map[string]*pb.Trace{
 		step(352, "hint", "storage-1", "", nil),
 		step(353, "send", "storage-2", "send", nil), step(354, "send", "storage-3", "send", nil),
 		step(800, "reply", "storage-3", "send", holds(newVersion, "same")), step(830, "reply", "storage-2", "send", holds(newVersion, "same")),
-		step(831, "answer", "", "", nil),
+		step(831, "response", "", "", nil),
 	}},
 	"trace-hedge.txt": {Version: newVersion, Steps: []*pb.TraceStep{
 		step(10, "send", "storage-2", "read", nil), step(11, "send", "storage-3", "read", nil),
 		step(320, "reply", "storage-3", "read", holds(newVersion, "same")),
 		step(2410, "send", "storage-1", "read", func(s *pb.TraceStep) { s.Hedge = true }),
 		step(2800, "reply", "storage-1", "read", holds(newVersion, "same")),
-		step(2801, "answer", "", "", nil),
+		step(2801, "response", "", "", nil),
 	}},
 	"trace-failed.txt": {LeftOut: 3, Steps: []*pb.TraceStep{
 		step(10, "send", "storage-2", "read", nil), step(11, "send", "storage-3", "read", nil),
-		step(400, "reply", "storage-3", "read", fails("too many calls are waiting")), step(400, "answer", "", "", nil),
+		step(400, "reply", "storage-3", "read", fails("too many calls are waiting")), step(400, "response", "", "", nil),
 		step(420, "reply", "storage-9", "read", nil), // its beginning was left out
 	}},
 }

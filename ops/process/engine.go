@@ -62,7 +62,7 @@ func (c *coordinator) startEngine(ctx context.Context) error {
 		TenantCacheSize:  c.cfg.Cache.MaxSize,
 		TopologyInterval: c.cfg.HashRing.UpdateInterval,
 		CopyRate:         int64(c.cfg.Maintenance.BytesPerSecond),
-		SweepDelay:       c.cfg.Maintenance.CleanupDelay,
+		CleanupDelay:     c.cfg.Maintenance.CleanupDelay,
 		RepairInterval:   c.cfg.Maintenance.RepairInterval,
 		HintLifetime:     c.cfg.Maintenance.HintLifetime,
 		IdempotencyTTL:   c.cfg.Idempotency.TTL,

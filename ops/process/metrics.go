@@ -12,14 +12,14 @@ import (
 // measureServer adds client connections to the metrics.
 func measureServer(page *metrics.Set, s *api.Server) {
 	page.Counter("coordinator_connections_refused_total", "Client connections closed because max_connections were open.",
-		func() uint64 { return uint64(s.RefusedConnections()) })
+		func() uint64 { return uint64(s.RejectedConnections()) })
 	page.Gauge("coordinator_connections", "Open client connections.", func() float64 { return float64(s.Connections()) })
 }
 
 // measureRedis adds the connections of Redis clients to the metrics.
 func measureRedis(page *metrics.Set, s *redis.Server) {
 	page.Counter("coordinator_redis_connections_refused_total", "Connections of Redis clients closed because max_connections were open.",
-		func() uint64 { return uint64(s.RefusedConnections()) })
+		func() uint64 { return uint64(s.RejectedConnections()) })
 	page.Gauge("coordinator_redis_connections", "Open connections of Redis clients.", func() float64 { return float64(s.Connections()) })
 }
 
@@ -30,8 +30,8 @@ func measureHTTP(page *metrics.Set, s *http.Server) {
 
 // measureLimits adds the admission of client requests to the metrics.
 func measureLimits(page *metrics.Set, l *limit.Limiter) {
-	page.Counter("coordinator_rate_limited_total", "Operations rejected because their tenant reached its limits.", func() uint64 { rate, _ := l.Refused(); return rate })
-	page.Counter("coordinator_shed_total", "Operations rejected because the coordinator is overloaded.", func() uint64 { _, load := l.Refused(); return load })
+	page.Counter("coordinator_rate_limited_total", "Operations rejected because their tenant reached its limits.", func() uint64 { rate, _ := l.Rejected(); return rate })
+	page.Counter("coordinator_shed_total", "Operations rejected because the coordinator is overloaded.", func() uint64 { _, load := l.Rejected(); return load })
 	page.Gauge("coordinator_operations_in_flight", "Operations in flight.", func() float64 { return float64(l.InFlight()) })
 	page.Gauge("coordinator_operations_allowed", "Operations that may be in flight now. Below limits.max_in_flight while operations take too long.", func() float64 { return float64(l.Allowed()) })
 	page.Gauge("coordinator_values_held_bytes", "Bytes of values received or waiting to be sent.", func() float64 { return float64(l.Bytes()) })

@@ -215,7 +215,7 @@ func TestOverloadAndFairness(t *testing.T) {
 	stop()
 	sampler.Wait()
 	goodput := succeeded(flood, d)
-	_, shed := l.gate.Limiter().Refused()
+	_, shed := l.gate.Limiter().Rejected()
 	t.Logf("at ten times as much: %.0f a second (%.0f %%), p99 of those %v; %v, %d rejected for load; at most %d MiB; %d may be under way",
 		goodput, 100*goodput/peak, latencyOfServed(flood), codesOf(flood), shed, grown.Load()>>20, l.gate.Limiter().Allowed())
 	if goodput < least*peak {

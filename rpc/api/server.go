@@ -220,9 +220,9 @@ func (s *Server) Serve(lis net.Listener) error {
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return int(s.connections.Open()) }
 
-// RefusedConnections returns how many connections were closed because of
+// RejectedConnections returns how many connections were closed because of
 // MaxConnections.
-func (s *Server) RefusedConnections() int64 { return s.connections.Refused() }
+func (s *Server) RejectedConnections() int64 { return s.connections.Rejected() }
 
 // Stop stops the server gracefully: health reports NOT_SERVING, the gate drains,
 // and then connections are closed. If ctx ends first, the requests in flight are

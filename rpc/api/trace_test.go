@@ -89,7 +89,7 @@ func TestExplain(t *testing.T) {
 			Replicas: []coord.ExplainedReplica{
 				{Node: coord.StorageNode{ID: "storage-2", Host: "::1", Port: 7000}, Place: 2, Latency: time.Millisecond, P95: 3 * time.Millisecond, Outstanding: 4},
 				{Node: coord.StorageNode{ID: "storage-1"}, Place: 1, Standing: coord.Down, Unavailable: errors.New("refused\xff"),
-					Debt: coord.HintBacklog{Hints: 5, DirtyRanges: 6}},
+					Backlog: coord.HintBacklog{Hints: 5, DirtyRanges: 6}},
 			},
 			Levels: []coord.ExplainedLevel{{Level: coord.One, Need: 1, Met: true}, {Level: coord.All, Need: 3}},
 		}, nil

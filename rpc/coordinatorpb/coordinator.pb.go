@@ -6120,9 +6120,9 @@ func (x *Trace) GetVersion() string {
 type TraceStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AtUs          int64                  `protobuf:"varint,1,opt,name=at_us,json=atUs,proto3" json:"at_us,omitempty"`       // microseconds since the operation began
-	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`                    // skip, send, reply, record, recorded, hint or answer
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`                    // skip, send, reply, record, recorded, hint or response
 	NodeId        string                 `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`  // of a skip, send, reply or hint
-	What          string                 `protobuf:"bytes,4,opt,name=what,proto3" json:"what,omitempty"`                    // clocks, send, read, fetch or repair; of a record: reserve, mint, complete or release
+	What          string                 `protobuf:"bytes,4,opt,name=what,proto3" json:"what,omitempty"`                    // clocks, send, read, fetch or repair; of a record: reserve, assign, complete or release
 	Hedge         bool                   `protobuf:"varint,5,opt,name=hedge,proto3" json:"hedge,omitempty"`                 // of a send: an additional one, because another replica is slow
 	TookUs        int64                  `protobuf:"varint,6,opt,name=took_us,json=tookUs,proto3" json:"took_us,omitempty"` // of a reply, in microseconds
 	Version       string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`              // of a reply: the version that the replica has

@@ -82,7 +82,7 @@ func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.Up
 func leaseUpdate(update coord.UpdateFunc) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		mutation, response := update(found, now)
-		switch a := response.(coord.LeaseAnswer); {
+		switch a := response.(coord.LeaseResponse); {
 		case a.Err != nil:
 			return mutation, &coord.WriteError{Outcome: coord.NotApplied, Err: a.Err}
 		case a.Left > 0:

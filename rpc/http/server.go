@@ -103,8 +103,8 @@ func New(opts Options) (*Server, error) {
 	}}, nil
 }
 
-// Refused returns how many requests were rejected because too many bytes of others were in memory.
-func (s *Server) Refused() uint64 { return s.limiter.rejected.Load() }
+// Rejected returns how many requests were rejected because too many bytes of others were in memory.
+func (s *Server) Rejected() uint64 { return s.limiter.rejected.Load() }
 
 // Serve accepts connections until Stop is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {

@@ -160,9 +160,9 @@ func (l *Limiter) Allowed() int64 { return l.window.allowed.Load() }
 // Tenants returns how many tenants have separate limits.
 func (l *Limiter) Tenants() int64 { return l.count.Load() }
 
-// Refused returns how many operations were rejected because of a tenant's limits,
+// Rejected returns how many operations were rejected because of a tenant's limits,
 // and how many because of the load.
-func (l *Limiter) Refused() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
+func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 
 // Enter accepts an operation of a tenant that writes a value of this size, makes the
 // tenant store more by at most stores, and must end before a deadline, or rejects it with a

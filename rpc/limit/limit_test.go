@@ -110,7 +110,7 @@ func TestTenantLimits(t *testing.T) {
 			t.Errorf("after %+v: %v", c, r)
 		}
 	}
-	if rate, load := l.Refused(); rate != 4 || load != 0 {
+	if rate, load := l.Rejected(); rate != 4 || load != 0 {
 		t.Errorf("%d refused for rates and %d for load, want 4 and 0", rate, load)
 	}
 	if l.InFlight() != 0 || l.Bytes() != 0 || l.busy.Load() != 0 {

@@ -168,5 +168,5 @@ func (s *Server) Connections() int {
 	return len(s.open)
 }
 
-// RefusedConnections returns how many connections were closed because of MaxConnections.
-func (s *Server) RefusedConnections() int64 { return s.rejected.Load() }
+// RejectedConnections returns how many connections were closed because of MaxConnections.
+func (s *Server) RejectedConnections() int64 { return s.rejected.Load() }

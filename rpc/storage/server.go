@@ -134,9 +134,9 @@ func (s *Server) Serve(lis net.Listener) error {
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return s.connections.Open() }
 
-// RefusedConnections returns the number of connections that were closed because
+// RejectedConnections returns the number of connections that were closed because
 // of MaxConnections.
-func (s *Server) RefusedConnections() int64 { return s.connections.Refused() }
+func (s *Server) RejectedConnections() int64 { return s.connections.Rejected() }
 
 // Messages counts the batches of operations that were received.
 func (s *Server) Messages() *Messages { return &s.messages }

@@ -119,19 +119,19 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		since = x.Since.Nodes
 	}
 	for {
-		answers, err := cluster.ScanMembers(ctx, v, tenant, coord.ScanRequest{
+		responses, err := cluster.ScanMembers(ctx, v, tenant, coord.ScanRequest{
 			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit, Unchanged: x.partial,
 		}, since)
 		if err != nil {
 			return nil, nil, err
 		}
-		marked := slices.DeleteFunc(slices.Clone(answers), func(a cluster.ScanResponse) bool { return since[a.Peer.Node.UUID] == (coord.Moment{}) })
+		marked := slices.DeleteFunc(slices.Clone(responses), func(a cluster.ScanResponse) bool { return since[a.Peer.Node.UUID] == (coord.Moment{}) })
 		if since != nil && !x.partial && len(marked) < len(v.Members) {
 			x.partial = true // list unchanged keys too, for the rest of the export
 			continue
 		}
 		if since == nil || !x.partial || v.Gap(tenant.ReplicationFactor, marked) != nil {
-			found, next = cluster.MergeScans(answers)
+			found, next = cluster.MergeScans(responses)
 			return found, next, nil
 		}
 		found, next = cluster.MergeScans(marked)
@@ -140,8 +140,8 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 }
 
 // differs reports whether replicas of the key that responded hold different versions.
-func differs(k *cluster.FoundKey, v *cluster.View, tenant *coord.Tenant, answers []cluster.ScanResponse) bool {
+func differs(k *cluster.FoundKey, v *cluster.View, tenant *coord.Tenant, responses []cluster.ScanResponse) bool {
 	var p cluster.Placement
 	v.Place(&p, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
-	return slices.ContainsFunc(answers, func(a cluster.ScanResponse) bool { return p.IsCurrent(a.Peer) && !cluster.Contains(k.Holders, a.Peer) })
+	return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return p.IsCurrent(a.Peer) && !cluster.Contains(k.Holders, a.Peer) })
 }

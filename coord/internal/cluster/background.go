@@ -6,7 +6,7 @@ import (
 )
 
 // Repeat runs a task at an interval until ctx ends, and reports its errors.
-func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, chore func(context.Context) error) {
+func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, task func(context.Context) error) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
@@ -15,7 +15,7 @@ func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, 
 			return
 		case <-tick.C:
 		}
-		c.Report(ctx, what, chore(ctx))
+		c.Report(ctx, what, task(ctx))
 	}
 }
 

@@ -13,16 +13,16 @@ import (
 // Checksums yields the index of each range, and its checksums from every replica that responds.
 // With many tenants they do not fit into one response, so they are fetched in parts.
 // Replicas that fail are added to silent, unless it is nil.
-func (v *View) Checksums(ctx context.Context, stretches []ReplicaRange, keyspace string, silent map[*Peer]bool) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
+func (v *View) Checksums(ctx context.Context, replicaRanges []ReplicaRange, keyspace string, silent map[*Peer]bool) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
 	return func(yield func(int, map[*Peer]coord.SpanChecksums) bool) {
 		failed := map[*Peer]bool{}
-		for done, window := 0, ChecksumBatch; done < len(stretches); {
-			part := v.firstChecksums(ctx, stretches[done:min(done+window, len(stretches))], keyspace, failed)
+		for done, window := 0, ChecksumBatch; done < len(replicaRanges); {
+			part := v.firstChecksums(ctx, replicaRanges[done:min(done+window, len(replicaRanges))], keyspace, failed)
 			if silent != nil {
 				maps.Copy(silent, failed)
 			}
-			for _, answered := range part {
-				if !yield(done, answered) {
+			for _, responded := range part {
+				if !yield(done, responded) {
 					return
 				}
 				done++
@@ -35,11 +35,11 @@ func (v *View) Checksums(ctx context.Context, stretches []ReplicaRange, keyspace
 // firstChecksums fetches checksums with one request to each replica. It returns those of the first
 // ranges, at least one, up to where the shortest response ends: checksums from different
 // times would differ. It leaves out failed replicas, and adds those that fail.
-func (v *View) firstChecksums(ctx context.Context, stretches []ReplicaRange, keyspace string, failed map[*Peer]bool) []map[*Peer]coord.SpanChecksums {
-	sums, held := make([]map[*Peer]coord.SpanChecksums, len(stretches)), map[*Peer][]int{}
-	for i := range stretches {
-		sums[i] = map[*Peer]coord.SpanChecksums{}
-		for _, replica := range stretches[i].Replicas {
+func (v *View) firstChecksums(ctx context.Context, replicaRanges []ReplicaRange, keyspace string, failed map[*Peer]bool) []map[*Peer]coord.SpanChecksums {
+	checksums, held := make([]map[*Peer]coord.SpanChecksums, len(replicaRanges)), map[*Peer][]int{}
+	for i := range replicaRanges {
+		checksums[i] = map[*Peer]coord.SpanChecksums{}
+		for _, replica := range replicaRanges[i].Replicas {
 			if !failed[replica] {
 				held[replica] = append(held[replica], i)
 			}
@@ -48,34 +48,34 @@ func (v *View) firstChecksums(ctx context.Context, stretches []ReplicaRange, key
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	replicas := slices.Collect(maps.Keys(held))
-	answers, errs := AskEach(replicas, func(replica *Peer) ([]coord.SpanChecksums, error) {
+	responses, errs := AskEach(replicas, func(replica *Peer) ([]coord.SpanChecksums, error) {
 		req := coord.ChecksumRequest{Epoch: v.Topology.Epoch, Keyspace: keyspace}
 		for _, i := range held[replica] {
-			req.Spans = append(req.Spans, stretches[i].Span)
+			req.Spans = append(req.Spans, replicaRanges[i].Span)
 		}
 		return replica.Replica.Checksums(ctx, req)
 	})
-	end := len(stretches)
+	end := len(replicaRanges)
 	for r, replica := range replicas {
-		if errs[r] != nil || len(answers[r]) == 0 {
+		if errs[r] != nil || len(responses[r]) == 0 {
 			failed[replica] = true
 			continue
 		}
 		for n, i := range held[replica] {
-			if n == len(answers[r]) {
+			if n == len(responses[r]) {
 				end = min(end, i)
 				break
 			}
-			sums[i][replica] = answers[r][n]
+			checksums[i][replica] = responses[r][n]
 		}
 	}
-	return sums[:end]
+	return checksums[:end]
 }
 
 // KeyspacesOf returns the sorted keyspaces that occur in checksums.
-func KeyspacesOf(answered map[*Peer]coord.SpanChecksums) (keyspaces []string) {
-	for _, sums := range answered {
-		for _, s := range sums {
+func KeyspacesOf(responded map[*Peer]coord.SpanChecksums) (keyspaces []string) {
+	for _, checksums := range responded {
+		for _, s := range checksums {
 			keyspaces = append(keyspaces, s.Keyspace)
 		}
 	}
@@ -86,17 +86,17 @@ func KeyspacesOf(answered map[*Peer]coord.SpanChecksums) (keyspaces []string) {
 // CompareChecksums reports whether the replicas that responded hold the same keys
 // and versions of a keyspace. Keys is the maximum number of keys that one of
 // them holds.
-func CompareChecksums(answered map[*Peer]coord.SpanChecksums, replicas []*Peer, keyspace string) (keys int64, equal bool) {
+func CompareChecksums(responded map[*Peer]coord.SpanChecksums, replicas []*Peer, keyspace string) (keys int64, equal bool) {
 	equal = true
 	var seen *coord.KeyspaceChecksum
 	for _, p := range replicas {
-		sums, ok := answered[p]
+		checksums, ok := responded[p]
 		if !ok {
 			continue
 		}
 		mine := coord.KeyspaceChecksum{Keyspace: keyspace}
-		if at, found := slices.BinarySearchFunc(sums, keyspace, byKeyspace); found {
-			mine = sums[at]
+		if at, found := slices.BinarySearchFunc(checksums, keyspace, byKeyspace); found {
+			mine = checksums[at]
 		}
 		keys = max(keys, mine.Keys)
 		if seen != nil && *seen != mine {

@@ -17,16 +17,16 @@ type coverage struct {
 
 // Gap returns the replicas of some key that have a majority without any of the nodes that
 // responded, or nil if there is no such key. rf is the tenant's replication factor.
-func (v *View) Gap(rf int, answers []ScanResponse) []*Peer {
-	answered := func(p *Peer) bool {
-		return slices.ContainsFunc(answers, func(a ScanResponse) bool { return a.Peer == p })
+func (v *View) Gap(rf int, responses []ScanResponse) []*Peer {
+	responded := func(p *Peer) bool {
+		return slices.ContainsFunc(responses, func(a ScanResponse) bool { return a.Peer == p })
 	}
-	if len(v.Members)-len(answers) <= rf/2 {
+	if len(v.Members)-len(responses) <= rf/2 {
 		return nil // too few are missing for any key
 	}
 	var ids strings.Builder
 	for _, p := range v.Members {
-		if !answered(p) {
+		if !responded(p) {
 			ids.WriteString(p.Node.ID + "\x00")
 		}
 	}
@@ -39,7 +39,7 @@ func (v *View) Gap(rf int, answers []ScanResponse) []*Peer {
 	for _, r := range ring.Ranges(v.Ring, rf, v.Ring, rf) {
 		have := 0
 		for _, n := range r.Old {
-			if answered(v.Members[n]) {
+			if responded(v.Members[n]) {
 				have++
 			}
 		}

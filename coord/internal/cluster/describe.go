@@ -13,9 +13,9 @@ import (
 const describeTimeout = 2 * time.Second
 
 // Nodes lists the registered nodes by id, and asks each for its current state.
-func (c *Cluster) Nodes(ctx context.Context, ledger map[string]coord.HintBacklog) []coord.NodeState {
+func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBacklog) []coord.NodeState {
 	v := c.view.Load()
-	states := c.NodeStates(v, ledger)
+	states := c.NodeStates(v, backlogs)
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	var all sync.WaitGroup
@@ -97,12 +97,12 @@ func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
 }
 
 // NodeStates returns what is known of the nodes of a view, with their hint backlogs. It does no I/O.
-func (c *Cluster) NodeStates(v *View, ledger map[string]coord.HintBacklog) []coord.NodeState {
+func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []coord.NodeState {
 	now := c.Now()
 	states := make([]coord.NodeState, 0, len(v.Topology.Nodes))
 	for _, n := range v.Topology.Nodes {
 		p := v.Peers[n.ID]
-		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: ledger[n.ID]}
+		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: backlogs[n.ID]}
 		s.ClockOffset, s.ClockKnown = c.clockOffset(p)
 		if who := p.described.Load(); who != nil {
 			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction

@@ -38,8 +38,8 @@ func dropCall(v *View, p *Peer, item *coord.ScanItem) coord.Call {
 		Kind: coord.CallDrop, Keyspace: item.Position.Keyspace, Key: item.Position.Key, Token: item.Position.Token,
 		Epoch: v.Topology.Epoch, Version: coord.Version{Head: item.Head}, Deadline: time.Now().Add(BackgroundTimeout),
 	}
-	heard := p.NodeClock()
-	call.Incarnation, call.NodeClock, call.Generation = heard.Incarnation, heard.Clock, p.Disk.Generation()
+	clock := p.NodeClock()
+	call.Incarnation, call.NodeClock, call.Generation = clock.Incarnation, clock.Clock, p.Disk.Generation()
 	return call
 }
 

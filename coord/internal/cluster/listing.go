@@ -17,9 +17,9 @@ import (
 // coord.ScanRequest.Since, by the UUID of the disk; it may be nil.
 func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
 	for ends := time.Now().Add(protocol.RetryLimit); ; {
-		answers, err := askMembers(ctx, v, tenant, req, since)
+		responses, err := askMembers(ctx, v, tenant, req, since)
 		if !errors.Is(err, coord.ErrNoQuorum) || time.Now().After(ends) {
-			return answers, err
+			return responses, err
 		}
 		select {
 		case <-time.After(protocol.PollMax):
@@ -47,7 +47,7 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 	share := min(2*req.Limit*tenant.ReplicationFactor/max(len(members), 1)+1, req.Limit)
 	pages, errs := AskEach(members, func(p *Peer) (coord.ScanPage, error) { return scan(p, req.After, share) })
 	failed := &coord.QuorumError{Phase: "list keys", Level: coord.Quorum}
-	var answers []ScanResponse
+	var responses []ScanResponse
 	for i, err := range errs {
 		if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {
 			return nil, err
@@ -56,14 +56,14 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: members[i].Node.ID, Err: err})
 			continue
 		}
-		answers = append(answers, ScanResponse{members[i], pages[i]})
+		responses = append(responses, ScanResponse{members[i], pages[i]})
 	}
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx)
 	}
-	if gap := v.Gap(tenant.ReplicationFactor, answers); gap != nil {
+	if gap := v.Gap(tenant.ReplicationFactor, responses); gap != nil {
 		failed.Need = protocol.Fence(len(gap), tenant.ReplicationFactor)
-		for _, a := range answers {
+		for _, a := range responses {
 			if Contains(gap, a.Peer) {
 				failed.Have++
 			}
@@ -73,28 +73,28 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 		})
 		return nil, failed
 	}
-	extendScans(answers, share, req.Limit, scan)
-	return answers, nil
+	extendScans(responses, share, req.Limit, scan)
+	return responses, nil
 }
 
 // extendScans continues scans that were asked for too few keys, until the responses together
 // cover the first limit keys. If every node sent that many, most of what a large cluster
 // sends would belong to later pages. If a node fails, its response stays as it is, and the
 // page is shorter.
-func extendScans(answers []ScanResponse, asked, limit int, scan func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
+func extendScans(responses []ScanResponse, asked, limit int, scan func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
 	for asked < limit {
-		end, more := nthPosition(answers, limit), min(3*asked, limit-asked)
+		end, more := nthPosition(responses, limit), min(3*asked, limit-asked)
 		var all sync.WaitGroup
 		complete := true
-		for i := range answers {
-			page := &answers[i].Page
+		for i := range responses {
+			page := &responses[i].Page
 			// A node that sent less than it was asked for has reached its limit of work.
 			if page.Next == nil || len(page.Items) < asked || end != nil && page.Next.Compare(*end) >= 0 {
 				continue
 			}
 			complete = false
 			all.Go(func() {
-				if rest, err := scan(answers[i].Peer, page.Next, more); err == nil {
+				if rest, err := scan(responses[i].Peer, page.Next, more); err == nil {
 					page.Items, page.Next = append(page.Items, rest.Items...), rest.Next
 				}
 			})
@@ -109,9 +109,9 @@ func extendScans(answers []ScanResponse, asked, limit int, scan func(p *Peer, af
 
 // nthPosition returns the position of the nth key in all responses, starting at 1, or nil if
 // they contain fewer keys.
-func nthPosition(answers []ScanResponse, n int) *coord.Position {
+func nthPosition(responses []ScanResponse, n int) *coord.Position {
 	var all []coord.Position
-	for _, a := range answers {
+	for _, a := range responses {
 		for i := range a.Page.Items {
 			all = append(all, a.Page.Items[i].Position)
 		}

@@ -144,9 +144,9 @@ func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) 
 
 // Revisit updates which replicas of an operation can be reached, and the
 // readings of their own clocks.
-func Revisit(peers []*Peer, targets []protocol.Target, heard []NodeClock) {
+func Revisit(peers []*Peer, targets []protocol.Target, clocks []NodeClock) {
 	for i, p := range peers {
-		targets[i].Down, heard[i] = p.Unavailable(), p.NodeClock()
+		targets[i].Down, clocks[i] = p.Unavailable(), p.NodeClock()
 	}
 }
 

@@ -51,11 +51,11 @@ func TestFrozenPeerIsReported(t *testing.T) {
 	}
 	p.Responded(began.Add(2*frozenAfter), 2*frozenAfter, true, nil)
 	if err := p.frozen(began.Add(4 * frozenAfter)); err != nil {
-		t.Errorf("it has answered: %v", err)
+		t.Errorf("it has responded: %v", err)
 	}
 }
 
-func TestRankPrefersThoseThatAnswer(t *testing.T) {
+func TestRankPrefersThoseThatRespond(t *testing.T) {
 	newPeer := func(id string, down error) *Peer {
 		return &Peer{Node: coord.StorageNode{ID: id}, Replica: idleReplica{down}}
 	}
@@ -84,7 +84,7 @@ func TestRankPrefersThoseThatAnswer(t *testing.T) {
 	first.Behind.Store(true)
 	peers = []*Peer{first, second}
 	if Rank(peers, now, coord.One, down[:]); peers[0] != second {
-		t.Error("a node that is owed hints is asked first at level one")
+		t.Error("a node that has pending hints is asked first at level one")
 	}
 	if h := HedgeAfter(peers, 2); h < hedgeMin || h > 10*time.Millisecond {
 		t.Errorf("hedge after %v", h)
@@ -107,7 +107,7 @@ func TestP95Estimate(t *testing.T) {
 }
 
 // The first response of a new connection is slow. A few more show how fast the node is.
-func TestFirstAnswerIsSoonForgotten(t *testing.T) {
+func TestFirstResponseIsSoonForgotten(t *testing.T) {
 	fresh, usual := &Peer{Replica: idleReplica{}}, &Peer{Replica: idleReplica{}}
 	now := protocol.Instant(time.Hour)
 	for i := range 6 {
@@ -121,6 +121,6 @@ func TestFirstAnswerIsSoonForgotten(t *testing.T) {
 		}
 	}
 	if s := fresh.Standing(now, coord.Quorum, BestMeans([]*Peer{fresh, usual}), nil); s != coord.Preferred {
-		t.Errorf("after five fast answers it is %v", s)
+		t.Errorf("after five fast responses it is %v", s)
 	}
 }

@@ -105,10 +105,10 @@ func Contains(peers []*Peer, x *Peer) bool {
 }
 
 // Sets returns which of the targets are in which replica set.
-func (p *Placement) Sets(targets []*Peer) (sides [2]protocol.ReplicaSet) {
+func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
 	if p.PendingCount == 0 && p.lost == nil {
-		sides[0] = protocol.NewReplicaSet(protocol.FirstN(len(targets)), p.rf[0])
-		return sides
+		sets[0] = protocol.NewReplicaSet(protocol.FirstN(len(targets)), p.rf[0])
+		return sets
 	}
 	var old, next protocol.Set
 	for i, peer := range targets {
@@ -119,12 +119,12 @@ func (p *Placement) Sets(targets []*Peer) (sides [2]protocol.ReplicaSet) {
 			next = next.With(i)
 		}
 	}
-	sides[0], sides[1] = protocol.NewReplicaSet(old, p.rf[0]), protocol.NewReplicaSet(next, p.rf[1])
+	sets[0], sets[1] = protocol.NewReplicaSet(old, p.rf[0]), protocol.NewReplicaSet(next, p.rf[1])
 	if p.lost != nil {
-		sides[0] = sides[0].Survivors(p.currentCount, p.rf[0])
+		sets[0] = sets[0].Survivors(p.currentCount, p.rf[0])
 		if p.loose {
-			sides[0] = sides[0].AnyMember()
+			sets[0] = sets[0].AnyMember()
 		}
 	}
-	return sides
+	return sets
 }

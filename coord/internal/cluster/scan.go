@@ -14,16 +14,16 @@ import (
 
 // AskEach asks nodes the same thing at the same time, except those that are known
 // to be unavailable. The results are in the order of the peers.
-func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (answers []T, errs []error) {
-	answers, errs = make([]T, len(peers)), make([]error, len(peers))
+func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (responses []T, errs []error) {
+	responses, errs = make([]T, len(peers)), make([]error, len(peers))
 	var all sync.WaitGroup
 	for i, p := range peers {
 		if errs[i] = p.Unavailable(); errs[i] == nil {
-			all.Go(func() { answers[i], errs[i] = ask(p) })
+			all.Go(func() { responses[i], errs[i] = ask(p) })
 		}
 	}
 	all.Wait()
-	return answers, errs
+	return responses, errs
 }
 
 // Scan asks the node for a page.
@@ -40,18 +40,18 @@ type ScanResponse struct {
 
 // ScanAll asks nodes for the same page of a scan. It returns the responses, and the
 // errors of the nodes that did not respond.
-func ScanAll(ctx context.Context, peers []*Peer, req coord.ScanRequest) (answers []ScanResponse, failure error) {
+func ScanAll(ctx context.Context, peers []*Peer, req coord.ScanRequest) (responses []ScanResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	pages, errs := AskEach(peers, func(p *Peer) (coord.ScanPage, error) { return p.Scan(ctx, req) })
 	for i, p := range peers {
 		if errs[i] == nil {
-			answers = append(answers, ScanResponse{p, pages[i]})
+			responses = append(responses, ScanResponse{p, pages[i]})
 		} else {
 			failure = errors.Join(failure, fmt.Errorf("scan storage node %s: %w", p.Node.ID, errs[i]))
 		}
 	}
-	return answers, failure
+	return responses, failure
 }
 
 // FoundKey is a key in the responses to a scan.
@@ -65,17 +65,17 @@ type FoundKey struct {
 // MergeScans merges the responses to one scan, in order, up to the least position
 // that all of them have covered. The scan continues after next, which is nil at
 // its end.
-func MergeScans(answers []ScanResponse) (found []FoundKey, next *coord.Position) {
-	for i := range answers {
-		if n := answers[i].Page.Next; n != nil && (next == nil || n.Compare(*next) < 0) {
+func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Position) {
+	for i := range responses {
+		if n := responses[i].Page.Next; n != nil && (next == nil || n.Compare(*next) < 0) {
 			next = n
 		}
 	}
-	at := make([]int, len(answers))
+	at := make([]int, len(responses))
 	for {
 		var least *coord.Position
-		for i := range answers {
-			if items := answers[i].Page.Items; at[i] < len(items) {
+		for i := range responses {
+			if items := responses[i].Page.Items; at[i] < len(items) {
 				if p := &items[at[i]].Position; least == nil || p.Compare(*least) < 0 {
 					least = p
 				}
@@ -84,15 +84,15 @@ func MergeScans(answers []ScanResponse) (found []FoundKey, next *coord.Position)
 		if least == nil || next != nil && least.Compare(*next) > 0 {
 			return found, next
 		}
-		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(answers), protocol.MaxTargets))}
-		for i := range answers {
-			if items := answers[i].Page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
+		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(responses), protocol.MaxTargets))}
+		for i := range responses {
+			if items := responses[i].Page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
 				k.Changed = k.Changed || !items[at[i]].Unchanged
 				switch order := items[at[i]].Head.Compare(&k.Newest); {
 				case order > 0:
-					k.Newest, k.Holders = items[at[i]].Head, append(k.Holders[:0], answers[i].Peer)
+					k.Newest, k.Holders = items[at[i]].Head, append(k.Holders[:0], responses[i].Peer)
 				case order == 0:
-					k.Holders = append(k.Holders, answers[i].Peer)
+					k.Holders = append(k.Holders, responses[i].Peer)
 				}
 				at[i]++
 			}

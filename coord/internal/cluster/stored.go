@@ -21,7 +21,7 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 		keyspaces[i] = tenants[i].Keyspace
 	}
 	v := c.view.Load()
-	answers, errs := AskEach(v.Members, func(p *Peer) ([]int64, error) { return p.Replica.Sizes(ctx, keyspaces) })
+	responses, errs := AskEach(v.Members, func(p *Peer) ([]int64, error) { return p.Replica.Sizes(ctx, keyspaces) })
 	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
 	sizes := coord.StoredSizes{Bytes: make([]int64, len(tenants)), Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology)}
 	for n, err := range errs {
@@ -30,7 +30,7 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 			continue
 		}
 		failed.Have++
-		for i, bytes := range answers[n] {
+		for i, bytes := range responses[n] {
 			sizes.Bytes[i] += bytes
 		}
 	}

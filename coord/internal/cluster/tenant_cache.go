@@ -21,7 +21,7 @@ type tenantCache struct {
 	metadata coord.Metadata
 	ttl      protocol.Instant
 	now      func() protocol.Instant
-	looked   func(hit bool)
+	onLookup func(hit bool)
 	cache    *otter.Cache[string, cachedTenant]
 	// changes is incremented when any tenant may have changed unnoticed.
 	// Tenants that were loaded before that are outdated.
@@ -53,10 +53,10 @@ const (
 	tenantRetry = time.Second
 )
 
-func (t *tenantCache) open(m coord.Metadata, ttl time.Duration, size int, now func() protocol.Instant, looked func(bool)) {
-	t.metadata, t.ttl, t.now, t.looked = m, protocol.Instant(ttl), now, looked
-	if t.looked == nil {
-		t.looked = func(bool) {}
+func (t *tenantCache) open(m coord.Metadata, ttl time.Duration, size int, now func() protocol.Instant, onLookup func(bool)) {
+	t.metadata, t.ttl, t.now, t.onLookup = m, protocol.Instant(ttl), now, onLookup
+	if t.onLookup == nil {
+		t.onLookup = func(bool) {}
 	}
 	t.cache = otter.Must(&otter.Options[string, cachedTenant]{
 		MaximumSize: size,
@@ -79,7 +79,7 @@ func (t *tenantCache) ready(id string) (*coord.Tenant, bool) {
 	if !have || !t.fresh(cached) {
 		return nil, false
 	}
-	t.looked(true)
+	t.onLookup(true)
 	return cached.tenant, true
 }
 
@@ -89,15 +89,15 @@ func (t *tenantCache) get(ctx context.Context, id string, atLeast uint64) (*coor
 	cached, have := t.cache.GetIfPresent(id)
 	have = have && cached.tenant.AsOf >= atLeast
 	if have && t.fresh(cached) {
-		t.looked(true)
+		t.onLookup(true)
 		return cached.tenant, nil
 	}
-	t.looked(false)
-	var patience <-chan time.Time
+	t.onLookup(false)
+	var giveUp <-chan time.Time
 	if have {
 		timer := time.NewTimer(tenantWait)
 		defer timer.Stop()
-		patience = timer.C
+		giveUp = timer.C
 	}
 	loaded := t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, cachedTenant](t.load))
 	select {
@@ -112,7 +112,7 @@ func (t *tenantCache) get(ctx context.Context, id string, atLeast uint64) (*coor
 			return cached.tenant, nil
 		}
 		return nil, fmt.Errorf("load tenant %q: %w", id, r.Err)
-	case <-patience:
+	case <-giveUp:
 		t.extend(id)
 		return cached.tenant, nil
 	case <-ctx.Done():

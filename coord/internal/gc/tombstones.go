@@ -42,13 +42,13 @@ func (k *Collector) pass(ctx context.Context) error {
 
 func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluster.ReplicaRange) error {
 	for after := (*coord.Position)(nil); ; {
-		answers, _ := cluster.ScanAll(ctx, s.Replicas, coord.ScanRequest{
+		responses, _ := cluster.ScanAll(ctx, s.Replicas, coord.ScanRequest{
 			Epoch: v.Topology.Epoch, Span: s.Span, After: after, DeadFor: k.options.TombstoneGrace, Limit: cluster.ScanPage,
 		})
-		if len(answers) == 0 {
+		if len(responses) == 0 {
 			return ctx.Err()
 		}
-		found, next := cluster.MergeScans(answers)
+		found, next := cluster.MergeScans(responses)
 		drops := map[*cluster.Peer][]coord.ScanItem{}
 		for i := range found {
 			key := &found[i]

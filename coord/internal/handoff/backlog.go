@@ -12,15 +12,15 @@ import (
 // refresh reads the hint backlogs. This includes the hints that were just
 // stored, so the backlog always counts them.
 func (h *Handoff) refresh(ctx context.Context) error {
-	debts, err := h.store.Backlogs(ctx)
+	backlogs, err := h.store.Backlogs(ctx)
 	if err != nil {
 		return fmt.Errorf("read the hint backlogs: %w", err)
 	}
 	h.mu.Lock()
-	h.storing, h.stored = nil, debts
+	h.storing, h.stored = nil, backlogs
 	h.mu.Unlock()
 	for id, p := range h.cluster.View().Peers {
-		p.Behind.Store(slices.ContainsFunc(debts, func(d coord.HintBacklog) bool { return d.Node == id }))
+		p.Behind.Store(slices.ContainsFunc(backlogs, func(d coord.HintBacklog) bool { return d.Node == id }))
 	}
 	return nil
 }
@@ -29,39 +29,39 @@ func (h *Handoff) refresh(ctx context.Context) error {
 // still in memory. A hint that is both stored and in memory may be counted
 // twice for a moment, but is never missed.
 func (h *Handoff) Backlogs() map[string]coord.HintBacklog {
-	ledger := map[string]coord.HintBacklog{}
+	backlogs := map[string]coord.HintBacklog{}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, d := range h.stored {
-		ledger[d.Node] = d
+		backlogs[d.Node] = d
 	}
 	for node, pending := range h.waits {
-		d := ledger[node]
+		d := backlogs[node]
 		d.Node = node
 		d.Hints += pending.Hints
 		d.Bytes += pending.Bytes
 		if d.Oldest.IsZero() || pending.Oldest.Before(d.Oldest) {
 			d.Oldest = pending.Oldest
 		}
-		ledger[node] = d
+		backlogs[node] = d
 	}
 	for i := range h.storing {
-		d := ledger[h.storing[i].Node]
+		d := backlogs[h.storing[i].Node]
 		d.Node = h.storing[i].Node
 		countHint(&d, &h.storing[i])
-		ledger[d.Node] = d
+		backlogs[d.Node] = d
 	}
 	for node, ranges := range h.dirty {
 		unstored := 0
 		for _, word := range ranges {
 			unstored += bits.OnesCount64(word)
 		}
-		d := ledger[node]
+		d := backlogs[node]
 		d.Node = node
 		d.DirtyRanges = max(d.DirtyRanges, unstored) // it is unknown which of them are also stored
-		ledger[node] = d
+		backlogs[node] = d
 	}
-	return ledger
+	return backlogs
 }
 
 func countHint(d *coord.HintBacklog, hint *coord.Hint) {

@@ -74,14 +74,14 @@ func (h *Handoff) takeGroup() []coord.Hint {
 
 func (h *Handoff) flushDirty(ctx context.Context) error {
 	h.mu.Lock()
-	owed := h.dirty
+	dirty := h.dirty
 	h.dirty = map[string]*[1 << coord.RangeBits / 64]uint64{}
 	h.mu.Unlock()
-	if len(owed) == 0 {
+	if len(dirty) == 0 {
 		return nil
 	}
 	var errs []error
-	for node, words := range owed {
+	for node, words := range dirty {
 		var ranges []uint16
 		for r := range uint16(1 << coord.RangeBits) {
 			if words[r/64]&(1<<(r%64)) != 0 {

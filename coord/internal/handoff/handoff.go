@@ -169,7 +169,7 @@ func (h *Handoff) admit(hint coord.Hint) {
 	countHint(h.waits[hint.Node], &hint)
 }
 
-// discount updates the sums for a hint that is no longer pending. mu is held.
+// discount updates the totals for a hint that is no longer pending. mu is held.
 func (h *Handoff) discount(hint *coord.Hint) {
 	h.bytes -= hint.Size()
 	d := h.waits[hint.Node]

@@ -19,9 +19,9 @@ import (
 type groupStore struct {
 	mu     sync.Mutex // guards groups
 	groups [][]coord.Hint
-	owed   map[string][]uint16
+	dirty  map[string][]uint16
 	err    error  // the error of every call
-	unread error  // the error of Debts
+	unread error  // the error of Backlogs
 	during func() // called while a group is being stored
 }
 
@@ -49,24 +49,24 @@ func (s *groupStore) stored() (groups, hints int) {
 
 func (s *groupStore) MarkDirty(_ context.Context, node string, ranges []uint16) error {
 	if s.err == nil {
-		s.owed[node] = append(s.owed[node], ranges...)
+		s.dirty[node] = append(s.dirty[node], ranges...)
 	}
 	return s.err
 }
 
 func (s *groupStore) Backlogs(context.Context) ([]coord.HintBacklog, error) {
-	debts := map[string]coord.HintBacklog{}
+	backlogs := map[string]coord.HintBacklog{}
 	for _, group := range s.groups {
 		for i := range group {
-			d := debts[group[i].Node]
+			d := backlogs[group[i].Node]
 			d.Node = group[i].Node
 			d.Hints++
 			d.Bytes += group[i].Size()
-			debts[d.Node] = d
+			backlogs[d.Node] = d
 		}
 	}
 	var list []coord.HintBacklog
-	for _, d := range debts {
+	for _, d := range backlogs {
 		list = append(list, d)
 	}
 	return list, errors.Join(s.err, s.unread)
@@ -76,10 +76,10 @@ func (s *groupStore) Hints(context.Context, string, string, time.Time, *coord.Po
 	return nil, s.err
 }
 func (s *groupStore) DirtyRanges(_ context.Context, node string) ([]uint16, error) {
-	return slices.Sorted(slices.Values(s.owed[node])), s.err
+	return slices.Sorted(slices.Values(s.dirty[node])), s.err
 }
 func (s *groupStore) MarkClean(_ context.Context, node string, ranges []uint16) error {
-	s.owed[node] = slices.DeleteFunc(s.owed[node], func(r uint16) bool { return slices.Contains(ranges, r) })
+	s.dirty[node] = slices.DeleteFunc(s.dirty[node], func(r uint16) bool { return slices.Contains(ranges, r) })
 	return s.err
 }
 func (s *groupStore) DropHints(context.Context, []coord.Hint) error { return s.err }
@@ -88,7 +88,7 @@ func (s *groupStore) ExpireHints(context.Context, time.Time, int) (int, error) {
 }
 
 func newTestHandoff(t testing.TB) (*Handoff, *groupStore) {
-	store := &groupStore{owed: map[string][]uint16{}}
+	store := &groupStore{dirty: map[string][]uint16{}}
 	c, err := cluster.New(t.Context(), cluster.Options{Metadata: emptyMetadata{}, Wall: time.Now, TenantCacheSize: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func TestPendingHintsAreBoundedInNumber(t *testing.T) {
 	h.Add(testHint("n1", "7", 1, []byte("older")))
 	h.checkBytes(t)
 	if d := h.Backlogs()["n1"]; d.Hints != maxPendingHints || d.DirtyRanges != len(lost) || h.lost.Load() != 100 {
-		t.Errorf("the ledger says %+v, %d lost; want %d hints and the ranges of 100", d, h.lost.Load(), maxPendingHints)
+		t.Errorf("the backlog says %+v, %d lost; want %d hints and the ranges of 100", d, h.lost.Load(), maxPendingHints)
 	}
 	if err := h.flush(t.Context()); err != nil {
 		t.Fatal(err)
@@ -166,16 +166,16 @@ func TestPendingHintsAreBoundedInNumber(t *testing.T) {
 			}
 		}
 	}
-	if stored != maxPendingHints || len(store.groups) != (maxPendingHints+hintGroup-1)/hintGroup || len(store.owed["n1"]) != len(lost) {
-		t.Errorf("%d hints in %d groups and %d owed ranges were stored", stored, len(store.groups), len(store.owed["n1"]))
+	if stored != maxPendingHints || len(store.groups) != (maxPendingHints+hintGroup-1)/hintGroup || len(store.dirty["n1"]) != len(lost) {
+		t.Errorf("%d hints in %d groups and %d dirty ranges were stored", stored, len(store.groups), len(store.dirty["n1"]))
 	}
-	for _, r := range store.owed["n1"] {
+	for _, r := range store.dirty["n1"] {
 		if !lost[r] {
-			t.Errorf("range %d is owed, of which no hint was lost", r)
+			t.Errorf("range %d is dirty, of which no hint was lost", r)
 		}
 	}
 	if len(h.pending) != 0 || h.bytes != 0 || len(h.dirty) != 0 {
-		t.Errorf("after all was stored %d hints, %d bytes and %d owed nodes are pending", len(h.pending), h.bytes, len(h.dirty))
+		t.Errorf("after all was stored %d hints, %d bytes and %d nodes with dirty ranges are pending", len(h.pending), h.bytes, len(h.dirty))
 	}
 }
 
@@ -187,7 +187,7 @@ func TestPendingHintsAreBoundedInBytes(t *testing.T) {
 	}
 	h.checkBytes(t)
 	if d := h.Backlogs()["n1"]; d.Hints != 7 || d.DirtyRanges != 2 {
-		t.Errorf("the ledger says %+v, want 7 hints and 2 ranges", d)
+		t.Errorf("the backlog says %+v, want 7 hints and 2 ranges", d)
 	}
 	// If a version grows beyond the limit, its previous version is dropped
 	// too, because it is outdated.
@@ -195,7 +195,7 @@ func TestPendingHintsAreBoundedInBytes(t *testing.T) {
 	h.Add(testHint("n2", "small", 2, value))
 	h.checkBytes(t)
 	if d := h.Backlogs()["n2"]; d.Hints != 0 || d.DirtyRanges != 1 {
-		t.Errorf("the ledger says %+v of a hint that grew too large, want its range", d)
+		t.Errorf("the backlog says %+v of a hint that grew too large, want its range", d)
 	}
 	if err := h.flush(t.Context()); err != nil {
 		t.Fatal(err)
@@ -227,16 +227,16 @@ func TestHintsThatWereNotStored(t *testing.T) {
 	if newest := h.pending[hintKey{"n1", "shop", "3"}]; newest.Version.Timestamp != 2 {
 		t.Errorf("the newer version was replaced by %v", &newest.Version.Head)
 	}
-	ledger := h.Backlogs()
-	if n := h.lost.Load(); n != hintGroup-1 || ledger["n1"].Hints != 1 || ledger["n1"].DirtyRanges == 0 || ledger["n2"].DirtyRanges != 1 {
-		t.Errorf("%d hints were lost, and the ledger says %+v", n, ledger)
+	backlogs := h.Backlogs()
+	if n := h.lost.Load(); n != hintGroup-1 || backlogs["n1"].Hints != 1 || backlogs["n1"].DirtyRanges == 0 || backlogs["n2"].DirtyRanges != 1 {
+		t.Errorf("%d hints were lost, and the backlog says %+v", n, backlogs)
 	}
 	store.err, store.during = nil, nil
 	if err := h.flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(store.owed["n2"], []uint16{5}) || len(store.owed["n1"]) != ledger["n1"].DirtyRanges {
-		t.Errorf("stored as owed: %v", store.owed)
+	if !slices.Equal(store.dirty["n2"], []uint16{5}) || len(store.dirty["n1"]) != backlogs["n1"].DirtyRanges {
+		t.Errorf("stored as dirty: %v", store.dirty)
 	}
 }
 
@@ -266,7 +266,7 @@ func TestFlushIsTakenUpAgain(t *testing.T) {
 		}
 	}
 	if len(stored) != hints || h.Backlogs()["n1"].Hints != hints {
-		t.Errorf("%d of %d hints are stored, and the ledger says %+v", len(stored), hints, h.Backlogs()["n1"])
+		t.Errorf("%d of %d hints are stored, and the backlog says %+v", len(stored), hints, h.Backlogs()["n1"])
 	}
 }
 
@@ -283,7 +283,7 @@ func TestFlushEndsWhileHintsKeepComing(t *testing.T) {
 	store.during = func() {
 		more()
 		if d := h.Backlogs()["n1"]; d.Hints != int64(n) {
-			t.Errorf("of %d hints the ledger counts %d", n, d.Hints)
+			t.Errorf("of %d hints the backlog counts %d", n, d.Hints)
 		}
 		if n > 100 {
 			t.Fatal("a flush went on with hints that came after it had begun")
@@ -294,7 +294,7 @@ func TestFlushEndsWhileHintsKeepComing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if d := h.Backlogs()["n1"]; d.Hints != int64(n) {
-			t.Errorf("of %d hints the ledger counts %d", n, d.Hints)
+			t.Errorf("of %d hints the backlog counts %d", n, d.Hints)
 		}
 	}
 }

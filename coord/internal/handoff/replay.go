@@ -146,8 +146,8 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 				Keyspace: hint.Keyspace, Key: hint.Key, Token: hint.Token, Epoch: v.Topology.Epoch,
 				Version: hint.Version, Deadline: deadline,
 			}
-			heard := p.NodeClock()
-			call.Incarnation, call.NodeClock, call.Generation = heard.Incarnation, heard.Clock, p.Disk.Generation()
+			clock := p.NodeClock()
+			call.Incarnation, call.NodeClock, call.Generation = clock.Incarnation, clock.Clock, p.Disk.Generation()
 			owners[i] = append(owners[i], call)
 			// This process may have been paused since it read the hint. By
 			// now, the tombstone that replaced its version may have been
@@ -164,7 +164,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 	for i, calls := range owners {
 		kept := false
 		for _, call := range calls {
-			if outbid := (*coord.PreemptedError)(nil); errors.As(call.Err, &outbid) {
+			if preempted := (*coord.PreemptedError)(nil); errors.As(call.Err, &preempted) {
 				continue // a later change has decided the fate of the version
 			}
 			if call.Err != nil {

@@ -52,7 +52,7 @@ func TestAlarmsRing(t *testing.T) {
 			o := sleeper(c)
 			after := time.Duration(rand.Int64N(int64(reach)))
 			if !o.sleepUntil(c.cluster.Now().Add(after)) {
-				t.Fatalf("the alarm of operation %d, in %v, is refused", i, after)
+				t.Fatalf("the alarm of operation %d, in %v, is rejected", i, after)
 			}
 			all = append(all, o)
 			if i%100 == 0 {
@@ -100,7 +100,7 @@ func TestAlarmsSayWhatTheyCannot(t *testing.T) {
 		c := newSleepers(t)
 		o := sleeper(c)
 		if !o.sleepUntil(c.cluster.Now().Add(20*time.Millisecond)) || !o.sleepUntil(c.cluster.Now().Add(time.Hour)) {
-			t.Error("a time in reach, or a later one then, is refused")
+			t.Error("a time in reach, or a later one then, is rejected")
 		}
 		if o.sleepUntil(c.cluster.Now().Add(time.Millisecond)) {
 			t.Error("an earlier time is promised to one who lies in a later slot")
@@ -112,7 +112,7 @@ func TestAlarmsSayWhatTheyCannot(t *testing.T) {
 		}
 		far := sleeper(c)
 		if !far.sleepUntil(c.cluster.Now().Add(time.Hour)) {
-			t.Error("a time beyond the wheel is refused")
+			t.Error("a time beyond the wheel is rejected")
 		}
 		time.Sleep(alarmTick * (alarmSlots + 1))
 		synctest.Wait()

@@ -32,7 +32,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	now := x.cluster.Now()
 	down := make([]error, len(peers))
 	cluster.Rank(peers, now, level, down)
-	ledger := x.handoff.Backlogs()
+	backlogs := x.handoff.Backlogs()
 	e := coord.Explanation{
 		Epoch: v.Topology.Epoch, Token: ring.KeyToken(tenant, key), ReplicationFactor: t.ReplicationFactor, Level: level,
 		HedgeAfter: cluster.HedgeAfter(peers, protocol.Needed(level, t.ReplicationFactor)),
@@ -46,7 +46,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 		e.Replicas = append(e.Replicas, coord.ExplainedReplica{
 			Node: *v.Topology.Node(p.Node.ID), Place: places[p], Standing: p.Standing(now, level, best, down[i]), Unavailable: down[i],
 			Latency: time.Duration(p.Mean.Load()), P95: time.Duration(p.P95.Load()),
-			Outstanding: int(p.Outstanding.Load()), Debt: ledger[p.Node.ID],
+			Outstanding: int(p.Outstanding.Load()), Backlog: backlogs[p.Node.ID],
 		})
 	}
 	for _, l := range []coord.Level{coord.One, coord.Quorum, coord.All} {

@@ -25,13 +25,13 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	peers := v.Natural(token, t.ReplicationFactor)
 	copies := make([]coord.Copy, len(peers))
 	calls := make([]inspected, len(peers))
-	answers := make(chan *inspected, len(peers)) // room for all, because Done must not block
+	responses := make(chan *inspected, len(peers)) // room for all, because Done must not block
 	deadline := time.Now().Add(x.options.ReadTimeout)
 	started := x.cluster.Now()
 	for i, p := range peers {
 		copies[i].Node = p.Node.ID
 		call := &calls[i]
-		call.at, call.answers = i, answers
+		call.at, call.responses = i, responses
 		call.Call = coord.Call{Kind: coord.CallRead, Keyspace: t.Keyspace, Key: key, Token: token, Epoch: v.Topology.Epoch, Deadline: deadline, Caller: call}
 		call.Generation = p.Disk.Generation()
 		p.Sending(x.cluster.Now())
@@ -40,7 +40,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	// Calls use their memory until their deadline, so this waits for all of
 	// them even if ctx has ended.
 	for range peers {
-		call := <-answers
+		call := <-responses
 		out := &copies[call.at]
 		out.Took = time.Duration(x.cluster.Now() - started)
 		peers[call.at].Responded(x.cluster.Now(), out.Took, false, call.Err)
@@ -57,13 +57,13 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 
 // relate compares the copies with the highest of them.
 func relate(copies []coord.Copy) {
-	var greatest *coord.Head
+	var highest *coord.Head
 	for i := range copies {
-		if h := &copies[i].Version.Head; copies[i].Err == nil && h.Exists() && (greatest == nil || h.Compare(greatest) > 0) {
-			greatest = h
+		if h := &copies[i].Version.Head; copies[i].Err == nil && h.Exists() && (highest == nil || h.Compare(highest) > 0) {
+			highest = h
 		}
 	}
-	if greatest == nil {
+	if highest == nil {
 		return
 	}
 	for i := range copies {
@@ -71,8 +71,8 @@ func relate(copies []coord.Copy) {
 		if out.Err != nil {
 			continue
 		}
-		out.Greatest = out.Version.Compare(greatest) == 0
-		if out.Relation = out.Version.Clock.Compare(greatest.Clock); out.Relation == coord.After {
+		out.Highest = out.Version.Compare(highest) == 0
+		if out.Relation = out.Version.Clock.Compare(highest.Clock); out.Relation == coord.After {
 			// Pruning may have removed an entry from the higher version's
 			// clock.
 			out.Relation = coord.Concurrent
@@ -83,9 +83,9 @@ func relate(copies []coord.Copy) {
 // inspected is a call of Inspect.
 type inspected struct {
 	coord.Call
-	at      int // index of the replica
-	answers chan<- *inspected
+	at        int // index of the replica
+	responses chan<- *inspected
 }
 
 // Done receives the finished call.
-func (i *inspected) Done(*coord.Call) { i.answers <- i }
+func (i *inspected) Done(*coord.Call) { i.responses <- i }

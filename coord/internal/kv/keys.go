@@ -39,14 +39,14 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysP
 // *coord.StaleRingError if a node knows a newer ring.
 func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest) (page coord.KeysPage, err error) {
 	limit := min(max(req.Limit, 1), coord.MaxScanPage)
-	answers, err := cluster.ScanMembers(ctx, v, tenant, coord.ScanRequest{
+	responses, err := cluster.ScanMembers(ctx, v, tenant, coord.ScanRequest{
 		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: tenant.Keyspace, Prefix: req.Prefix,
 		After: insideKeyspace(tenant, req.After), Limit: limit,
 	}, nil)
 	if err != nil {
 		return page, err
 	}
-	found, next := cluster.MergeScans(answers)
+	found, next := cluster.MergeScans(responses)
 	now := x.cluster.Wall()
 	for i := range found {
 		if len(page.Keys) == limit { // the next page begins after the last examined key

@@ -47,7 +47,7 @@ func (o *operation) traceEffects(fx *protocol.Effects) {
 	if !fx.Respond {
 		return
 	}
-	o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceAnswer})
+	o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceResponse})
 	version, _, _ := o.machine.Decided()
 	o.trace.Settle(version)
 }

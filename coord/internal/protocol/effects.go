@@ -48,7 +48,7 @@ const (
 )
 
 func (s StoreStep) String() string {
-	return [...]string{"none", "reserve", "mint", "complete", "release", "retract"}[s]
+	return [...]string{"none", "reserve", "assign", "complete", "release", "retract"}[s]
 }
 
 // Effects are what an operation must do after an event. An event causes at

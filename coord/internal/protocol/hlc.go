@@ -84,18 +84,18 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	var timestamp int64
 	intent := coord.IntentWrite
 	wall := s.wall().UnixNano()
-	floor := max(seen, mine.last)
+	above := max(seen, mine.last)
 	switch mutant.Planted {
 	case mutant.WallClock:
-		floor = 0
+		above = 0
 	case mutant.SharedTimestamp:
-		floor = seen
+		above = seen
 	}
-	if floor-wall > int64(s.maxOffset) && mutant.Planted != mutant.ProcessClock {
+	if above-wall > int64(s.maxOffset) && mutant.Planted != mutant.ProcessClock {
 		if mine.last-wall <= int64(s.maxOffset) { // the key may have been forgotten
-			floor = max(floor, shard.forgotten)
+			above = max(above, shard.forgotten)
 		}
-		timestamp = floor + 1
+		timestamp = above + 1
 		if s.last.Load()-wall <= int64(s.maxOffset) {
 			intent = coord.IntentPropose
 		} else if timestamp-seen > int64(time.Second) {
@@ -104,7 +104,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 			s.signal()
 		}
 	} else {
-		timestamp = s.tick(wall, floor)
+		timestamp = s.tick(wall, above)
 	}
 	mine.last = timestamp
 	mine.counter = max(mine.counter, clock.Counter(s.writer.ID)) + 1
@@ -117,14 +117,14 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	}, intent
 }
 
-// tick advances the process clock to the wall clock, or just above floor and
+// tick advances the process clock to the wall clock, or just above the given timestamp and
 // everything it has issued.
-func (s *HLC) tick(wall, floor int64) int64 {
+func (s *HLC) tick(wall, above int64) int64 {
 	for {
 		last := s.last.Load()
-		next := max(wall, last+1, floor+1)
+		next := max(wall, last+1, above+1)
 		if mutant.Planted == mutant.SharedTimestamp {
-			next = max(wall, floor+1)
+			next = max(wall, above+1)
 		}
 		if s.last.CompareAndSwap(last, next) {
 			if last-wall > int64(s.maxOffset) {

@@ -16,7 +16,7 @@ func newTestHLC(wall func() time.Time) *HLC {
 
 // Concurrent writes of one key, none of which sees another, get different
 // counters and timestamps, in the same order.
-func TestIssuerConcurrentWritesDiffer(t *testing.T) {
+func TestHLCConcurrentWritesDiffer(t *testing.T) {
 	frozen := time.Unix(1_700_000_000, 0)
 	s := newTestHLC(func() time.Time { return frozen })
 	heads := make([]coord.Head, 100)
@@ -40,7 +40,7 @@ func TestIssuerConcurrentWritesDiffer(t *testing.T) {
 	}
 }
 
-func TestIssuerExceedsWhatItSaw(t *testing.T) {
+func TestHLCExceedsWhatItSaw(t *testing.T) {
 	wall := time.Unix(1_700_000_000, 0)
 	s := newTestHLC(func() time.Time { return wall })
 	seen := wall.Add(30 * time.Second).UnixNano()
@@ -62,7 +62,7 @@ func TestIssuerExceedsWhatItSaw(t *testing.T) {
 // A timestamp far ahead raises only the next timestamp of its own key.
 // Timestamps stay unique for any number of keys, with the same token or
 // different ones.
-func TestIssuerFarAhead(t *testing.T) {
+func TestHLCFarAhead(t *testing.T) {
 	for name, token := range map[string]func(i int) ring.Token{
 		"one token":   func(int) ring.Token { return 0 },
 		"their own":   func(i int) ring.Token { return ring.Token(i * hlcShards) },
@@ -92,7 +92,7 @@ func TestIssuerFarAhead(t *testing.T) {
 
 // Keys with the same token are distinguished, and the number of remembered
 // keys is limited.
-func TestIssuerRemembers(t *testing.T) {
+func TestHLCRemembers(t *testing.T) {
 	wall := time.Unix(1_700_000_000, 0)
 	s := newTestHLC(func() time.Time { return wall })
 	counter := func(token ring.Token, tenant, key string) int64 {

@@ -99,7 +99,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		case coord.FateApplied:
 			c.applied = i
 		case coord.FateUnknown:
-			c.doubt(fmt.Errorf("%w: the change got no answer, and other clients have changed the key since", coord.ErrNoQuorum))
+			c.doubt(fmt.Errorf("%w: the change got no response, and other clients have changed the key since", coord.ErrNoQuorum))
 			return
 		}
 	}

@@ -9,8 +9,8 @@ import (
 
 // lose ends a round in which too few replicas agree.
 func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
-	outbid, busy, above := q.preempted()
-	if outbid {
+	preempted, busy, above := q.preempted()
+	if preempted {
 		c.above = max(c.above, above)
 		if !busy {
 			c.lead = min(max(2*c.lead, firstLead), maxLead)
@@ -101,7 +101,7 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 // expire ends the operation because there is no time for another round.
 func (c *proposer) expire() {
 	for _, q := range []*quorumCall{&c.prepares, &c.proposals} {
-		if outbid, _, _ := q.preempted(); !outbid && q.asked != 0 && q.tally.verdict() != won {
+		if preempted, _, _ := q.preempted(); !preempted && q.asked != 0 && q.tally.verdict() != won {
 			q.expired = true
 			c.fail(q.shortfall("change", c.ReplicaPlan))
 			return

@@ -71,7 +71,7 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 
 // A replica rejects a proposal after a majority has accepted it, and before the decision is
 // recorded. It must get a hint.
-func TestLateRefusalLeavesAHint(t *testing.T) {
+func TestLateRejectionLeavesAHint(t *testing.T) {
 	wall := func() time.Time { return time.Unix(1000, 0) }
 	key := replicasOf(1, "n1", "n2", "n3")
 	c := proposer{ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{}, deadline: Instant(time.Minute), roundTrip: time.Millisecond, hold: true}

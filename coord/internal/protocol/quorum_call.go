@@ -65,11 +65,11 @@ func (q *quorumCall) readmit(targets []Target) Set {
 // preempted reports whether a replica has rejected a ballot, and whether one only waits for the
 // proposal of another operation. Enough replicas accept the next ballot if it is above a
 // timestamp. A single replica may want more, because its clock was wrong.
-func (q *quorumCall) preempted() (outbid, busy bool, above int64) {
+func (q *quorumCall) preempted() (preempted, busy bool, above int64) {
 	var wanted [MaxTargets]int64
 	for i := range q.errs {
-		if refusal := (*coord.PreemptedError)(nil); q.errs[i] != nil && errors.As(q.errs[i], &refusal) {
-			outbid, busy, wanted[i] = true, busy || refusal.Busy, refusal.Above
+		if rejection := (*coord.PreemptedError)(nil); q.errs[i] != nil && errors.As(q.errs[i], &rejection) {
+			preempted, busy, wanted[i] = true, busy || rejection.Busy, rejection.Above
 		}
 	}
 	for _, g := range q.tally.groups {
@@ -84,7 +84,7 @@ func (q *quorumCall) preempted() (outbid, busy bool, above int64) {
 			above = max(above, of[min(missing, len(of))-1])
 		}
 	}
-	return outbid, busy, above
+	return preempted, busy, above
 }
 
 // unasked returns the voters that were not asked and have neither agreed nor
@@ -142,7 +142,7 @@ func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
 		e.Have, e.Unasked = reachable, true
 	}
 	if s.joint() {
-		e.Side = [...]string{"before", "after"}[at]
+		e.ReplicaSet = [...]string{"before", "after"}[at]
 	}
 	if members := g.voters.size(); members < g.need {
 		e.Replicas = append(e.Replicas, coord.ReplicaError{Node: "ring",

@@ -89,7 +89,7 @@ func (r *Read) committed() bool {
 // known to be committed.
 func (r *Read) insist(fx *Effects) {
 	for i := range r.Targets {
-		if outbid := (*coord.PreemptedError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &outbid) && r.committed() {
+		if preempted := (*coord.PreemptedError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &preempted) && r.committed() {
 			r.repairs.tally.no, r.repairs.errs[i] = r.repairs.tally.no.without(i), nil
 			r.repair(i, fx)
 		}
@@ -117,8 +117,8 @@ func (r *Read) mayReread(now Instant) bool {
 // the read begins again, which holds nobody up. As a last resort it becomes a conditional
 // operation that changes nothing.
 func (r *Read) contend(now Instant, fx *Effects) bool {
-	outbid, _, above := r.repairs.preempted()
-	if !outbid {
+	preempted, _, above := r.repairs.preempted()
+	if !preempted {
 		return false
 	}
 	if r.mayReread(now) {

@@ -30,8 +30,8 @@ func (r *drivenRead) finds(i int, timestamp int64, value string) {
 	r.Reply(phaseRead, i, Response{Held: &held}, r.now, &r.fx)
 }
 
-// isOutbid lets the read find a version on one replica, which the others reject.
-func (r *drivenRead) isOutbid(timestamp int64) {
+// isPreempted lets the read find a version on one replica, which the others reject.
+func (r *drivenRead) isPreempted(timestamp int64) {
 	r.finds(0, timestamp, "uncommitted")
 	r.finds(1, 1, "")
 	for i := 1; i < 3; i++ {
@@ -44,10 +44,10 @@ func (r *drivenRead) prepares() bool {
 	return slices.ContainsFunc(r.fx.sends[:r.fx.n], func(s Send) bool { return s.kind == coord.CallPrepare })
 }
 
-func TestOutbidReadNeedsNoBallot(t *testing.T) {
+func TestPreemptedReadNeedsNoBallot(t *testing.T) {
 	r := startDrivenRead()
-	if r.isOutbid(2); r.prepares() {
-		t.Fatal("the read competes with the edit")
+	if r.isPreempted(2); r.prepares() {
+		t.Fatal("the read competes with the update")
 	}
 	r.finds(0, 3, "edited")
 	r.finds(1, 3, "")
@@ -60,7 +60,7 @@ func TestOutbidReadNeedsNoBallot(t *testing.T) {
 func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
 	r := startDrivenRead()
 	r.Wake(r.WakeAt(), &r.fx) // it asks the third replica, too
-	if r.isOutbid(2); !r.prepares() {
+	if r.isPreempted(2); !r.prepares() {
 		t.Error("the read does not prepare a ballot")
 	}
 }
@@ -68,16 +68,16 @@ func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
 func TestSlowReadKeepsItsTimeForABallot(t *testing.T) {
 	r := startDrivenRead()
 	r.now = r.deadline / 4
-	if r.isOutbid(2); !r.prepares() {
+	if r.isPreempted(2); !r.prepares() {
 		t.Error("the read does not prepare a ballot")
 	}
 }
 
-func TestReadThatStaysOutbidTakesABallot(t *testing.T) {
-	for name, found := range map[string][]int64{"the edit has died": {2, 2}, "edits are always faster": {2, 3, 4, 5}} {
+func TestReadThatStaysPreemptedTakesABallot(t *testing.T) {
+	for name, found := range map[string][]int64{"the update has died": {2, 2}, "updates are always faster": {2, 3, 4, 5}} {
 		r := startDrivenRead()
 		for _, timestamp := range found {
-			r.isOutbid(timestamp)
+			r.isPreempted(timestamp)
 		}
 		if !r.prepares() {
 			t.Errorf("%s: the read does not prepare a ballot", name)

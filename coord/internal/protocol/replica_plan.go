@@ -79,14 +79,14 @@ func (s *ReplicaPlan) joint() bool { return s.sets[1].members != 0 }
 // current replicas is enough. At other levels, both sets must respond.
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	for i := range s.sets {
-		side := &s.sets[i]
-		if side.members == 0 || s.joint() && (mutant.Planted == mutant.OldSideOnly && i == 1 || mutant.Planted == mutant.NewSideOnly && i == 0) {
+		set := &s.sets[i]
+		if set.members == 0 || s.joint() && (mutant.Planted == mutant.OldSideOnly && i == 1 || mutant.Planted == mutant.NewSideOnly && i == 0) {
 			continue
 		}
-		g[i] = group{voters: side.members, need: side.quorum}
+		g[i] = group{voters: set.members, need: set.quorum}
 		switch {
 		case level == coord.All:
-			g[i].need = side.all
+			g[i].need = set.all
 		case level == coord.One && i == 0:
 			g[i].need = 1
 		case level == coord.One:

@@ -136,7 +136,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 		if !t.take() {
 			continue
 		}
-		update, answer := t.Request.Update(state, wall)
+		update, response := t.Request.Update(state, wall)
 		if update.Kind != coord.MutationNone {
 			changed, last = true, id.Part
 			state = coord.State{Exists: update.Kind == coord.MutationSet, Change: id}
@@ -147,7 +147,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 				id.Part++
 			}
 		}
-		e.results[i] = coord.UpdateResult{Response: answer, Change: state.Change}
+		e.results[i] = coord.UpdateResult{Response: response, Change: state.Change}
 	}
 	if !changed {
 		return coord.Version{}, false

@@ -55,8 +55,8 @@ func (e *Update) followRecord(fx *Effects) {
 		} else {
 			decided = coord.Head{Timestamp: c.ballot.Timestamp, Writer: c.ballot.Writer, Clock: c.ballot.Clock}
 		}
-		answer := e.requests[0].Request.Encode(e.results[0].Response)
-		k.record = coord.IdempotencyRecord{Attempt: k.attempt, Version: decided, Response: append([]byte{changed}, answer...)}
+		response := e.requests[0].Request.Encode(e.results[0].Response)
+		k.record = coord.IdempotencyRecord{Attempt: k.attempt, Version: decided, Response: append([]byte{changed}, response...)}
 		k.busy, fx.Store = true, StepAssignVersion
 	case c.stage == proposerEnded && c.err == nil && k.record.State != coord.RecordDone:
 		e.respondFrom(&k.record)

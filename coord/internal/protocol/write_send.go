@@ -122,8 +122,8 @@ func (w *Write) missing() (v *coord.Version, committed bool) {
 // It reports false if that is not so. The write becomes a conditional operation without a
 // condition.
 func (w *Write) contend(now Instant, fx *Effects) bool {
-	outbid, _, above := w.sends.preempted()
-	if !outbid {
+	preempted, _, above := w.sends.preempted()
+	if !preempted {
 		return false
 	}
 	w.stage = writeContending

@@ -9,15 +9,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// cleanUpNext cleans up one node, if SweepDelay has passed since the last migration. It
+// cleanUpNext cleans up one node, if CleanupDelay has passed since the last migration. It
 // reports whether there was a node to clean up.
 func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, error) {
-	if r.cluster.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.SweepDelay {
+	if r.cluster.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.CleanupDelay {
 		return false, nil
 	}
 	for i := range v.Topology.Nodes {
 		n := &v.Topology.Nodes[i]
-		if n.Unswept == 0 || n.Status == coord.NodeInactive || v.Peers[n.ID].Unavailable() != nil {
+		if n.CleanupEpoch == 0 || n.Status == coord.NodeInactive || v.Peers[n.ID].Unavailable() != nil {
 			continue
 		}
 		return true, r.cleanUp(ctx, v, n.ID)

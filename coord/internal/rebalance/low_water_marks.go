@@ -38,15 +38,15 @@ type MarkRaise struct {
 // MovedMarks returns the low-water marks that the new replicas of spans must adopt,
 // computed from the responses of all nodes. Even a node that has responded with a
 // higher low-water mark must adopt it, because that may have been a promise for another key.
-func MovedMarks(shifts []RangeMove, m *coord.Migration, answers []MarkResponse) (raises []MarkRaise) {
-	held := make(map[*cluster.Peer]*MarkTable, len(answers))
-	for _, a := range answers {
+func MovedMarks(moves []RangeMove, m *coord.Migration, responses []MarkResponse) (raises []MarkRaise) {
+	held := make(map[*cluster.Peer]*MarkTable, len(responses))
+	for _, a := range responses {
 		held[a.Peer] = tableOf(a.Marks)
 	}
 	wanted := make(map[*cluster.Peer]*MarkTable)
 	var gaining []*cluster.Peer
-	for i := range shifts {
-		s := &shifts[i]
+	for i := range moves {
+		s := &moves[i]
 		asked := s.Asked(m)
 		for r := coord.RangeOf(s.First); ; r++ {
 			highest := int64(0)
@@ -82,9 +82,9 @@ func MovedMarks(shifts []RangeMove, m *coord.Migration, answers []MarkResponse) 
 	return raises
 }
 
-func tableOf(floors []coord.LowWaterMark) *MarkTable {
+func tableOf(marks []coord.LowWaterMark) *MarkTable {
 	t := new(MarkTable)
-	for _, f := range floors {
+	for _, f := range marks {
 		if int(f.Range) < len(t) {
 			t[f.Range] = max(t[f.Range], f.Timestamp)
 		}
@@ -115,9 +115,9 @@ func (s *RangeMove) MarksRaised(m *coord.Migration, factors []int, raised func(*
 }
 
 // Everyone returns all nodes that may hold data of the spans.
-func Everyone(shifts []RangeMove, m *coord.Migration) (all []*cluster.Peer) {
-	for i := range shifts {
-		for _, p := range shifts[i].Asked(m) {
+func Everyone(moves []RangeMove, m *coord.Migration) (all []*cluster.Peer) {
+	for i := range moves {
+		for _, p := range moves[i].Asked(m) {
 			if !cluster.Contains(all, p) {
 				all = append(all, p)
 			}
@@ -127,26 +127,26 @@ func Everyone(shifts []RangeMove, m *coord.Migration) (all []*cluster.Peer) {
 }
 
 // moveMarks passes the low-water marks of the old replicas to the new ones.
-func (cp *streaming) moveMarks(ctx context.Context, shifts []RangeMove) error {
+func (cp *streaming) moveMarks(ctx context.Context, moves []RangeMove) error {
 	if cp.MarksMoved || mutant.Planted == mutant.FloorsLeft {
 		return nil
 	}
 	var ask []MarkRaise
-	for _, p := range Everyone(shifts, cp.m) {
+	for _, p := range Everyone(moves, cp.m) {
 		ask = append(ask, MarkRaise{Peer: p})
 	}
-	answers, failure := raiseMarks(ctx, cp.v.Topology.Epoch, ask)
-	answered := RespondedBy(answers)
-	for i := range shifts {
-		if err := shifts[i].Fenced(cp.m, cp.factors, answered); err != nil {
+	responses, failure := raiseMarks(ctx, cp.v.Topology.Epoch, ask)
+	responded := RespondedBy(responses)
+	for i := range moves {
+		if err := moves[i].Fenced(cp.m, cp.factors, responded); err != nil {
 			return errors.Join(err, failure)
 		}
 	}
-	raises := MovedMarks(shifts, cp.m, answers)
-	answers, failure = raiseMarks(ctx, cp.v.Topology.Epoch, raises)
-	raised := RaisedBy(raises, answers)
-	for i := range shifts {
-		if err := shifts[i].MarksRaised(cp.m, cp.factors, raised); err != nil {
+	raises := MovedMarks(moves, cp.m, responses)
+	responses, failure = raiseMarks(ctx, cp.v.Topology.Epoch, raises)
+	raised := RaisedBy(raises, responses)
+	for i := range moves {
+		if err := moves[i].MarksRaised(cp.m, cp.factors, raised); err != nil {
 			return errors.Join(err, failure)
 		}
 	}
@@ -155,25 +155,25 @@ func (cp *streaming) moveMarks(ctx context.Context, shifts []RangeMove) error {
 }
 
 // RespondedBy returns a function that reports whether a peer has responded.
-func RespondedBy(answers []MarkResponse) func(*cluster.Peer) bool {
+func RespondedBy(responses []MarkResponse) func(*cluster.Peer) bool {
 	return func(p *cluster.Peer) bool {
-		return slices.ContainsFunc(answers, func(a MarkResponse) bool { return a.Peer == p })
+		return slices.ContainsFunc(responses, func(a MarkResponse) bool { return a.Peer == p })
 	}
 }
 
 // RaisedBy returns a function that reports whether a peer has all low-water marks that
 // it needs.
-func RaisedBy(raises []MarkRaise, answers []MarkResponse) func(*cluster.Peer) bool {
-	answered := RespondedBy(answers)
+func RaisedBy(raises []MarkRaise, responses []MarkResponse) func(*cluster.Peer) bool {
+	responded := RespondedBy(responses)
 	return func(p *cluster.Peer) bool {
-		return answered(p) || !slices.ContainsFunc(raises, func(r MarkRaise) bool { return r.Peer == p })
+		return responded(p) || !slices.ContainsFunc(raises, func(r MarkRaise) bool { return r.Peer == p })
 	}
 }
 
 // raiseMarks raises the low-water marks of nodes, or only reads them if there is
 // nothing to raise. It returns the responses, and the errors of the nodes that
 // did not respond.
-func raiseMarks(ctx context.Context, epoch uint64, raises []MarkRaise) (answers []MarkResponse, failure error) {
+func raiseMarks(ctx context.Context, epoch uint64, raises []MarkRaise) (responses []MarkResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	peers := make([]*cluster.Peer, len(raises))
@@ -181,15 +181,15 @@ func raiseMarks(ctx context.Context, epoch uint64, raises []MarkRaise) (answers 
 	for i, r := range raises {
 		peers[i], raise[r.Peer] = r.Peer, r.Marks
 	}
-	floors, errs := cluster.AskEach(peers, func(p *cluster.Peer) ([]coord.LowWaterMark, error) {
+	marks, errs := cluster.AskEach(peers, func(p *cluster.Peer) ([]coord.LowWaterMark, error) {
 		return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
 	})
 	for i, r := range raises {
 		if errs[i] == nil {
-			answers = append(answers, MarkResponse{r.Peer, floors[i]})
+			responses = append(responses, MarkResponse{r.Peer, marks[i]})
 		} else {
 			failure = errors.Join(failure, fmt.Errorf("low-water marks of storage node %s: %w", r.Peer.Node.ID, errs[i]))
 		}
 	}
-	return answers, failure
+	return responses, failure
 }

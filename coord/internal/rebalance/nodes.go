@@ -65,7 +65,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 				}
 				// Keys that it held as a former member may have been deleted
 				// since.
-				n.Unswept = max(t.Epoch, 1)
+				n.CleanupEpoch = max(t.Epoch, 1)
 			}
 			step, begun, err = r.join(ctx, t, n)
 			return step, err
@@ -109,7 +109,7 @@ func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.Storag
 	}
 	members := t.Members()
 	if !slices.ContainsFunc(factors, func(rf int) bool { return rf <= members || members > 0 && members < protocol.Fence(rf, rf) }) &&
-		n.Unswept == 0 && topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil {
+		n.CleanupEpoch == 0 && topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil {
 		return coord.TopologyStep{Next: topology.WithMember(t, n), LeastReplicas: members + 1}, coord.Migration{}, nil
 	}
 	m := r.newMigration(coord.MigrationAdd, n.ID)

@@ -96,12 +96,12 @@ func (p *planning) run(ctx context.Context) error {
 		}
 	}
 	ranges := ring.Ranges(p.v.Ring, most, p.after, most)
-	stretches := make([]cluster.ReplicaRange, len(ranges))
+	replicaRanges := make([]cluster.ReplicaRange, len(ranges))
 	for i := range ranges {
-		stretches[i] = cluster.ReplicaRange{Span: ranges[i].Span, Replicas: cluster.Pick(p.v.Members, ranges[i].Old)}
+		replicaRanges[i] = cluster.ReplicaRange{Span: ranges[i].Span, Replicas: cluster.Pick(p.v.Members, ranges[i].Old)}
 	}
-	for i, answered := range p.v.Checksums(ctx, stretches, "", nil) {
-		if err := p.weigh(ctx, &ranges[i], stretches[i].Replicas, answered); err != nil {
+	for i, responded := range p.v.Checksums(ctx, replicaRanges, "", nil) {
+		if err := p.weigh(ctx, &ranges[i], replicaRanges[i].Replicas, responded); err != nil {
 			return err
 		}
 	}
@@ -109,7 +109,7 @@ func (p *planning) run(ctx context.Context) error {
 }
 
 // weigh adds the keys that a range holds and moves.
-func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster.Peer, answered map[*cluster.Peer]coord.SpanChecksums) error {
+func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster.Peer, responded map[*cluster.Peer]coord.SpanChecksums) error {
 	old, next := p.v.Ring.Nodes(), p.after.Nodes()
 	for _, n := range r.Old {
 		p.nodes[old[n].ID].ShareBefore += r.Share() / float64(len(r.Old))
@@ -117,7 +117,7 @@ func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster
 	for _, n := range r.New {
 		p.nodes[next[n].ID].ShareAfter += r.Share() / float64(len(r.New))
 	}
-	for _, keyspace := range cluster.KeyspacesOf(answered) {
+	for _, keyspace := range cluster.KeyspacesOf(responded) {
 		tenant, err := p.r.cluster.TenantOf(ctx, p.v, keyspace)
 		if err != nil {
 			return err
@@ -126,7 +126,7 @@ func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster
 			continue
 		}
 		rf := tenant.ReplicationFactor
-		keys, _ := cluster.CompareChecksums(answered, replicas, keyspace)
+		keys, _ := cluster.CompareChecksums(responded, replicas, keyspace)
 		before := r.Old[:min(rf, len(r.Old))]
 		var size float64
 		for _, n := range before {

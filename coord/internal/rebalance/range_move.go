@@ -78,7 +78,7 @@ func (s *RangeMove) Asked(m *coord.Migration) []*cluster.Peer {
 // epochs from then on. So the responses contain everything that was acknowledged
 // at an older epoch, and nothing more can be acknowledged there. Factors are
 // the replication factors in use.
-func (s *RangeMove) Fenced(m *coord.Migration, factors []int, answered func(*cluster.Peer) bool) error {
+func (s *RangeMove) Fenced(m *coord.Migration, factors []int, responded func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.From}
 	}
@@ -103,7 +103,7 @@ func (s *RangeMove) Fenced(m *coord.Migration, factors []int, answered func(*clu
 			need = 1
 		}
 		for _, p := range old {
-			if p.Node.ID != topology.LostNode(m) && answered(p) {
+			if p.Node.ID != topology.LostNode(m) && responded(p) {
 				have++
 			}
 		}
@@ -124,9 +124,9 @@ func nodeNames(peers []*cluster.Peer) []string {
 
 // share returns the share of all tokens that the spans contain, up to a
 // position.
-func share(shifts []RangeMove, upTo *coord.Position) (part float64) {
-	for i := range shifts {
-		s := shifts[i].Span
+func share(moves []RangeMove, upTo *coord.Position) (part float64) {
+	for i := range moves {
+		s := moves[i].Span
 		if upTo != nil {
 			if cmp.Compare(upTo.Token, s.First) <= 0 {
 				break

@@ -13,8 +13,8 @@ import (
 
 // Options configures a Rebalancer.
 type Options struct {
-	CopyRate   int64         // bytes per second
-	SweepDelay time.Duration // how long nodes keep the ranges that they no longer own
+	CopyRate     int64         // bytes per second
+	CleanupDelay time.Duration // how long nodes keep the ranges that they no longer own
 }
 
 // Rebalancer queues and runs topology changes. It is safe for concurrent use, but

@@ -41,16 +41,16 @@ func (cp *streaming) run(ctx context.Context) error {
 		return err
 	}
 	cp.throttle = cluster.NewThrottle(cp.r.options.CopyRate)
-	shifts := RangeMoves(cp.v, cp.factors)
-	if err := cp.moveMarks(ctx, shifts); err != nil {
+	moves := RangeMoves(cp.v, cp.factors)
+	if err := cp.moveMarks(ctx, moves); err != nil {
 		return err
 	}
-	whole := share(shifts, nil)
+	whole := share(moves, nil)
 	if cp.Total == 0 {
-		cp.Total = cp.count(ctx, shifts)
+		cp.Total = cp.count(ctx, moves)
 	}
-	for i := range shifts {
-		s := &shifts[i]
+	for i := range moves {
+		s := &moves[i]
 		if cp.After != nil && cp.After.Token > s.Last {
 			continue
 		}
@@ -68,8 +68,8 @@ func (cp *streaming) run(ctx context.Context) error {
 			if !more {
 				cp.After = &coord.Position{Token: s.Last, Keyspace: LastKeyspace}
 			}
-			cp.Part = share(shifts, cp.After) / whole
-			if err := cp.checkpoint(ctx, i == len(shifts)-1 && !more); err != nil {
+			cp.Part = share(moves, cp.After) / whole
+			if err := cp.checkpoint(ctx, i == len(moves)-1 && !more); err != nil {
 				return err
 			}
 			if cp.r.cluster.View().Topology.Epoch != cp.v.Topology.Epoch {
@@ -111,14 +111,14 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 // copy continues, or nil at the end of the span.
 func (cp *streaming) page(ctx context.Context, s *RangeMove, after *coord.Position) (*coord.Position, error) {
 	req := coord.ScanRequest{Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: cluster.ScanPage}
-	answers, failure := cluster.ScanAll(ctx, s.Asked(cp.m), req)
-	answered := func(p *cluster.Peer) bool {
-		return slices.ContainsFunc(answers, func(a cluster.ScanResponse) bool { return a.Peer == p })
+	responses, failure := cluster.ScanAll(ctx, s.Asked(cp.m), req)
+	responded := func(p *cluster.Peer) bool {
+		return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == p })
 	}
-	if err := s.Fenced(cp.m, cp.factors, answered); err != nil {
+	if err := s.Fenced(cp.m, cp.factors, responded); err != nil {
 		return nil, errors.Join(err, failure)
 	}
-	found, next := cluster.MergeScans(answers)
+	found, next := cluster.MergeScans(responses)
 	var keys []kv.Key
 	for i := range found {
 		k := &found[i]
@@ -180,21 +180,21 @@ func (cp *streaming) checkpoint(ctx context.Context, last bool) error {
 
 // count estimates the number of keys to examine. It returns 0 if a node does
 // not respond.
-func (cp *streaming) count(ctx context.Context, shifts []RangeMove) (keys int64) {
-	var stretches []cluster.ReplicaRange
-	for i := range shifts {
-		for _, p := range shifts[i].Asked(cp.m) {
+func (cp *streaming) count(ctx context.Context, moves []RangeMove) (keys int64) {
+	var replicaRanges []cluster.ReplicaRange
+	for i := range moves {
+		for _, p := range moves[i].Asked(cp.m) {
 			if p.Unavailable() == nil && p.Node.ID != topology.LostNode(cp.m) { // a replaced disk is empty
-				stretches = append(stretches, cluster.ReplicaRange{Span: shifts[i].Span, Replicas: []*cluster.Peer{p}})
+				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: moves[i].Span, Replicas: []*cluster.Peer{p}})
 				break
 			}
 		}
 	}
-	for i, answered := range cp.v.Checksums(ctx, stretches, cp.keyspace, nil) {
-		if len(answered) == 0 {
+	for i, responded := range cp.v.Checksums(ctx, replicaRanges, cp.keyspace, nil) {
+		if len(responded) == 0 {
 			return 0
 		}
-		for _, s := range answered[stretches[i].Replicas[0]] {
+		for _, s := range responded[replicaRanges[i].Replicas[0]] {
 			keys += s.Keys
 		}
 	}

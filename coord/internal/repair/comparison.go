@@ -31,15 +31,15 @@ func newComparison(r *Repairer, v *cluster.View, progress *coord.RepairProgress)
 
 // compare finds the ranges whose replicas differ, and repairs them.
 func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) error {
-	for i, answered := range p.v.Checksums(ctx, batch, p.keyspace, p.silent) {
+	for i, responded := range p.v.Checksums(ctx, batch, p.keyspace, p.silent) {
 		s := &batch[i]
 		p.progress.Compared++
 		p.r.compared.Add(1)
-		if len(answered) < len(s.Replicas) {
+		if len(responded) < len(s.Replicas) {
 			p.progress.Skipped++
 			p.r.skipped.Add(1)
 		}
-		for _, keyspace := range cluster.KeyspacesOf(answered) {
+		for _, keyspace := range cluster.KeyspacesOf(responded) {
 			tenant, err := p.r.cluster.TenantOf(ctx, p.v, keyspace)
 			if err != nil {
 				return err
@@ -48,7 +48,7 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 				continue // it was deleted, and its keys are being removed
 			}
 			replicas := cluster.First(s.Replicas, tenant.ReplicationFactor)
-			if keys, equal := cluster.CompareChecksums(answered, replicas, keyspace); !equal {
+			if keys, equal := cluster.CompareChecksums(responded, replicas, keyspace); !equal {
 				p.progress.Differed++
 				p.r.differed.Add(1)
 				if err := p.narrow(ctx, cluster.ReplicaRange{Span: s.Span, Replicas: replicas}, tenant, keys); err != nil {
@@ -65,8 +65,8 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 	if keys <= leafKeys || s.Last-s.First < splitInto {
 		// Writes that were in flight during the first comparison have arrived
 		// by now.
-		for _, answered := range p.v.Checksums(ctx, []cluster.ReplicaRange{s}, t.Keyspace, p.silent) {
-			if _, equal := cluster.CompareChecksums(answered, s.Replicas, t.Keyspace); equal && len(answered) == len(s.Replicas) {
+		for _, responded := range p.v.Checksums(ctx, []cluster.ReplicaRange{s}, t.Keyspace, p.silent) {
+			if _, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); equal && len(responded) == len(s.Replicas) {
 				return nil
 			}
 		}
@@ -84,8 +84,8 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 			break
 		}
 	}
-	for i, answered := range p.v.Checksums(ctx, parts, t.Keyspace, p.silent) {
-		if keys, equal := cluster.CompareChecksums(answered, s.Replicas, t.Keyspace); !equal {
+	for i, responded := range p.v.Checksums(ctx, parts, t.Keyspace, p.silent) {
+		if keys, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); !equal {
 			if err := p.narrow(ctx, parts[i], t, keys); err != nil {
 				return err
 			}
@@ -99,13 +99,13 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
 	for after := (*coord.Position)(nil); ; {
 		req := coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: cluster.ScanPage}
-		answers, failure := cluster.ScanAll(ctx, s.Replicas, req)
+		responses, failure := cluster.ScanAll(ctx, s.Replicas, req)
 		for _, replica := range s.Replicas {
-			if !slices.ContainsFunc(answers, func(a cluster.ScanResponse) bool { return a.Peer == replica }) {
+			if !slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == replica }) {
 				p.silent[replica] = true
 			}
 		}
-		if len(answers) < 2 {
+		if len(responses) < 2 {
 			p.progress.Skipped++
 			p.r.skipped.Add(1)
 			return ctx.Err()
@@ -113,8 +113,8 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 		if errors.As(failure, new(*coord.StaleRingError)) {
 			return failure
 		}
-		found, next := cluster.MergeScans(answers)
-		stale := slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return len(k.Holders) == len(answers) })
+		found, next := cluster.MergeScans(responses)
+		stale := slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return len(k.Holders) == len(responses) })
 		for window := range slices.Chunk(stale, repairWindow) {
 			if err := p.repairKeys(ctx, s.Replicas, t, window); err != nil {
 				return err

@@ -101,22 +101,22 @@ func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 // Repair compares replicas now, as fast as possible. It reports progress from
 // time to time, and once at the end. It fails with ErrMigrationConflict while
 // the topology changes.
-func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, tell func(coord.RepairProgress)) error {
+func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback func(coord.RepairProgress)) error {
 	if req.Tenant != "" {
 		if _, err := r.cluster.CachedTenant(ctx, req.Tenant, 0); err != nil {
 			return err
 		}
 	}
 	var progress coord.RepairProgress
-	_, err := r.round(ctx, req, 0, &progress, func() { tell(progress) })
-	tell(progress)
+	_, err := r.round(ctx, req, 0, &progress, func() { callback(progress) })
+	callback(progress)
 	return err
 }
 
 // round compares the replicas of a span once, in about the given time. It
 // returns the replicas that did not respond to every call, and so may still
 // differ.
-func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, tell func()) (silent map[*cluster.Peer]bool, err error) {
+func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, callback func()) (silent map[*cluster.Peer]bool, err error) {
 	v := r.cluster.View()
 	if v.Migration != nil {
 		if in > 0 {
@@ -148,7 +148,7 @@ func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.D
 			return nil, err
 		}
 		done += len(batch)
-		tell()
+		callback()
 		if ahead := time.Duration(float64(in)*float64(done)/float64(len(all))) - time.Since(began); in > 0 && done < len(all) {
 			r.rest(ctx, ahead)
 		}

@@ -37,9 +37,9 @@ func TestOnlyWhatStaysDifferentIsListed(t *testing.T) {
 		replicas []summed
 		listed   int64
 	}{
-		"equal by now":        {[]summed{{sum: 7}, {sum: 7}, {sum: 7}}, 0},
-		"still different":     {[]summed{{sum: 7}, {sum: 7}, {sum: 8}}, 3},
-		"one does not answer": {[]summed{{sum: 7}, {sum: 7}, {silent: errors.New("timeout")}}, 3},
+		"equal by now":         {[]summed{{sum: 7}, {sum: 7}, {sum: 7}}, 0},
+		"still different":      {[]summed{{sum: 7}, {sum: 7}, {sum: 8}}, 3},
+		"one does not respond": {[]summed{{sum: 7}, {sum: 7}, {silent: errors.New("timeout")}}, 3},
 	} {
 		var listed atomic.Int64
 		span := cluster.ReplicaRange{Span: ring.Everything()}

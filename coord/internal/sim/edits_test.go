@@ -23,7 +23,7 @@ type simChange struct {
 type simSeen struct {
 	found   coord.State
 	changed bool
-	lease   coord.LeaseAnswer
+	lease   coord.LeaseResponse
 }
 
 // edit is the UpdateFunc of a request.

@@ -84,7 +84,7 @@ func (l *simLeader) next(err error) {
 	next := topology.Next(&v.Topology)
 	if next == nil {
 		for i := range v.Topology.Nodes {
-			if n := &v.Topology.Nodes[i]; n.Unswept != 0 && n.Status != coord.NodeInactive && (c.s.healed || c.s.chance(0.3)) {
+			if n := &v.Topology.Nodes[i]; n.CleanupEpoch != 0 && n.Status != coord.NodeInactive && (c.s.healed || c.s.chance(0.3)) {
 				l.sweep(v, n.ID)
 				return
 			}

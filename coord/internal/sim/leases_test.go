@@ -38,7 +38,7 @@ func (r *simRequest) lease(found coord.State, now time.Time) (coord.Mutation, an
 		edit = coord.AcquireLease(strconv.Itoa(r.client.id), simLeaseTTL)
 	}
 	update, answer := edit(found, now)
-	return update, simSeen{found: found, changed: update.Kind != coord.MutationNone, lease: answer.(coord.LeaseAnswer)}
+	return update, simSeen{found: found, changed: update.Kind != coord.MutationNone, lease: answer.(coord.LeaseResponse)}
 }
 
 // checkLease checks that no two clients have the lease at the same time, as they count, and

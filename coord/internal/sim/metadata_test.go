@@ -207,7 +207,7 @@ func describeTopology(t *coord.Topology) string {
 		if n.Status != coord.NodeActive {
 			text += "(" + string(n.Status) + ")"
 		}
-		if n.Unswept != 0 {
+		if n.CleanupEpoch != 0 {
 			text += "*"
 		}
 	}

@@ -122,7 +122,7 @@ func (s *sim) operatorAdds(t *coord.Topology) {
 	}
 	if len(back) > 0 && (s.chance(0.7) || s.full()) {
 		r := back[s.IntN(len(back))]
-		n = coord.StorageNode{ID: r.id, UUID: r.uuid, Unswept: max(t.Epoch, 1)}
+		n = coord.StorageNode{ID: r.id, UUID: r.uuid, CleanupEpoch: max(t.Epoch, 1)}
 	} else if !s.full() {
 		id := "n" + strconv.Itoa(len(s.nodes)+1)
 		s.addNode(id, id)
@@ -131,7 +131,7 @@ func (s *sim) operatorAdds(t *coord.Topology) {
 		return
 	}
 	n.Host, n.VirtualNodes = n.UUID, simVirtualNodes
-	if least, members := s.factors()[0], t.Members(); least > members && n.Unswept == 0 && topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil {
+	if least, members := s.factors()[0], t.Members(); least > members && n.CleanupEpoch == 0 && topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil {
 		s.take(coord.TopologyStep{Next: topology.WithMember(t, n), LeastReplicas: members + 1})
 		return
 	}

@@ -11,7 +11,7 @@ import (
 // NeedsCleanup reports whether any node may hold keys that it does not own.
 func NeedsCleanup(t *coord.Topology) bool {
 	for i := range t.Nodes {
-		if t.Nodes[i].Unswept != 0 && t.Nodes[i].Status != coord.NodeInactive {
+		if t.Nodes[i].CleanupEpoch != 0 && t.Nodes[i].Status != coord.NodeInactive {
 			return true
 		}
 	}
@@ -47,7 +47,7 @@ func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 		case coord.MigrationZones:
 			gains = n.Status != coord.NodeInactive
 		}
-		if gains && n.Unswept != 0 {
+		if gains && n.CleanupEpoch != 0 {
 			nodes = append(nodes, n.ID)
 		}
 	}
@@ -59,18 +59,18 @@ func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, error) {
 	n := t.Node(id)
 	if n == nil || t.Epoch != epoch {
-		return coord.Topology{}, fmt.Errorf("%w: node %q was swept at epoch %d, but the epoch is now %d", coord.ErrMigrationConflict, id, epoch, t.Epoch)
+		return coord.Topology{}, fmt.Errorf("%w: node %q was cleaned up at epoch %d, but the epoch is now %d", coord.ErrMigrationConflict, id, epoch, t.Epoch)
 	}
-	swept := *n
-	swept.Unswept = 0
-	return WithNode(t, swept), nil
+	cleaned := *n
+	cleaned.CleanupEpoch = 0
+	return WithNode(t, cleaned), nil
 }
 
 // markForCleanup records that nodes may hold keys that they do not own.
 func markForCleanup(t *coord.Topology, which func(*coord.StorageNode) bool) {
 	for i := range t.Nodes {
 		if n := &t.Nodes[i]; which(n) && n.Status != coord.NodeInactive {
-			n.Unswept = t.Epoch
+			n.CleanupEpoch = t.Epoch
 		}
 	}
 }

@@ -111,7 +111,7 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	case coord.MigrationRemove:
 		n.Status = coord.NodeDraining
 	case coord.MigrationReplace:
-		n.UUID, n.Host, n.Port, n.Unswept = m.Joining.UUID, m.Joining.Host, m.Joining.Port, 0
+		n.UUID, n.Host, n.Port, n.CleanupEpoch = m.Joining.UUID, m.Joining.Host, m.Joining.Port, 0
 		n.Generation, n.Zone = 0, cmp.Or(m.Joining.Zone, n.Zone)
 	}
 	return next, nil
@@ -234,7 +234,7 @@ func WithLostDisk(t *coord.Topology, id string) (coord.Topology, error) {
 		return coord.Topology{}, fmt.Errorf("%w: node %q is not removed by force", coord.ErrMigrationConflict, id)
 	}
 	n := *t.Node(id)
-	n.UUID, n.Unswept, n.Generation = uuid.NewString(), 0, 0
+	n.UUID, n.CleanupEpoch, n.Generation = uuid.NewString(), 0, 0
 	return WithNode(t, n), nil
 }
 

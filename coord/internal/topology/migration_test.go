@@ -50,11 +50,11 @@ func TestMigrationSteps(t *testing.T) {
 	joining := &coord.StorageNode{ID: "d", UUID: "uuid-d", Host: "h", Port: 4, VirtualNodes: 8}
 	other := &coord.StorageNode{ID: "a", UUID: "another", Host: "h", Port: 9, VirtualNodes: 8}
 	for _, c := range []struct {
-		name                 string
-		m                    coord.Migration
-		old, joint, after    []string
-		cancelled            []string // members after a cancellation; nil: it is rejected
-		unswept, undoUnswept []string
+		name                     string
+		m                        coord.Migration
+		old, joint, after        []string
+		cancelled                []string // members after a cancellation; nil: it is rejected
+		uncleaned, undoUncleaned []string
 	}{
 		{"add", coord.Migration{Kind: coord.MigrationAdd, Node: "d", Joining: joining},
 			[]string{"a", "b", "c"}, []string{"a", "b", "c", "d"}, []string{"a", "b", "c", "d"}, []string{"a", "b", "c"}, []string{"a", "b", "c"}, nil},
@@ -105,8 +105,8 @@ func TestMigrationSteps(t *testing.T) {
 			if (resize != nil) != (c.m.Kind == coord.MigrationResize) || resize != nil && (resize.ReplicationFactor != c.m.To || done.TenantsEpoch != done.Epoch) {
 				t.Errorf("finished: resize %+v, tenants' epoch %d of %d", resize, done.TenantsEpoch, done.Epoch)
 			}
-			if got := unswept(&done); !slices.Equal(got, c.unswept) {
-				t.Errorf("afterwards unswept: %v, want %v", got, c.unswept)
+			if got := uncleaned(&done); !slices.Equal(got, c.uncleaned) {
+				t.Errorf("not cleaned up afterwards: %v, want %v", got, c.uncleaned)
 			}
 			undone, err := Cancel(&joint, "m", now)
 			if c.cancelled == nil {
@@ -121,8 +121,8 @@ func TestMigrationSteps(t *testing.T) {
 			if got := memberIDs(t, &undone); !slices.Equal(got, c.cancelled) {
 				t.Errorf("cancelled: members %v, want %v", got, c.cancelled)
 			}
-			if got := unswept(&undone); !slices.Equal(got, c.undoUnswept) {
-				t.Errorf("cancelled: unswept %v, want %v", got, c.undoUnswept)
+			if got := uncleaned(&undone); !slices.Equal(got, c.undoUncleaned) {
+				t.Errorf("cancelled: not cleaned up: %v, want %v", got, c.undoUncleaned)
 			}
 			if _, err := Cancel(&done, "m", now); !errors.Is(err, coord.ErrMigrationConflict) {
 				t.Errorf("cancel of one that is done: %v", err)
@@ -137,9 +137,9 @@ func memberIDs(t *testing.T, topology *coord.Topology) []string {
 	return ringIDs(t, r, err)
 }
 
-func unswept(t *coord.Topology) (ids []string) {
+func uncleaned(t *coord.Topology) (ids []string) {
 	for _, n := range t.Nodes {
-		if n.Unswept != 0 {
+		if n.CleanupEpoch != 0 {
 			ids = append(ids, n.ID)
 		}
 	}
@@ -148,7 +148,7 @@ func unswept(t *coord.Topology) (ids []string) {
 
 // A node that may hold keys that it no longer owns is cleaned up before it receives
 // more.
-func TestUnsweptNodesWait(t *testing.T) {
+func TestUncleanedNodesWait(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	grown := must[coord.Topology](t)(func() (coord.Topology, error) {
 		start := topologyOf("a", "b", "c")
@@ -164,16 +164,16 @@ func TestUnsweptNodesWait(t *testing.T) {
 	}())
 	queued := must[coord.Topology](t)(Queue(&grown, coord.Migration{ID: "2", Kind: coord.MigrationRemove, Node: "d"}))
 	if must := NodesToClean(&queued, queued.Migration("2")); !slices.Equal(must, []string{"a", "b", "c"}) {
-		t.Errorf("to be swept: %v", must)
+		t.Errorf("to be cleaned up: %v", must)
 	}
 	if _, err := WithCleaned(&queued, "a", queued.Epoch-1); !errors.Is(err, coord.ErrMigrationConflict) {
-		t.Errorf("swept at an older epoch: %v", err)
+		t.Errorf("cleaned at an older epoch: %v", err)
 	}
 	for _, id := range []string{"a", "b", "c"} {
 		queued = must[coord.Topology](t)(WithCleaned(&queued, id, queued.Epoch))
 	}
 	if must := NodesToClean(&queued, queued.Migration("2")); len(must) > 0 {
-		t.Errorf("still to be swept: %v", must)
+		t.Errorf("still to be cleaned up: %v", must)
 	}
 }
 

@@ -54,7 +54,7 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 		return m.Node != "" && u.Node == m.Node || m.Tenant != "" && u.Tenant == m.Tenant || m.Kind == coord.MigrationZones && u.Kind == m.Kind
 	})
 	if other != nil {
-		return coord.Topology{}, fmt.Errorf("%w: migration %s of the same %s has not ended", coord.ErrMigrationConflict, other.ID, subjectOf(other))
+		return coord.Topology{}, fmt.Errorf("%w: migration %s of the same %s has not ended", coord.ErrMigrationConflict, other.ID, targetOf(other))
 	}
 	if waiting >= maxWaitingMigrations {
 		return coord.Topology{}, fmt.Errorf("%w: %d migrations are already waiting", coord.ErrMigrationConflict, waiting)
@@ -70,7 +70,7 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 	return next, nil
 }
 
-func subjectOf(m *coord.Migration) string {
+func targetOf(m *coord.Migration) string {
 	switch m.Kind {
 	case coord.MigrationResize:
 		return "tenant"

@@ -109,7 +109,7 @@ func (f *feed) current(logs map[uint64]*followedLog, quorum int) bool {
 	defer f.mu.Unlock()
 	missing := 0
 	for id, t := range f.tails {
-		if l := logs[id]; l == nil || t.begin == 0 || l.at < t.end || time.Since(t.heard) > coord.WatchLag {
+		if l := logs[id]; l == nil || t.begin == 0 || l.at < t.end || time.Since(t.respondedAt) > coord.WatchLag {
 			missing++
 		}
 	}

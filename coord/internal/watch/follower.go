@@ -87,11 +87,11 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		if f.logs[id] != nil {
 			continue
 		}
-		end, answered := ends[id]
+		end, responded := ends[id]
 		switch {
-		case answered && !begins && role != diskJoins && mutant.Planted != mutant.GapsIgnored:
+		case responded && !begins && role != diskJoins && mutant.Planted != mutant.GapsIgnored:
 			return false // what it has reported before may be in no other log after their positions
-		case answered:
+		case responded:
 			f.logs[id] = &followedLog{at: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
 		case role != diskJoins:
 			absent++

@@ -13,14 +13,14 @@ import (
 
 // tail has the newest changes of one log.
 type tail struct {
-	feed  *feed
-	peer  *cluster.Peer
-	stop  context.CancelFunc
-	begin uint64 // changes after it are here; 0: the end is not known yet
-	end   uint64
-	epoch uint64 // of the last response
-	heard time.Time
-	news  []coord.KeyChange
+	feed        *feed
+	peer        *cluster.Peer
+	stop        context.CancelFunc
+	begin       uint64 // changes after it are here; 0: the end is not known yet
+	end         uint64
+	epoch       uint64 // of the last response
+	respondedAt time.Time
+	news        []coord.KeyChange
 }
 
 // run waits for changes until ctx ends.
@@ -41,7 +41,7 @@ func (t *tail) run(ctx context.Context) {
 		}
 		f.mu.Lock()
 		if err == nil {
-			t.heard = time.Now()
+			t.respondedAt = time.Now()
 		}
 		switch {
 		case err == nil && end == 0:

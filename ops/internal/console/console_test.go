@@ -29,7 +29,7 @@ import (
 var aTrace = &pb.Trace{Version: "7@coordinator-1/1{coordinator-1:1}", LeftOut: 2, Steps: []*pb.TraceStep{
 	{Kind: "skip", NodeId: "storage-4", Error: "refused"},
 	{AtUs: 10, Kind: "send", NodeId: "storage-1", What: "read"}, {AtUs: 20, Kind: "send", NodeId: "storage-2", What: "read", Hedge: true},
-	{AtUs: 300, Kind: "reply", NodeId: "storage-2", What: "read", Relation: "same", Version: "v"}, {AtUs: 310, Kind: "answer"},
+	{AtUs: 300, Kind: "reply", NodeId: "storage-2", What: "read", Relation: "same", Version: "v"}, {AtUs: 310, Kind: "response"},
 }}
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -315,7 +315,7 @@ func TestKeyIsShownOnEachReplica(t *testing.T) {
 	e.explain = coord.Explanation{Token: 1 << 63, ReplicationFactor: 5, Replicas: []coord.ExplainedReplica{
 		{Node: coord.StorageNode{ID: "storage-2"}, Place: 2}, {Node: coord.StorageNode{ID: "storage-1"}, Place: 1, Standing: coord.Down}}}
 	e.copies = []coord.Copy{
-		{Node: "a", Version: coord.Version{Head: coord.Head{Timestamp: 1795626910187539238, Writer: writer, Clock: clock}, Value: []byte("grüß dich")}, Greatest: true, Took: 1500 * time.Microsecond},
+		{Node: "a", Version: coord.Version{Head: coord.Head{Timestamp: 1795626910187539238, Writer: writer, Clock: clock}, Value: []byte("grüß dich")}, Highest: true, Took: 1500 * time.Microsecond},
 		{Node: "b", Version: coord.Version{Head: coord.Head{Timestamp: 5, Writer: writer, Clock: clock}, Value: []byte{0, 255}}, Relation: coord.Before},
 		{Node: "c", Version: coord.Version{Head: coord.Head{Timestamp: 6, Writer: writer, Clock: clock, Tombstone: true}}, Relation: coord.Concurrent},
 		{Node: "d"},
@@ -553,7 +553,7 @@ func TestTracedRead(t *testing.T) {
 			if got.Found != c.found || got.Error != c.shown || got.Version != aTrace.Version || got.LeftOut != 2 || got.EndMicros != 310 || len(got.Rows) != 4 {
 				t.Errorf("got %+v", got)
 			}
-			if r := got.Rows; len(r) == 4 && (!r[0].Skipped || !r[1].Open || !r[2].Hedge || r[2].From != 20 || r[2].To != 300 || r[3].What != "answer") {
+			if r := got.Rows; len(r) == 4 && (!r[0].Skipped || !r[1].Open || !r[2].Hedge || r[2].From != 20 || r[2].To != 300 || r[3].What != "response") {
 				t.Errorf("rows %+v", r)
 			}
 		})

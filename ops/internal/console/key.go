@@ -145,7 +145,7 @@ func showCopy(held *coord.Copy) shownCopy {
 	shown.Writer = fmt.Sprintf("%s/%d", v.Writer.ID, v.Writer.Incarnation)
 	shown.Clock = v.Clock.String()
 	switch {
-	case held.Greatest:
+	case held.Highest:
 		shown.Relation = "highest"
 	case held.Relation == coord.Concurrent:
 		shown.Relation = "concurrent"

@@ -71,7 +71,7 @@ func (co *Coordinator) Start() {
 		},
 		Wall:         co.clock.now,
 		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,
-		RepairInterval: RepairInterval, SweepDelay: time.Second,
+		RepairInterval: RepairInterval, CleanupDelay: time.Second,
 		Events: coord.Events{
 			Background:     func(what string, err error) { c.Logf("%s: %s: %v", co.ID, what, err) },
 			ClockCorrected: func(by time.Duration) { c.Logf("%s corrects its clock by %v", co.ID, by) },

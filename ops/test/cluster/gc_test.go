@@ -77,7 +77,7 @@ func TestLowWaterMarksMoveWithRanges(t *testing.T) { lowWaterMarksMove.run(t) }
 
 // A node that gets a range back must first drop its old copies, whose tombstones are gone.
 var formerOwnerIsCleaned = scenario{
-	cluster.Config{Options: func(o *engine.Options) { o.SweepDelay = time.Hour }},
+	cluster.Config{Options: func(o *engine.Options) { o.CleanupDelay = time.Hour }},
 	func(c *cluster.Cluster) {
 		keys := c.Fill("k", 20, "v")
 		c.Converge()

@@ -29,7 +29,7 @@ func TestInspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
 		c.Must(err)
 		expect(c, "copies", len(copies), 3)
 		for _, held := range copies {
-			expect(c, held.Node+" has the newest version", held.Greatest, held.Node != n3.ID)
+			expect(c, held.Node+" has the newest version", held.Highest, held.Node != n3.ID)
 		}
 		coordinators, err := e.Coordinators(ctx)
 		c.Must(err)
@@ -68,7 +68,7 @@ func TestTraceShowsSkippedReplica(t *testing.T) {
 		c.Must(err)
 		<-ended
 		steps, _, winner := trace.Steps()
-		for _, kind := range []coord.TraceKind{coord.TraceSkip, coord.TraceSend, coord.TraceReply, coord.TraceRecorded, coord.TraceHint, coord.TraceAnswer} {
+		for _, kind := range []coord.TraceKind{coord.TraceSkip, coord.TraceSend, coord.TraceReply, coord.TraceRecorded, coord.TraceHint, coord.TraceResponse} {
 			expect(c, fmt.Sprint("the trace has a step ", kind), slices.ContainsFunc(steps, func(s coord.TraceStep) bool { return s.Kind == kind }), true)
 		}
 		held := c.Node("n1").Head("k")

@@ -57,7 +57,7 @@ func (c *Cluster) updateLease(f coord.UpdateFunc) (token int64, a attempt) {
 		if err != nil {
 			return err
 		}
-		response := result.Response.(coord.LeaseAnswer)
+		response := result.Response.(coord.LeaseResponse)
 		if response.Err != nil {
 			c.Errorf("lease: %v", response.Err)
 		} else if response.Left <= 0 {

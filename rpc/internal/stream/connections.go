@@ -23,8 +23,8 @@ func NewConnections(max int) *Connections { return &Connections{max: int64(max)}
 // Open returns the number of open connections.
 func (c *Connections) Open() int { return int(c.open.Load()) }
 
-// Refused returns the number of connections that were closed because of the limit.
-func (c *Connections) Refused() int64 { return c.rejected.Load() }
+// Rejected returns the number of connections that were closed because of the limit.
+func (c *Connections) Rejected() int64 { return c.rejected.Load() }
 
 // Limit returns a listener that closes a connection beyond the limit before it accepts
 // the next one, so that a burst cannot take all file descriptors. Its server must use

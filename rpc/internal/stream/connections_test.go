@@ -61,8 +61,8 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 	if _, err := askHealth(t, address); err == nil {
 		t.Error("a second connection was served, want one at most")
 	}
-	if connections.Open() != 1 || connections.Refused() == 0 {
-		t.Errorf("%d connections are open, %d were refused", connections.Open(), connections.Refused())
+	if connections.Open() != 1 || connections.Rejected() == 0 {
+		t.Errorf("%d connections are open, %d were refused", connections.Open(), connections.Rejected())
 	}
 	_ = first.Close()
 	for end := time.Now().Add(20 * time.Second); connections.Open() != 0; time.Sleep(time.Millisecond) {

@@ -45,8 +45,8 @@ func Rows(t *pb.Trace) (rows []Row, end int64) {
 			endRow(rows, begun, "record "+s.GetWhat(), s)
 		case "hint":
 			rows = append(rows, Row{Node: s.GetNodeId(), What: "hint", From: s.GetAtUs(), To: s.GetAtUs(), Note: "will be sent when the node is back"})
-		case "answer":
-			rows = append(rows, Row{What: "answer", From: s.GetAtUs(), To: s.GetAtUs(), Note: "at " + micros(max(s.GetAtUs(), 1))})
+		case "response":
+			rows = append(rows, Row{What: "response", From: s.GetAtUs(), To: s.GetAtUs(), Note: "at " + micros(max(s.GetAtUs(), 1))})
 		}
 	}
 	for i := range rows {

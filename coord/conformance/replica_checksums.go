@@ -76,7 +76,7 @@ func scanDead(c *replicaCase) {
 		c.t.Errorf("dead for an hour: %q, want none", got)
 	}
 	want := []string{"gone", "over"}
-	for deadline := time.Now().Add(answerTimeout); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(responseTimeout); ; time.Sleep(time.Millisecond) {
 		got := c.dead(50 * time.Millisecond)
 		if slices.Equal(got, want) {
 			break
@@ -92,19 +92,19 @@ func scanDead(c *replicaCase) {
 	}
 }
 
-// wantSums compares the checksums of spans with the result of a scan.
-func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
+// wantChecksums compares the checksums of spans with the result of a scan.
+func (c *replicaCase) wantChecksums(spans []ring.Span, keyspace string) {
 	c.t.Helper()
 	var got []coord.SpanChecksums
 	for len(got) < len(spans) {
 		some, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: spans[len(got):], Keyspace: keyspace})
 		if err != nil || len(some) == 0 {
-			c.t.Fatalf("got sums of %d spans, error %v", len(some), err)
+			c.t.Fatalf("got checksums of %d spans, error %v", len(some), err)
 		}
 		got = append(got, some...)
 	}
 	if len(got) != len(spans) {
-		c.t.Fatalf("got sums of %d spans, want of %d", len(got), len(spans))
+		c.t.Fatalf("got checksums of %d spans, want of %d", len(got), len(spans))
 	}
 	page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage})
 	if err != nil || page.Next != nil {
@@ -124,10 +124,10 @@ func (c *replicaCase) wantSums(spans []ring.Span, keyspace string) {
 			}
 		}
 		if !slices.IsSortedFunc(got[i], func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) }) {
-			c.t.Errorf("span %x: the sums are not sorted by keyspace", span)
+			c.t.Errorf("span %x: the checksums are not sorted by keyspace", span)
 		}
 		if len(got[i]) != len(want) {
-			c.t.Errorf("span %x: got sums of %d spaces, want of %d", span, len(got[i]), len(want))
+			c.t.Errorf("span %x: got checksums of %d spaces, want of %d", span, len(got[i]), len(want))
 		}
 	}
 }
@@ -137,23 +137,23 @@ var sumSpans = []ring.Span{
 	{First: 1<<60 + 12345, Last: 7<<60 + 98765}, {First: 1 << 61, Last: 1<<61 + 1000}, {First: 3 << 61, Last: 3<<61 + 1<<50},
 }
 
-// sumsOfManyKeyspaces asks for more sums than a response should contain.
-func sumsOfManyKeyspaces(c *replicaCase) {
+// checksumsOfManyKeyspaces asks for more checksums than a response should contain.
+func checksumsOfManyKeyspaces(c *replicaCase) {
 	c.open()
 	for i := range 40 {
 		c.fill(strconv.Itoa(i), "key", 1)
 	}
-	c.wantSums(slices.Repeat([]ring.Span{ring.Everything()}, coord.MaxChecksumSpans/2), "")
+	c.wantChecksums(slices.Repeat([]ring.Span{ring.Everything()}, coord.MaxChecksumSpans/2), "")
 }
 
-func sumsOfHeld(c *replicaCase) {
+func checksumsOfHeld(c *replicaCase) {
 	c.open()
-	c.wantSums(sumSpans, "")
+	c.wantChecksums(sumSpans, "")
 	positions := append(c.fill("t", "key", 300), c.fill("u\x011", "key", 100)...)
 	spans := append([]ring.Span{{First: positions[7].Token, Last: positions[7].Token}}, sumSpans...)
-	c.wantSums(spans, "")
-	c.wantSums(spans, "t")
-	c.wantSums(spans, "nobody")
+	c.wantChecksums(spans, "")
+	c.wantChecksums(spans, "t")
+	c.wantChecksums(spans, "nobody")
 	for i, p := range positions[:40] {
 		held := c.head(p.Keyspace, p.Key)
 		if i%2 == 0 {
@@ -162,14 +162,14 @@ func sumsOfHeld(c *replicaCase) {
 			c.apply(p.Keyspace, p.Key, version(held.Timestamp+1000, "c2", "changed"))
 		}
 	}
-	c.wantSums(spans, "")
+	c.wantChecksums(spans, "")
 	if _, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: make([]ring.Span, coord.MaxChecksumSpans+1)}); err == nil {
 		c.t.Errorf("more than %d spans were accepted", coord.MaxChecksumSpans)
 	}
 }
 
-func sumsEqual(c *replicaCase) {
-	sums := func(forwards bool) coord.SpanChecksums {
+func checksumsEqual(c *replicaCase) {
+	checksums := func(forwards bool) coord.SpanChecksums {
 		c.open()
 		for i := range 50 {
 			if !forwards {
@@ -187,7 +187,7 @@ func sumsEqual(c *replicaCase) {
 		}
 		return got[0]
 	}
-	one, other := sums(true), sums(false)
+	one, other := checksums(true), checksums(false)
 	if !slices.Equal(one, other) || len(one) != 1 || one[0].Keys != 50 {
 		c.t.Errorf("got %+v and %+v, want the same of 50 keys", one, other)
 	}
@@ -198,15 +198,15 @@ func sumsEqual(c *replicaCase) {
 	}
 }
 
-func sumsReopened(c *replicaCase) {
+func checksumsReopened(c *replicaCase) {
 	if c.suite.Reopen == nil {
 		c.t.Fatal("the suite needs Reopen")
 	}
 	c.open()
 	c.fill("t", "key", 200)
-	c.wantSums(sumSpans, "")
+	c.wantChecksums(sumSpans, "")
 	c.r = c.suite.Reopen(c.t, c.r)
-	c.wantSums(sumSpans, "")
+	c.wantChecksums(sumSpans, "")
 	c.fill("t", "more", 200)
-	c.wantSums(sumSpans, "")
+	c.wantChecksums(sumSpans, "")
 }
