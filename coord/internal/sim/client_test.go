@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
@@ -41,11 +40,8 @@ type simRequest struct {
 	print          coord.Fingerprint
 	group          *effect
 	ttl            time.Duration
-	errand         protocol.ReadMode  // for the simulator's own reads
-	view           *cluster.View      // the view that a background read begins with
-	tenant         coord.Tenant       // the tenant that a background read begins with
-	done           func(error)        // receives the result of a background read
-	transfer       *protocol.Transfer // for the simulator's own reads
+	errand         protocol.ReadMode // for the simulator's own reads
+	done           func(error)       // receives the result of a background read
 
 	expected  coord.ChangeID            // for requestReplace
 	turns     []*protocol.UpdateRequest // for the simulator's own updates
@@ -380,16 +376,4 @@ func (c *simClient) replay(at *simCoordinator) {
 	s.after(s.upTo(s.swarm.think), c.request)
 }
 
-func (s *sim) level() coord.Level {
-	total := 0.0
-	for _, weight := range s.swarm.levels {
-		total += weight
-	}
-	at := s.Float64() * total
-	for level, weight := range s.swarm.levels {
-		if at -= weight; at < 0 {
-			return coord.Level(level)
-		}
-	}
-	return coord.Quorum
-}
+func (s *sim) level() coord.Level { return coord.Level(s.weighted(s.swarm.levels[:])) }

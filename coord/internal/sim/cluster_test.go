@@ -23,19 +23,14 @@ type sim struct {
 	coordinators   []*simCoordinator
 	records        simIdempotency
 	storeDownUntil protocol.Instant
-	hints          []*simHint // in the metadata store
 	metadata       simMetadata
 	epochs         []*simEpoch       // by epoch
 	placement      cluster.Placement // scratch
 	agreed         int64             // maximum number that a replica has stored for its promises
-	replacements   int               // data directories in addition to those at the start
-	migrations     int
-	entries        map[coord.Position]*simEntry
-	byPosition     []*simEntry
-	holder         *simCoordinator // who holds the lease
 	clients        []*simClient
 	idle           int // clients that have stopped
 	healed         bool
+	withoutHints   bool // missed versions are not delivered late
 
 	asked    int   // attempts that clients have made
 	attempts int   // attempts that have reached a coordinator
@@ -59,8 +54,6 @@ type simFigures struct {
 	unknown      int64 // histories that porcupine could not decide in time
 	events       int64
 	faults       faultCounts
-	steps        int64 // steps of topology changes
-	collected    int64 // versions that replicas have dropped
 	expiredHints int64
 	unfinished   int64 // proposals and hints that were left to the comparison of replicas
 	edits        int64 // that were responded
@@ -73,8 +66,6 @@ func (f *simFigures) add(x *simFigures) {
 	f.unknown += x.unknown
 	f.events += x.events
 	f.faults.add(&x.faults)
-	f.steps += x.steps
-	f.collected += x.collected
 	f.expiredHints += x.expiredHints
 	f.unfinished += x.unfinished
 	f.edits += x.edits
@@ -96,7 +87,6 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	}
 	w := &s.swarm
 	s.records = simIdempotency{&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime}
-	s.metadata.checkpoints = map[string]coord.MigrationProgress{}
 	t := coord.Topology{Version: 1, Epoch: 1}
 	for i := range w.nodes {
 		id := "n" + strconv.Itoa(i+1)
@@ -110,7 +100,6 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	s.metadata.topology = t
 	s.epochs = make([]*simEpoch, 1)
 	s.newEpoch()
-	s.entries = make(map[coord.Position]*simEntry, w.keys)
 	for i := range w.keys {
 		tenant := i % len(w.tenants)
 		k := &simEntry{
@@ -120,13 +109,12 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		}
 		k.name = k.tenant + "/" + k.key
 		k.token = ring.KeyToken(k.tenant, k.key)
+		k.position = coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
 		if i == 0 && w.leases {
 			k.leased, k.holds = true, make([]simHold, w.clients)
 		}
 		s.keys = append(s.keys, k)
-		s.entries[k.position()] = k
 	}
-	s.sortKeys()
 	for i := range w.coordinators {
 		c := &simCoordinator{s: s, id: "c" + strconv.Itoa(i+1), index: i, clock: s.newClock(), wrong: s.around(w.wrong)}
 		c.clock.skew += c.wrong
@@ -138,12 +126,15 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		s.clients = append(s.clients, c)
 		c.next(nil)
 	}
-	s.replayHints()
-	s.operate()
-	s.keepHouse()
-	s.collect()
+	s.repeat(w.churn, s.changeTopology)
+	s.repeat(w.churn/8, s.advanceChange)
+	s.repeat(w.collect, s.forgetTombstone)
 	for k := firstTimedFault; k < faultKinds; k++ {
-		s.haunt(k)
+		s.repeat(w.every[k], func() {
+			if s.inject(k) {
+				s.strike(k)
+			}
+		})
 	}
 	return s
 }
@@ -151,13 +142,14 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 const (
 	simVirtualNodes = 4
 	// maxSimNodes is the maximum number of data directories in a run.
-	maxSimNodes = 16
+	maxSimNodes   = 16
+	maxSimMembers = 7
 )
 
 // addNode creates a storage node with an empty data directory.
 func (s *sim) addNode(id, uuid string) *simReplica {
 	n := &simReplica{
-		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys), dropped: make([]int64, s.swarm.keys), clock: s.newClock(),
+		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys), marks: map[uint16]int64{}, dropped: make([]int64, s.swarm.keys), clock: s.newClock(),
 	}
 	n.rate = n.clock.drift
 	s.nodes = append(s.nodes, n)
@@ -166,10 +158,6 @@ func (s *sim) addNode(id, uuid string) *simReplica {
 	}
 	n.start()
 	return n
-}
-
-func (k *simEntry) position() coord.Position {
-	return coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
 }
 
 func (s *sim) newClock() simClock {

@@ -20,7 +20,7 @@ func (s *sim) converge() {
 			return
 		}
 	}
-	s.finishMigrations()
+	s.finishChange()
 	for _, c := range s.coordinators {
 		if c.issuer.Latest()-c.wall().UnixNano() > int64(coord.DefaultMaxClockOffset)/2 {
 			// Its first write would be rejected, and would make it acquire a
@@ -28,35 +28,23 @@ func (s *sim) converge() {
 			c.renew()
 		}
 	}
-	s.deliverHints()
 	if s.figures.faults[faultCoordinatorCrash] == 0 && s.figures.expiredHints == 0 && s.figures.unfinished == 0 && s.swarm.churn == 0 {
 		// No coordinator has died with hints in memory, so hints must be
 		// enough.
-		s.checkConverged("after healing and the replay of hints")
+		s.checkConverged("after healing and the delivery of hints")
 	}
 	// Reads make the remaining replicas equal.
+	s.withoutHints = true
 	s.sweep()
 	s.checkConverged("after healing and a read of every key")
-	setBack, expired := slices.ContainsFunc(s.nodes, (*simReplica).promisedAhead), s.figures.expiredHints
+	// A node outside the quorum needs hints if it has promised more than the new versions exceed.
+	s.withoutHints = !slices.ContainsFunc(s.nodes, (*simReplica).promisedAhead)
+	expired := s.figures.expiredHints
 	s.checkLive()
-	if setBack { // a node outside the quorum may have promised more than the new versions exceed
-		s.deliverHints()
-		if s.figures.expiredHints > expired {
-			s.sweep()
-		}
+	if s.figures.expiredHints > expired {
+		s.sweep()
 	}
 	s.checkConverged("after a write to every key without faults")
-}
-
-func (s *sim) deliverHints() {
-	for round := 0; len(s.hints) > 0 && s.violation == nil; round++ {
-		if round == 3 {
-			h := s.hints[0]
-			s.violate(h.key, "P11", "a hint of %s for %s is pending after %d replays without faults", s.name(&h.version.Head), h.node, round)
-		}
-		s.coordinators[round%len(s.coordinators)].replay()
-		s.settleAll()
-	}
 }
 
 func (s *sim) settleAll() {
@@ -70,9 +58,9 @@ func (s *sim) settleAll() {
 func (s *sim) sweep() {
 	for i, k := range s.keys {
 		levels := []coord.Level{coord.All}
-		if p := s.natural(k); len(p.old) < simNeed(coord.Quorum, p.rf[0]) {
+		if p := s.natural(k); len(p.current) < simNeed(coord.Quorum, p.rf[0]) {
 			levels = []coord.Level{coord.One}
-		} else if len(p.old) < p.rf[0] {
+		} else if len(p.current) < p.rf[0] {
 			levels = []coord.Level{coord.Quorum, coord.One}
 		}
 		for _, level := range levels {
@@ -87,7 +75,7 @@ func (s *sim) sweep() {
 func (s *sim) checkLive() {
 	for _, c := range s.coordinators {
 		for _, k := range s.keys {
-			if p := s.natural(k); len(p.old) < simNeed(coord.Quorum, p.rf[0]) {
+			if p := s.natural(k); len(p.current) < simNeed(coord.Quorum, p.rf[0]) {
 				continue
 			}
 			s.mustSucceed(k, c, "a write after healing", func(r *simRequest) {
@@ -129,16 +117,11 @@ func (s *sim) checkConverged(when string) {
 		if s.violation != nil {
 			return
 		}
-		owners := s.natural(k).old
+		owners := s.natural(k).current
 		first := &owners[0].data[k.index].version
-		for _, n := range s.nodes {
+		for _, n := range owners {
 			held := &n.data[k.index].version
 			switch {
-			case !s.isMember(n):
-			case !slices.Contains(owners, n):
-				if held.Exists() {
-					s.violate(k, "P11", "%s, %s holds %s and is no replica of the key", when, n.uuid, s.name(&held.Head))
-				}
 			case compareIdentity(&held.Head, &first.Head) != 0 || !sameContent(held, first):
 				s.violate(k, "P11", "%s, %s holds %s, but %s holds %s", when,
 					n.uuid, s.name(&held.Head), owners[0].uuid, s.name(&first.Head))

@@ -39,10 +39,7 @@ type simCoordinator struct {
 	waiting   []simWait
 	following bool // it is loading a newer ring
 	deaf      bool // metadata does not notify it of changes
-	leader    *simLeader
 	running   []*simAttempt
-	pending   []*simHint // not stored yet
-	flushing  bool
 	greatest  int64   // highest reading of its clock in this incarnation
 	issued    []int64 // highest timestamp issued in this incarnation, by simEntry.index
 }
@@ -57,7 +54,6 @@ func (c *simCoordinator) start() {
 	c.issuer = protocol.NewHLC(coord.Writer{ID: c.id, Incarnation: c.incarnation}, c.wall, coord.DefaultMaxClockOffset)
 	c.env = protocol.NewEnvironment(c.issuer, protocol.MaxHedges)
 	c.queue = kv.Queue{}
-	c.pending, c.flushing = nil, false
 	c.issued = make([]int64, len(s.keys))
 	c.links, c.peers = nil, nil
 	c.connect()
@@ -70,7 +66,6 @@ func (c *simCoordinator) start() {
 	for i := range c.tenants {
 		c.tenants[i].AsOf = s.metadata.topology.Epoch
 	}
-	c.leader = &simLeader{c: c, process: c.process}
 }
 
 // wall returns the corrected clock, as Coordinator.wall does.
@@ -206,11 +201,7 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	a.wakeAt = protocol.Never
 	a.floor = op.key.floor
 	a.deadline = s.now.Add(s.swarm.timeout)
-	if op.view != nil {
-		a.place(op.view, &op.tenant)
-	} else {
-		a.place(c.view, &c.tenants[op.key.tenantIndex])
-	}
+	a.place(c.view, &c.tenants[op.key.tenantIndex])
 	if s.traced(a.key) {
 		s.note(a.key, "attempt %d on %s at %s, epoch %d: %s", a.serial, c.id, level, a.subject().Epoch, op)
 	}
@@ -223,7 +214,7 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		a.edit.Prepare(c.env, a.deadline, op.turns, attempt)
 	case a.reading:
 		await := s.swarm.awaitRepair || s.healed || op.errand != protocol.ModeRead
-		a.read.Prepare(c.env, a.deadline, c.wall(), protocol.ReadOptions{Mode: op.errand, AwaitRepair: await, Transfer: op.transfer})
+		a.read.Prepare(c.env, a.deadline, c.wall(), protocol.ReadOptions{Mode: op.errand, AwaitRepair: await})
 	default:
 		req := coord.WriteRequest{Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey}
 		a.write.Prepare(c.env, a.deadline, &req, attempt)
@@ -238,6 +229,11 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	gen := a.gen
 	a.carryOut()
 	return a, gen
+}
+
+// backgroundRead starts a read that no client has requested.
+func (c *simCoordinator) backgroundRead(k *simEntry, mode protocol.ReadMode, done func(error)) {
+	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestGet, level: coord.Quorum, errand: mode, done: done, running: 1}, coord.Quorum)
 }
 
 // place chooses and ranks the replicas as operation.place does.
@@ -356,13 +352,6 @@ func (c *simCoordinator) finish(call *simCall) {
 	if call.told.Incarnation == call.n.incarnation { // responses of an earlier incarnation came over another connection
 		c.links[call.n.index].hear(call.told)
 	}
-	if call.then != nil {
-		if !call.copy {
-			call.then(call)
-		}
-		s.freeCall(call)
-		return
-	}
 	a := call.attempt
 	if bit := uint64(1) << (call.slot % 64); a.gen != call.gen || a.open[call.slot/64]&bit == 0 {
 		s.freeCall(call)
@@ -409,9 +398,6 @@ func (a *simAttempt) finished() {
 	}
 	if a.op.done != nil {
 		a.left = true
-		if a.op.transfer != nil {
-			a.s.checkAnswer(a)
-		}
 		a.op.done(a.err())
 		return
 	}
@@ -496,9 +482,14 @@ type simEntry struct {
 	key         string
 	name        string // tenant/key
 	token       ring.Token
+	position    coord.Position
 	tenantIndex int
 	places      []*simPlaces // by epoch
 	owned       []bool       // by node: whether it was ever a replica
+
+	fenced       uint64           // the last joint epoch whose fence is complete
+	handedOver   uint64           // the last joint epoch in which the key was copied
+	copyingUntil protocol.Instant // the deadline of the copy in progress
 
 	records   map[identity]*record
 	changes   map[coord.ChangeID]*simChange

@@ -1,11 +1,12 @@
 // Package sim is the deterministic simulator. It consists of tests only.
 //
 // It drives the state machines of package protocol in one goroutine, over a
-// simulated network, disks, clocks and stores. A seed chooses the cluster, the
+// simulated network, replicas, clocks and stores. A seed chooses the cluster, the
 // workload and the faults, and replays exactly. An oracle checks the invariants
 // after every event, and Porcupine checks the clients' histories. With the build
-// tag mutant, it must find the bugs of package mutant.
+// tag mutant, it must find the protocol's bugs in package mutant.
 //
-// Its drivers of migrations, hints and garbage collection are models that call the product's
-// decisions. The real drivers run in ops/test/cluster.
+// The simulator runs no maintenance. It injects only the effects that the
+// protocol must tolerate: joint epochs, late deliveries and dropped tombstones.
+// Migrations, hinted handoff and garbage collection run in ops/test/cluster.
 package sim

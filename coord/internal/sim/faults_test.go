@@ -20,21 +20,20 @@ func (s *sim) strikes(k faultKind) bool {
 	return true
 }
 
-// haunt injects a timed fault again and again.
-func (s *sim) haunt(k faultKind) {
-	mean := s.swarm.every[k]
+// repeat calls do at random intervals until the faults end. It does nothing if
+// the mean interval is 0.
+func (s *sim) repeat(mean time.Duration, do func()) {
 	if mean == 0 {
 		return
 	}
-	s.after(s.upTo(2*mean), func() {
-		if s.healed {
-			return
+	var again func()
+	again = func() {
+		if !s.healed {
+			do()
+			s.after(s.upTo(2*mean), again)
 		}
-		if s.inject(k) {
-			s.strike(k)
-		}
-		s.haunt(k)
-	})
+	}
+	s.after(s.upTo(2*mean), again)
 }
 
 // until returns the end of a fault that lasts between lo and hi.

@@ -1,24 +1,20 @@
 package sim
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// simMetadata is the metadata store. It contains the topology, which is
-// replaced by compare-and-set, the tenants and the checkpoints.
+// simMetadata is the metadata store.
 type simMetadata struct {
-	topology    coord.Topology
-	tenants     []coord.Tenant // by simEntry.tenant
-	checkpoints map[string]coord.MigrationProgress
-	downUntil   protocol.Instant
+	topology  coord.Topology
+	tenants   []coord.Tenant // by simEntry.tenant
+	downUntil protocol.Instant
 }
 
 // simEpoch is the simulator's own knowledge of an epoch, computed without the
@@ -34,28 +30,19 @@ type simEpoch struct {
 // simPlaces contains a key's replicas at an epoch: those before the change in
 // progress, except a lost one, and those after it if the change moves the key.
 type simPlaces struct {
-	old, new []*simReplica
-	rf       [2]int
-	of       int // number of replicas before the change, including a lost one
-	lost     bool
-	loose    bool
+	current, pending []*simReplica
+	rf               [2]int
+	of               int // number of replicas before the change, including a lost one
+	lost             bool
 }
 
-// setTopology does what Metadata.SetTopology does.
-func (s *sim) setTopology(step coord.TopologyStep) error {
+// setTopology stores a topology, together with a new replication factor unless resize is nil.
+func (s *sim) setTopology(next coord.Topology, resize *coord.Resize) {
 	m := &s.metadata
-	if step.Next.Version != m.topology.Version+1 {
-		return fmt.Errorf("%w: version %d is outdated", coord.ErrMigrationConflict, step.Next.Version)
-	}
-	for _, t := range m.tenants {
-		if t.ReplicationFactor < step.LeastReplicas {
-			return fmt.Errorf("%w: a tenant has fewer replicas", coord.ErrMigrationConflict)
-		}
-	}
-	m.topology = step.Next
-	if step.Resize != nil {
-		t := &m.tenants[s.tenantIndex(step.Resize.Tenant)]
-		t.ReplicationFactor, t.Since = step.Resize.ReplicationFactor, step.Next.Epoch
+	m.topology = next
+	if resize != nil {
+		t := &m.tenants[s.tenantIndex(resize.Tenant)]
+		t.ReplicationFactor, t.Since = resize.ReplicationFactor, next.Epoch
 	}
 	if int(m.topology.Epoch) == len(s.epochs) {
 		s.newEpoch()
@@ -66,7 +53,6 @@ func (s *sim) setTopology(step coord.TopologyStep) error {
 	for _, c := range s.coordinators {
 		c.hearOfTopology()
 	}
-	return nil
 }
 
 func (s *sim) newEpoch() {
@@ -129,9 +115,9 @@ func (s *sim) replicasAt(k *simEntry, epoch uint64) *simPlaces {
 	rf := e.factors[k.tenantIndex]
 	p.rf = [2]int{rf, rf}
 	for _, n := range e.ring.Replicas(nil, k.token, rf) {
-		p.old = append(p.old, e.seats[n])
+		p.current = append(p.current, e.seats[n])
 	}
-	p.of = len(p.old)
+	p.of = len(p.current)
 	if m := e.change; m != nil && (m.Kind != coord.MigrationResize || m.Tenant == k.tenant) {
 		if m.Kind == coord.MigrationResize {
 			p.rf[1] = m.To
@@ -141,22 +127,21 @@ func (s *sim) replicasAt(k *simEntry, epoch uint64) *simPlaces {
 			next = e.ring
 		}
 		for _, n := range next.Replicas(nil, k.token, p.rf[1]) {
-			p.new = append(p.new, e.nextSeats[n])
+			p.pending = append(p.pending, e.nextSeats[n])
 		}
 		lost := ""
 		if m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force {
 			lost = m.Node
 		}
-		p.old = slices.DeleteFunc(p.old, func(n *simReplica) bool {
+		p.current = slices.DeleteFunc(p.current, func(n *simReplica) bool {
 			p.lost = p.lost || n.id == lost
 			return n.id == lost
 		})
-		p.loose = p.lost && m.AcceptLoss
-		if !p.lost && p.rf[0] == p.rf[1] && sameReplicas(p.old, p.new) {
-			p.new = nil
+		if !p.lost && p.rf[0] == p.rf[1] && sameReplicas(p.current, p.pending) {
+			p.pending = nil
 		}
 	}
-	for _, n := range slices.Concat(p.old, p.new) {
+	for _, n := range slices.Concat(p.current, p.pending) {
 		k.owned[n.index] = true
 	}
 	return p
@@ -173,7 +158,7 @@ func sameReplicas(x, y []*simReplica) bool {
 
 // has reports whether n is one of the replicas.
 func (p *simPlaces) has(n *simReplica) bool {
-	return slices.Contains(p.old, n) || slices.Contains(p.new, n)
+	return slices.Contains(p.current, n) || slices.Contains(p.pending, n)
 }
 
 // needs returns how many old and how many new replicas a level needs.
@@ -186,12 +171,10 @@ func (p *simPlaces) needs(level coord.Level) (old, new int) {
 		case level == coord.One:
 			old = 1
 		case level == coord.All:
-			old = len(p.old)
-		case p.loose:
-			old = 1
+			old = len(p.current)
 		}
 	}
-	if p.new == nil || level == coord.One {
+	if p.pending == nil || level == coord.One {
 		new = 0
 	}
 	return old, new
@@ -206,9 +189,6 @@ func describeTopology(t *coord.Topology) string {
 		text += " " + n.UUID
 		if n.Status != coord.NodeActive {
 			text += "(" + string(n.Status) + ")"
-		}
-		if n.CleanupEpoch != 0 {
-			text += "*"
 		}
 	}
 	for i := range t.Migrations {
@@ -260,43 +240,4 @@ func (s *sim) metadataTransit() time.Duration {
 		return s.spread(20*time.Millisecond, time.Second)
 	}
 	return s.swarm.latency[0] + s.upTo(s.swarm.latency[1])
-}
-
-// change does what Coordinator.change does: it reads the topology, decides on
-// a step and takes it. If another coordinator was faster, it tries again.
-func (c *simCoordinator) change(decide func(*coord.Topology) (coord.TopologyStep, error), then func(error)) {
-	attempt := 0
-	var try func()
-	try = func() {
-		var t coord.Topology
-		c.ask(func() error { t = c.s.metadata.topology; return nil }, func(err error) {
-			if err != nil {
-				then(err)
-				return
-			}
-			step, err := decide(&t)
-			if errors.Is(err, cluster.ErrUnchanged) {
-				c.reshape(t)
-				then(nil)
-				return
-			}
-			if err != nil {
-				then(err)
-				return
-			}
-			c.ask(func() error { return c.s.setTopology(step) }, func(err error) {
-				switch {
-				case errors.Is(err, coord.ErrMigrationConflict) && attempt < cluster.ChangeAttempts:
-					attempt++
-					try()
-				case err != nil:
-					then(err)
-				default:
-					c.reshape(step.Next)
-					then(nil)
-				}
-			})
-		})
-	}
-	try()
 }

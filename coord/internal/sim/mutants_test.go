@@ -27,54 +27,50 @@ type plantedBug struct {
 var plantedBugs = []plantedBug{
 	{mutant.WallClock, "a timestamp is the wall clock, whatever was seen", ""},
 	{mutant.ProcessClock, "a timestamp far ahead raises the process clock", ""},
-	{mutant.SharedTimestamp, "the issuer forgets what it has issued", ""},
+	{mutant.SharedTimestamp, "the HLC forgets what it has issued", ""},
 	{mutant.CounterIdentity, "a version's identity is its writer's counter", "restarts"},
 	{mutant.TombstoneAbsent, "a tombstone counts as absent when versions are compared", ""},
 	{mutant.BlindApply, "a replica stores without comparing", ""},
 	{mutant.ClocksAtOne, "a quorum write reads its clock from one replica", ""},
 	{mutant.LiveMajority, "a majority of the replicas that are up is enough", ""},
 	{mutant.HintAcks, "a hint counts as an acknowledgement", ""},
-	{mutant.RefusedHinted, "a write that was refused leaves hints", ""},
-	{mutant.NewIdentity, "a version that was refused is sent again with a new timestamp", ""},
+	{mutant.RefusedHinted, "a write that was rejected leaves hints", ""},
+	{mutant.NewIdentity, "a version that was rejected is sent again with a new timestamp", ""},
 	{mutant.FailedNotApplied, "every failed write says that it is not applied", ""},
 	{mutant.GoneNotApplied, "a write whose client has gone says that it is not applied", ""},
-	{mutant.FirstAnswer, "a read trusts its first answer", ""},
+	{mutant.FirstAnswer, "a read trusts its first response", ""},
 	{mutant.ReadAtOne, "a quorum read asks one replica", ""},
-	{mutant.AnswerBeforeWriteBack, "a read answers before its write-back", ""},
+	{mutant.AnswerBeforeWriteBack, "a read responds before its write-back", ""},
 	{mutant.NoWriteBack, "a read writes nothing back", ""},
 	{mutant.RepairRestamped, "a repair gives the version a new timestamp", ""},
-	{mutant.RepairAsWrite, "a repair may be refused for its timestamp", "brokenClocks"},
-	{mutant.MintAfterSend, "the version is minted after the fan-out", ""},
-	{mutant.NoMint, "nothing is minted: a record is reserved, then done", ""},
+	{mutant.RepairAsWrite, "a repair may be rejected for its timestamp", "brokenClocks"},
+	{mutant.MintAfterSend, "the version is assigned after the fan-out", ""},
+	{mutant.NoMint, "no version is assigned: a record is reserved, then done", ""},
 	{mutant.RetryMintsAgain, "a retry issues a version of its own", ""},
 	{mutant.LostMintSent, "a version whose reservation had ended is sent all the same", ""},
 	{mutant.NoFingerprint, "the fingerprint is ignored", ""},
-	{mutant.OldSideOnly, "in a change, a majority of the old replicas is enough", ""},
-	{mutant.NewSideOnly, "in a change, a majority of the new replicas is enough", ""},
-	{mutant.ReadOldSide, "in a change, a read trusts the old replicas", "changes"},
-	{mutant.WriteBackOldSide, "in a change, a write-back goes to the old replicas", "resizes"},
-	{mutant.MixedEpochs, "a phase adds up answers of two rings", ""},
-	{mutant.NoFence, "a copy does not wait for a fence of the old replicas", "changes"},
+	{mutant.OldSideOnly, "in a joint epoch, a majority of the current replicas is enough", ""},
+	{mutant.NewSideOnly, "in a joint epoch, a majority of the pending replicas is enough", ""},
+	{mutant.ReadOldSide, "in a joint epoch, a read trusts the current replicas", "changes"},
+	{mutant.WriteBackOldSide, "in a joint epoch, a write-back goes to the current replicas", "resizes"},
+	{mutant.MixedEpochs, "a phase adds up responses of two rings", ""},
 	{mutant.CopyFromOne, "a copy is made from one replica", "changes"},
-	{mutant.SharedCheckpoint, "a checkpoint is taken for that of another change", "changes"},
-	{mutant.JoinUnswept, "a node joins a range with what it held there before", "returns"},
-	{mutant.SurvivorsTooFew, "fewer survivors than a fence answer for a lost node", "losses"},
+	{mutant.SurvivorsTooFew, "fewer survivors than a fence respond for a lost node", "losses"},
 	{mutant.ReplacementVotes, "a replacement votes before it is rebuilt", "losses"},
-	{mutant.CollectAtMajority, "a tombstone is collected that a majority holds", "collections"},
-	{mutant.FloorIgnored, "what was collected from around a key does not raise its next version", "laggards"},
+	{mutant.FloorIgnored, "a write ignores the low-water mark", "laggards"},
 	{mutant.AnyBallot, "a replica promises lower ballots than it has promised", "edits"},
 	{mutant.PlainPasses, "plain writes ignore promises", "edits"},
 	{mutant.AckGreater, "a replica acknowledges a proposal below the version that it holds", "edits"},
 	{mutant.BallotBelowHeld, "a ballot may be below the version that a replica holds", "edits"},
-	{mutant.BallotBelowFloor, "a ballot may be below what was collected", "editedCollections"},
+	{mutant.BallotBelowFloor, "a ballot may be below the low-water mark", "editedCollections"},
 	{mutant.PromiseInMemory, "a replica forgets its promises when it restarts", "editedRestarts"},
 	{mutant.RepairDecides, "a repair spreads versions that are not committed", "edits"},
-	{mutant.RefusesUnsettled, "a condition is refused because of a version that is not committed", "edits"},
-	{mutant.RefusesBare, "a refusal leaves an earlier proposal alive", "editedExpiry"},
+	{mutant.RefusesUnsettled, "a condition is rejected because of a version that is not committed", "edits"},
+	{mutant.RefusesBare, "a rejection leaves an earlier proposal alive", "editedExpiry"},
 	{mutant.ForgetsAttempts, "a lost proposal is not looked for", "edits"},
-	{mutant.WritesAgain, "an outbid write is not looked for", "edits"},
+	{mutant.WritesAgain, "a preempted write is not looked for", "edits"},
 	{mutant.Guesses, "an attempt that the history cannot show counts as lost", "edits"},
-	{mutant.LateComers, "a request that was answered takes effect", "edits"},
+	{mutant.LateComers, "a request that has its response takes effect", "edits"},
 	{mutant.OneName, "changes that were proposed together have one version", "editedTogether"},
 	{mutant.LoserStays, "a read leaves a version that has lost", "editedLosers"},
 	{mutant.SameToken, "two holders of a lease get the same fencing token", "leases"},
@@ -172,7 +168,6 @@ func brokenClocks(w *swarm, d dice) {
 	for _, k := range []faultKind{faultNodeClock, faultCoordinatorClock, faultCoordinatorCrash} {
 		w.on[k], w.every[k] = true, 100*time.Millisecond
 	}
-	w.on[faultMetadataOutage], w.every[faultMetadataOutage] = true, 200*time.Millisecond
 	w.levels = [4]float64{coord.One: 0.3, coord.Quorum: 1}
 	w.tenants = []int{3}
 }
@@ -182,7 +177,7 @@ func brokenClocks(w *swarm, d dice) {
 func changes(w *swarm, d dice) {
 	w.enableChurn(d)
 	w.churn = d.spread(50*time.Millisecond, 200*time.Millisecond)
-	w.changes = [operatorActions]float64{actAdd: 1, actRemove: 1, actResize: 1, actCancel: 0.3}
+	w.changes = [changeKinds]float64{changeAdd: 1, changeRemove: 1, changeResize: 1, changeCancel: 0.3}
 	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
 	w.on[faultPartition], w.every[faultPartition] = true, 100*time.Millisecond
 	w.on[faultCoordinatorPause], w.every[faultCoordinatorPause] = true, 300*time.Millisecond
@@ -216,8 +211,8 @@ func resizes(w *swarm, d dice) {
 	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 200*time.Millisecond
 	w.enableChurn(d)
 	w.churn = 40 * time.Millisecond
-	w.changes = [operatorActions]float64{actResize: 1}
-	w.queue, w.deaf, w.gossip = 2, 0, 5*time.Millisecond
+	w.changes = [changeKinds]float64{changeResize: 1}
+	w.deaf, w.gossip = 0, 5*time.Millisecond
 	w.timeout = d.spread(50*time.Millisecond, 100*time.Millisecond)
 	w.levels = [4]float64{coord.Quorum: 1}
 	w.tenants, w.keys, w.keyed, w.reads = []int{1}, 2, 0, 0.6
@@ -237,10 +232,9 @@ func returns(w *swarm, d dice) {
 	w.grace = 400 * time.Millisecond
 	w.collect, w.ttls, w.drift = 30*time.Millisecond, 0, 0
 	w.churn = d.spread(100*time.Millisecond, 400*time.Millisecond)
-	w.changes = [operatorActions]float64{actAdd: 1, actRemove: 1}
-	w.queue, w.deaf = 1, 0
+	w.changes = [changeKinds]float64{changeAdd: 1, changeRemove: 1}
 	w.think = 300 * time.Millisecond
-	w.clients = 4
+	w.clients, w.deaf = 4, 0
 	w.tenants, w.keys, w.keyed, w.reads, w.deletes = []int{3}, 12, 0, 0.3, 0.5
 	w.levels = [4]float64{coord.Quorum: 1}
 }
@@ -252,7 +246,7 @@ func laggards(w *swarm, d dice) {
 	w.on, w.chance, w.every = [faultKinds]bool{}, [faultKinds]float64{}, [faultKinds]time.Duration{}
 	// A restarted coordinator has not seen the timestamps of others.
 	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 100*time.Millisecond
-	w.skew, w.coordinators, w.leaders = 4*time.Second, 4, 2
+	w.skew, w.coordinators = 4*time.Second, 4
 	w.churn, w.collect, w.keys = 50*time.Millisecond, 5*time.Millisecond, 24
 }
 
@@ -260,7 +254,7 @@ func laggards(w *swarm, d dice) {
 // writes.
 func losses(w *swarm, d dice) {
 	changes(w, d)
-	w.changes = [operatorActions]float64{actLose: 1, actAdd: 0.3}
+	w.changes = [changeKinds]float64{changeLose: 1, changeAdd: 0.3}
 }
 
 // restarts makes coordinators forget which versions they have issued, without

@@ -22,12 +22,11 @@ const (
 // time, at most one event refers to it.
 type simCall struct {
 	s       *sim
-	attempt *simAttempt // nil: then receives the response instead
-	then    func(*simCall)
-	gen     uint32 // generation of attempt, which is reused
-	round   uint32 // of the attempt: the number of its ring
-	serial  int    // of the attempt, for traces
-	slot    uint16 // number of the call in its attempt; only its first response counts
+	attempt *simAttempt // nil for a late delivery
+	gen     uint32      // generation of attempt, which is reused
+	round   uint32      // of the attempt: the number of its ring
+	serial  int         // of the attempt, for traces
+	slot    uint16      // number of the call in its attempt; only its first response counts
 	c       *simCoordinator
 	process uint32 // of c
 	n       *simReplica
@@ -220,7 +219,7 @@ func (call *simCall) String() string {
 	if call.attempt != nil {
 		what = call.phase.String() + " " + what
 	}
-	if call.kind == coord.CallApply || call.kind == coord.CallDrop {
+	if call.kind == coord.CallApply {
 		what += " " + call.s.name(&call.version.Head)
 	}
 	what += fmt.Sprintf(" at epoch %d", call.epoch)

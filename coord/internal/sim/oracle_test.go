@@ -264,41 +264,25 @@ func (s *sim) checkHeld(a *simAttempt, h *coord.Head) {
 		}
 		return n
 	}
-	old, next := count(places.old), count(places.new)
+	old, next := count(places.current), count(places.pending)
 	needOld, needNext := places.needs(a.level)
 	if a.write.Snapshot().FromRecord {
 		return // an earlier attempt may have been acknowledged at another epoch
 	}
 	if old < needOld || next < needNext {
 		s.violate(k, "P7", "attempt %d succeeds at %s, epoch %d, with %s, which %d of %d replicas hold, of which it takes %d, and %d of %d after the change, of which it takes %d",
-			a.serial, a.level, epoch, s.name(h), old, len(places.old), needOld, next, len(places.new), needNext)
+			a.serial, a.level, epoch, s.name(h), old, len(places.current), needOld, next, len(places.pending), needNext)
 	}
 }
 
-// dropping is called before a replica drops what it holds. It may drop what it
-// does not own, and what all replicas have held for long enough.
-func (s *sim) dropping(n *simReplica, k *simEntry, held *simHeld) {
-	places := s.natural(k)
-	if !places.has(n) {
-		return
-	}
-	h := &held.version.Head
-	if !h.Tombstone && h.Expires == 0 {
-		s.violate(k, "P6", "%s drops %s, which it owns", n.uuid, s.name(h))
-		return
-	}
-	for _, r := range places.old {
-		if compareIdentity(&r.data[k.index].version.Head, h) < 0 && r.floor(k) < h.Timestamp {
-			s.violate(k, "P6", "%s drops %s, of which %s has never heard", n.uuid, s.name(h), r.uuid)
-		}
-	}
-	if k.collected == nil || compareIdentity(h, &k.collected.version.Head) > 0 {
-		k.collected = held.record
-		if change := k.changes[held.version.Change()]; change != nil {
+// collected records that a replica drops a version which all replicas have held.
+func (s *sim) collected(k *simEntry, r *record) {
+	if k.collected == nil || compareIdentity(&r.version.Head, &k.collected.version.Head) > 0 {
+		k.collected = r
+		if change := k.changes[r.version.Change()]; change != nil {
 			k.last = change
 		}
 	}
-	s.figures.collected++
 }
 
 // wasCollected reports whether all replicas may have dropped a version, or one

@@ -2,13 +2,11 @@ package sim
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/internal/rebalance"
 )
 
 // simClock is an incorrect wall clock.
@@ -21,24 +19,23 @@ func (c *simClock) read(now protocol.Instant) int64 {
 	return worldEpoch.UnixNano() + int64(now) + int64(c.skew) + int64(now)/1_000_000*c.drift
 }
 
-// simReplica is a storage node. It applies Admit to its durable data. A crash
-// loses nothing that was acknowledged. Versions that were being synced may or
-// may not survive.
+// simReplica is a storage node, reduced to one register per key. coord.Admit and
+// coord.Promises make its decisions. A crash loses nothing that was acknowledged.
+// Versions that were being synced may or may not survive.
 type simReplica struct {
 	s           *sim
 	id          string
 	uuid        string
 	index       int
 	clock       simClock
-	data        []simHeld           // by simEntry.index; durable
-	floors      rebalance.MarkTable // its low-water marks; durable
+	data        []simHeld        // by simEntry.index; durable
+	marks       map[uint16]int64 // its low-water marks, by range; durable
 	promises    *coord.Promises
-	promised    int64           // all ballots that were promised before the current epoch are below it; durable
-	dropped     []int64         // highest timestamps that it dropped for any reason
-	epoch       uint64          // the highest it knows; durable
-	told        *coord.Topology // the newest topology that it received; durable
-	incarnation uint64          // its incarnation
-	rate        int64           // of its own clock: too fast by this many parts per million
+	promised    int64   // all ballots that were promised before the current epoch are below it; durable
+	dropped     []int64 // highest timestamps that it dropped for any reason
+	epoch       uint64  // the highest it knows; durable
+	incarnation uint64  // its incarnation
+	rate        int64   // of its own clock: too fast by this many parts per million
 	startedAt   protocol.Instant
 	up          bool
 	dead        bool // for good
@@ -52,8 +49,8 @@ type simReplica struct {
 type simHeld struct {
 	version coord.Version
 	record  *record
-	since   time.Duration // by the node's own clock
-	changed time.Duration // by the same clock: when it received the newest change
+	since   protocol.Instant
+	changed time.Duration // by the node's own clock: when it received the newest change
 }
 
 // elapsed returns the node's own clock, which counts from its start and never
@@ -79,7 +76,7 @@ func (n *simReplica) start() {
 		}
 	}
 	for i := range n.data {
-		n.data[i].since, n.data[i].changed = 0, 0
+		n.data[i].changed = 0
 	}
 }
 
@@ -89,11 +86,14 @@ func (n *simReplica) knows(epoch uint64) error {
 	if epoch < n.epoch {
 		return &coord.StaleRingError{Epoch: n.epoch}
 	}
-	if epoch > n.epoch {
-		n.promised = n.promises.Stored()
-	}
-	n.epoch = max(n.epoch, epoch)
+	n.adoptEpoch(epoch)
 	return nil
+}
+
+func (n *simReplica) adoptEpoch(epoch uint64) {
+	if epoch > n.epoch {
+		n.epoch, n.promised = epoch, n.promises.Stored()
+	}
 }
 
 // fresh checks the age of a mutation by the node's own clock.
@@ -125,14 +125,14 @@ func (n *simReplica) arrive(call *simCall) {
 	switch {
 	case call.kind == coord.CallRead || call.kind == coord.CallHead:
 		if call.err = n.knows(call.epoch); call.err == nil {
-			call.held, call.floor = *held, n.promises.LowWaterMark(call.key.place(), n.floor(call.key))
+			call.held, call.floor = *held, n.promises.LowWaterMark(&call.key.position, n.lowWaterMark(call.key))
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}
 		}
 		call.answer()
 	case call.kind == coord.CallRelease:
-		n.promises.Release(call.key.place(), call.version.Ballot())
+		n.promises.Release(&call.key.position, call.version.Ballot())
 		call.answer()
 	case n.fullUntil > s.now && call.kind == coord.CallApply:
 		s.strike(faultDiskFull)
@@ -157,7 +157,7 @@ func (n *simReplica) commit(call *simCall) {
 	if call.kind == coord.CallPrepare {
 		n.prepare(call)
 	} else if !call.settled {
-		n.keep(call)
+		n.apply(call)
 	}
 	call.answer()
 }
@@ -168,7 +168,7 @@ func (n *simReplica) prepare(call *simCall) {
 	s, k := n.s, call.key
 	for _, earlier := range n.syncing {
 		if earlier.key == k && earlier.kind != coord.CallPrepare && !earlier.settled {
-			n.keep(earlier)
+			n.apply(earlier)
 			earlier.settled = true
 		}
 	}
@@ -178,7 +178,7 @@ func (n *simReplica) prepare(call *simCall) {
 	held := &n.data[k.index].version
 	var cover coord.Cover
 	if call.err == nil {
-		cover, call.err = n.promises.Prepare(k.place(), call.version.Ballot(), call.intent, &held.Head, n.floor(k), n.elapsed(), call.hold)
+		cover, call.err = n.promises.Prepare(&k.position, call.version.Ballot(), call.intent, &held.Head, n.lowWaterMark(k), n.elapsed(), call.hold)
 	}
 	if s.traced(k) {
 		s.note(k, "%s is asked to promise %s: holds %s, %v", n.id, s.when(call.version.Timestamp), s.name(&held.Head), call.err)
@@ -188,7 +188,7 @@ func (n *simReplica) prepare(call *simCall) {
 	}
 	n.cover(k, cover)
 	call.age = n.elapsed() - n.data[k.index].changed
-	call.held, call.floor, call.valued = *held, n.floor(k), !s.chance(0.1)
+	call.held, call.floor, call.valued = *held, n.lowWaterMark(k), !s.chance(0.1)
 	if !call.valued {
 		call.held.Value = nil
 	}
@@ -198,22 +198,21 @@ func (n *simReplica) prepare(call *simCall) {
 func (n *simReplica) cover(k *simEntry, cover coord.Cover) {
 	n.s.agreed = max(n.s.agreed, cover.Stored)
 	if cover.LowWaterMark != 0 {
-		n.raise(coord.RangeOf(k.token), cover.LowWaterMark)
+		n.raise(k, cover.LowWaterMark)
 	}
 }
 
 // promisedAhead reports whether the node has promises that its clock has not reached.
 func (n *simReplica) promisedAhead() bool {
-	return max(n.promises.Stored(), slices.Max(n.floors[:])) > n.clock.read(n.s.now)
+	highest := n.promises.Stored()
+	for _, mark := range n.marks {
+		highest = max(highest, mark)
+	}
+	return highest > n.clock.read(n.s.now)
 }
 
-// place returns the position of a key in replicas.
-func (k *simEntry) place() *coord.Position {
-	return &coord.Position{Token: k.token, Keyspace: k.tenant, Key: k.key}
-}
-
-// keep stores the version of an apply if Admit allows it.
-func (n *simReplica) keep(call *simCall) {
+// apply stores the version of a call if Admit allows it.
+func (n *simReplica) apply(call *simCall) {
 	s := n.s
 	held := &n.data[call.key.index]
 	call.err = n.knows(call.epoch)
@@ -226,23 +225,8 @@ func (n *simReplica) keep(call *simCall) {
 		}
 		return
 	}
-	if call.kind == coord.CallDrop {
-		if held.version.Exists() && compareIdentity(&held.version.Head, &call.version.Head) == 0 {
-			if s.traced(call.key) {
-				s.note(call.key, "%s dropped %s", n.uuid, s.name(&held.version.Head))
-			}
-			s.dropping(n, call.key, held)
-			if call.version.Tombstone || call.version.Expires != 0 {
-				n.raise(coord.RangeOf(call.key.token), call.version.Timestamp)
-			}
-			n.dropped[call.key.index] = max(n.dropped[call.key.index], call.version.Timestamp)
-			*held = simHeld{}
-		}
-		call.held = coord.Version{Head: held.version.Head}
-		return
-	}
-	wall, promised := time.Unix(0, n.clock.read(s.now)), n.promises.Of(call.key.place())
-	store, err := coord.Admit(&held.version.Head, n.floor(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
+	wall, promised := time.Unix(0, n.clock.read(s.now)), n.promises.Of(&call.key.position)
+	store, err := coord.Admit(&held.version.Head, n.lowWaterMark(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
 	if err != nil {
 		call.err = err
 		if s.traced(call.key) {
@@ -250,7 +234,7 @@ func (n *simReplica) keep(call *simCall) {
 		}
 		return
 	}
-	n.cover(call.key, n.promises.Accept(call.key.place(), &call.version.Head, store, n.elapsed()))
+	n.cover(call.key, n.promises.Accept(&call.key.position, &call.version.Head, store, n.elapsed()))
 	if store {
 		if s.traced(call.key) {
 			s.note(call.key, "%s stored %s, had %s", n.id, s.name(&call.version.Head), s.name(&held.version.Head))
@@ -259,16 +243,27 @@ func (n *simReplica) keep(call *simCall) {
 		if held.version.Change() != call.version.Change() {
 			held.changed = n.elapsed()
 		}
-		held.version, held.record, held.since = call.version, call.record, n.elapsed()
+		held.version, held.record, held.since = call.version, call.record, s.now
 	}
 	call.held = coord.Version{Head: held.version.Head}
 }
 
-// floor returns Call.LowWaterMark for a key.
-func (n *simReplica) floor(k *simEntry) int64 { return n.floors[coord.RangeOf(k.token)] }
+// lowWaterMark returns the low-water mark of a key's range.
+func (n *simReplica) lowWaterMark(k *simEntry) int64 { return n.marks[coord.RangeOf(k.token)] }
 
-func (n *simReplica) raise(at uint16, timestamp int64) {
-	n.floors[at] = max(n.floors[at], timestamp)
+// raise raises the low-water mark of a key's range.
+func (n *simReplica) raise(k *simEntry, timestamp int64) {
+	n.marks[coord.RangeOf(k.token)] = max(n.lowWaterMark(k), timestamp)
+}
+
+// drop removes what the node holds for a key.
+func (n *simReplica) drop(k *simEntry) {
+	held := &n.data[k.index]
+	if n.s.traced(k) && held.version.Exists() {
+		n.s.note(k, "%s dropped %s", n.uuid, n.s.name(&held.version.Head))
+	}
+	n.dropped[k.index] = max(n.dropped[k.index], held.version.Timestamp)
+	*held = simHeld{}
 }
 
 // crash takes the node down. What it was syncing may or may not be durable,
@@ -278,7 +273,7 @@ func (n *simReplica) crash() {
 	n.up = false
 	for _, call := range n.syncing {
 		if call.kind != coord.CallPrepare && !call.settled && s.chance(0.5) {
-			n.keep(call)
+			n.apply(call)
 		}
 		call.err = errSimReset
 		call.stage = callReturns

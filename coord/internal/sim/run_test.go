@@ -113,7 +113,7 @@ func (f simFailure) report(direction string) string {
 	fmt.Fprintf(&b, "seed %d: %v\n", f.seed, f.violation)
 	replay := "make sim SEED"
 	if direction != "" {
-		replay = fmt.Sprintf("go test -tags mutant ./coord/engine -run 'TestDirections/^%s$' -sim.seed", direction)
+		replay = fmt.Sprintf("go test -tags mutant ./coord/internal/sim -run 'TestDirections/^%s$' -sim.seed", direction)
 	}
 	fmt.Fprintf(&b, "replay: %s=%d\n%s\n", replay, f.seed, &s.swarm)
 	if s.violation == nil || s.violation.Error() != f.violation.Error() {

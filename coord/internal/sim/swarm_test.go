@@ -60,7 +60,7 @@ type swarm struct {
 	tenants      []int // their replication factors
 	keys         int   // of all tenants together
 	clients      int
-	zones        int // of storage nodes; the operator changes them
+	zones        int // of storage nodes; they change during a run
 
 	timeout     time.Duration // of an operation
 	latency     [2]time.Duration
@@ -89,12 +89,10 @@ type swarm struct {
 	every  [faultKinds]time.Duration // mean time between the other faults
 	brutal bool                      // majorities may fail too
 
-	churn   time.Duration            // mean time between topology changes; 0: none
-	changes [operatorActions]float64 // weights
-	queue   int                      // changes that may wait
-	leaders int                      // coordinators that do the maintenance at the same time: 1, or all
-	gossip  time.Duration            // longest time until coordinators are notified of changes
-	deaf    float64                  // share of coordinators that are never notified
+	churn   time.Duration        // mean time between topology changes; 0: none
+	changes [changeKinds]float64 // weights
+	gossip  time.Duration        // longest time until coordinators are notified of changes
+	deaf    float64              // share of coordinators that are never notified
 
 	collect         time.Duration // time between collections of tombstones; 0: none
 	grace           time.Duration // how long all replicas must have held a tombstone
@@ -126,6 +124,20 @@ func (d dice) upTo(limit time.Duration) time.Duration {
 func (d dice) around(limit time.Duration) time.Duration { return d.upTo(2*limit) - limit }
 
 func (d dice) pick(values ...float64) float64 { return values[d.IntN(len(values))] }
+
+// weighted returns an index with a probability proportional to its weight.
+func (d dice) weighted(weights []float64) (index int) {
+	total := 0.0
+	for _, weight := range weights {
+		total += weight
+	}
+	at := d.Float64() * total
+	for index < len(weights)-1 && at >= weights[index] {
+		at -= weights[index]
+		index++
+	}
+	return index
+}
 
 func newSwarm(d dice, operations int) swarm {
 	w := swarm{
@@ -199,14 +211,12 @@ func newSwarm(d dice, operations int) swarm {
 
 // enableChurn turns topology changes on.
 func (w *swarm) enableChurn(d dice) {
-	w.churn = churnEvery(d)
+	w.churn = d.spread(50*time.Millisecond, 400*time.Millisecond)
 	for k := range w.changes {
 		w.changes[k] = d.pick(0, 1, 1, 3)
 	}
-	w.changes[actAdd] = max(w.changes[actAdd], 0.5)
-	w.changes[actCancel] = d.pick(0, 0.3, 1)
-	w.queue = 1 + d.IntN(4)
-	w.leaders = 1 + d.IntN(2)
+	w.changes[changeAdd] = max(w.changes[changeAdd], 0.5)
+	w.changes[changeCancel] = d.pick(0, 0.3, 1)
 	w.gossip = d.spread(5*time.Millisecond, time.Second)
 	w.deaf = d.pick(0, 0, 0.3, 1)
 }
@@ -255,6 +265,6 @@ func (w *swarm) String() string {
 			on = append(on, fmt.Sprintf("%s/%v", k, w.every[k]))
 		}
 	}
-	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v keyed=%g levels=%v skew=%v drift=%d brutal=%t churn=%v%v queue=%d leaders=%d collect=%v faults=%v",
-		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.keyed, w.levels[1:], w.skew, w.drift, w.brutal, w.churn, w.changes, w.queue, w.leaders, w.collect, on)
+	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v keyed=%g levels=%v skew=%v drift=%d brutal=%t churn=%v%v collect=%v faults=%v",
+		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.keyed, w.levels[1:], w.skew, w.drift, w.brutal, w.churn, w.changes, w.collect, on)
 }

@@ -46,11 +46,7 @@ func (c *simCoordinator) reshape(t coord.Topology) {
 	v := &cluster.View{Topology: t, Migration: t.Current(), Ring: e.ring, Next: e.next, Peers: make(map[string]*cluster.Peer, len(t.Nodes))}
 	for i := range t.Nodes {
 		n := &t.Nodes[i]
-		p := c.peers[s.nodeOf(n).index]
-		if c.view == nil || c.view.Peers[n.ID] != p || c.view.Topology.Node(n.ID).Joined != n.Joined {
-			p.Disk = cluster.Disk{} // what is known of it ends when the node leaves
-		}
-		v.Peers[n.ID] = p
+		v.Peers[n.ID] = c.peers[s.nodeOf(n).index]
 	}
 	v.Members = v.Seats(v.Ring)
 	if v.Next != nil {
@@ -119,10 +115,7 @@ func (c *simCoordinator) follow() {
 		return
 	}
 	c.following = true
-	c.refresh(func(err error) {
-		if err != nil {
-			c.askNodesForRing()
-		}
+	c.refresh(func(error) {
 		c.following = false
 		c.resumeWaiting()
 		if len(c.waiting) > 0 {
@@ -134,16 +127,6 @@ func (c *simCoordinator) follow() {
 			})
 		}
 	})
-}
-
-// askNodesForRing takes the newest ring that any reachable node knows.
-func (c *simCoordinator) askNodesForRing() {
-	for i, l := range c.links {
-		n := c.s.nodes[i]
-		if l.Unavailable() == nil && l.cutOut <= c.s.now && l.cutBack <= c.s.now && n.up && n.pausedUntil <= c.s.now && n.told != nil {
-			c.reshape(*n.told)
-		}
-	}
 }
 
 func (c *simCoordinator) resumeWaiting() {
