@@ -70,7 +70,7 @@ func (c *simCoordinator) start() {
 
 // wall returns the corrected clock, as Coordinator.wall does.
 func (c *simCoordinator) wall() time.Time {
-	var walls []int64
+	walls := make([]int64, 0, maxSimNodes)
 	now := c.s.now
 	for _, p := range c.view.Members {
 		if l := p.Replica.(*simLink); l.Unavailable() == nil {
@@ -269,10 +269,11 @@ func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 func (a *simAttempt) carryOut() {
 	s := a.s
 	fx := &a.fx
-	if fx.Respond && a.machine.Snapshot().ProposerFailed {
+	state := a.machine.Snapshot()
+	if fx.Respond && state.ProposerFailed {
 		s.figures.unfinished++
 	}
-	a.key.newest = max(a.key.newest, a.machine.Snapshot().Ballot.Timestamp)
+	a.key.newest = max(a.key.newest, state.Ballot.Timestamp)
 	if !a.reading && a.edit == nil {
 		s.noteVersion(a)
 	}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -53,13 +54,26 @@ func (r *simRequest) edit(found coord.State, now time.Time) (coord.Mutation, any
 // encodeSeen and decodeSeen convert the response of a simulated update, without the value.
 func encodeSeen(answer any) []byte {
 	seen := answer.(simSeen)
-	return fmt.Appendf(nil, "%t %t %d %d %d", seen.changed, seen.found.Exists, seen.found.Change.Timestamp, seen.found.Change.Writer, seen.found.Change.Part)
+	change, flags := seen.found.Change, byte(0)
+	if seen.changed {
+		flags |= 1
+	}
+	if seen.found.Exists {
+		flags |= 2
+	}
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, encodedResponseSize), uint64(change.Timestamp))
+	b = binary.BigEndian.AppendUint32(b, change.Writer)
+	return append(binary.BigEndian.AppendUint32(b, change.Part), flags)
 }
 
+const encodedResponseSize = 17
+
 func decodeSeen(b []byte) (any, error) {
-	var seen simSeen
-	_, err := fmt.Sscan(string(b), &seen.changed, &seen.found.Exists, &seen.found.Change.Timestamp, &seen.found.Change.Writer, &seen.found.Change.Part)
-	return seen, err
+	if len(b) != encodedResponseSize {
+		return nil, fmt.Errorf("a response of %d bytes", len(b))
+	}
+	change := coord.ChangeID{Timestamp: int64(binary.BigEndian.Uint64(b)), Writer: binary.BigEndian.Uint32(b[8:]), Part: binary.BigEndian.Uint32(b[12:])}
+	return simSeen{changed: b[16]&1 != 0, found: coord.State{Exists: b[16]&2 != 0, Change: change}}, nil
 }
 
 // prepareEdit makes a request a conditional one.

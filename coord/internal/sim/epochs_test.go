@@ -126,7 +126,9 @@ func (s *sim) moveZones() {
 func (s *sim) beginChange(m coord.Migration) {
 	before := s.metadata.topology.Epoch
 	m.ID, m.CreatedAt = "m"+strconv.FormatUint(before, 10), worldEpoch
-	queued := s.must(topology.Queue(&s.metadata.topology, m))
+	t := s.metadata.topology
+	t.Migrations = nil // all have ended
+	queued := s.must(topology.Queue(&t, m))
 	s.setTopology(s.must(topology.Begin(&queued, m.ID, worldEpoch)), nil)
 	for _, k := range s.keys {
 		p := s.natural(k)

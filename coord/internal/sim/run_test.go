@@ -28,6 +28,12 @@ var (
 	simTraceLines = flag.Int("sim.trace", 150, "how many lines of a failing seed's trace to print")
 )
 
+func TestMain(m *testing.M) {
+	// A run allocates much and retains little, so the default would collect several times per seed.
+	debug.SetGCPercent(1600)
+	m.Run()
+}
+
 // TestSimulation runs seeds. Without flags it runs 200. With a results file, it continues
 // where an earlier run of the same code stopped.
 func TestSimulation(t *testing.T) {
@@ -44,7 +50,6 @@ func TestSimulation(t *testing.T) {
 		runs = 200
 	}
 	results := openResults(t, *simResults)
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	var total simChunk
 	for from := uint64(1); from <= runs && !t.Failed(); from += seedsAChunk {
 		to := min(from+seedsAChunk-1, runs)
