@@ -37,7 +37,7 @@ func (c *Cluster) CreateTenant(ctx context.Context, id string, replicationFactor
 			return coord.Tenant{}, err
 		}
 		t, err := c.metadata.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)
-		if errors.Is(err, coord.ErrMigrationConflict) && attempt < ChangeAttempts {
+		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			// The number of nodes may have changed.
 			if err := c.Refresh(ctx); err != nil {
 				return coord.Tenant{}, err

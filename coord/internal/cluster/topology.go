@@ -107,9 +107,9 @@ func (c *Cluster) Refresh(ctx context.Context) error {
 // ErrUnchanged is returned by a decide function if no change is needed.
 var ErrUnchanged = errors.New("nothing to change")
 
-// ChangeAttempts limits how often a change is decided again because another
+// changeAttempts limits how often a change is decided again because another
 // coordinator has changed the topology in the meantime.
-const ChangeAttempts = 10
+const changeAttempts = 10
 
 // ChangeTopology changes the topology by one step. Decide makes the step from the
 // current topology, or returns ErrUnchanged. If another coordinator is faster,
@@ -128,7 +128,7 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 			return err
 		}
 		err = c.metadata.SetTopology(ctx, step)
-		if errors.Is(err, coord.ErrMigrationConflict) && attempt < ChangeAttempts {
+		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			continue
 		}
 		if err != nil {

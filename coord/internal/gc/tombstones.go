@@ -60,7 +60,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 				continue
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
-			if len(natural) < tenant.ReplicationFactor || !Collectable(key, natural) {
+			if len(natural) < tenant.ReplicationFactor || !collectable(key, natural) {
 				continue
 			}
 			for _, p := range natural {
@@ -84,10 +84,10 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 	}
 }
 
-// Collectable reports whether a tombstone or expired value can be dropped.
+// collectable reports whether a tombstone or expired value can be dropped.
 // Every replica of the key must have returned exactly this version, as one
 // that it has held long enough.
-func Collectable(k *cluster.FoundKey, natural []*cluster.Peer) bool {
+func collectable(k *cluster.FoundKey, natural []*cluster.Peer) bool {
 	holders := 0
 	for _, p := range natural {
 		if cluster.Contains(k.Holders, p) {

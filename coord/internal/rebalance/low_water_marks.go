@@ -11,8 +11,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// MarkTable contains a node's low-water marks by range. A range without a low-water mark has 0.
-type MarkTable [1 << coord.RangeBits]int64
+// markTable contains a node's low-water marks by range. A range without a low-water mark has 0.
+type markTable [1 << coord.RangeBits]int64
 
 // Low-water marks protect new versions from deleted ones. A write reads the low-water marks from
 // a quorum, and issues a version above everything that was collected. When a
@@ -23,31 +23,31 @@ type MarkTable [1 << coord.RangeBits]int64
 // still held by the nodes that were asked. They cannot drop it before the
 // change ends, so it is copied.
 
-// MarkResponse contains the low-water marks that a node returned.
-type MarkResponse struct {
-	Peer  *cluster.Peer
-	Marks []coord.LowWaterMark
+// markResponse contains the low-water marks that a node returned.
+type markResponse struct {
+	peer  *cluster.Peer
+	marks []coord.LowWaterMark
 }
 
-// MarkRaise contains the low-water marks that a new replica must have at least.
-type MarkRaise struct {
-	Peer  *cluster.Peer
-	Marks []coord.LowWaterMark // sorted by range
+// markRaise contains the low-water marks that a new replica must have at least.
+type markRaise struct {
+	peer  *cluster.Peer
+	marks []coord.LowWaterMark // sorted by range
 }
 
-// MovedMarks returns the low-water marks that the new replicas of spans must adopt,
+// movedMarks returns the low-water marks that the new replicas of spans must adopt,
 // computed from the responses of all nodes. Even a node that has responded with a
 // higher low-water mark must adopt it, because that may have been a promise for another key.
-func MovedMarks(moves []RangeMove, m *coord.Migration, responses []MarkResponse) (raises []MarkRaise) {
-	held := make(map[*cluster.Peer]*MarkTable, len(responses))
+func movedMarks(moves []rangeMove, m *coord.Migration, responses []markResponse) (raises []markRaise) {
+	held := make(map[*cluster.Peer]*markTable, len(responses))
 	for _, a := range responses {
-		held[a.Peer] = tableOf(a.Marks)
+		held[a.peer] = tableOf(a.marks)
 	}
-	wanted := make(map[*cluster.Peer]*MarkTable)
+	wanted := make(map[*cluster.Peer]*markTable)
 	var gaining []*cluster.Peer
 	for i := range moves {
 		s := &moves[i]
-		asked := s.Asked(m)
+		asked := s.asked(m)
 		for r := coord.RangeOf(s.First); ; r++ {
 			highest := int64(0)
 			for _, p := range asked {
@@ -60,7 +60,7 @@ func MovedMarks(moves []RangeMove, m *coord.Migration, responses []MarkResponse)
 					continue
 				}
 				if wanted[p] == nil {
-					wanted[p] = new(MarkTable)
+					wanted[p] = new(markTable)
 					gaining = append(gaining, p)
 				}
 				wanted[p][r] = max(wanted[p][r], highest)
@@ -71,10 +71,10 @@ func MovedMarks(moves []RangeMove, m *coord.Migration, responses []MarkResponse)
 		}
 	}
 	for _, p := range gaining {
-		raise := MarkRaise{Peer: p}
+		raise := markRaise{peer: p}
 		for r, timestamp := range wanted[p] {
 			if timestamp != 0 {
-				raise.Marks = append(raise.Marks, coord.LowWaterMark{Range: uint16(r), Timestamp: timestamp})
+				raise.marks = append(raise.marks, coord.LowWaterMark{Range: uint16(r), Timestamp: timestamp})
 			}
 		}
 		raises = append(raises, raise)
@@ -82,8 +82,8 @@ func MovedMarks(moves []RangeMove, m *coord.Migration, responses []MarkResponse)
 	return raises
 }
 
-func tableOf(marks []coord.LowWaterMark) *MarkTable {
-	t := new(MarkTable)
+func tableOf(marks []coord.LowWaterMark) *markTable {
+	t := new(markTable)
 	for _, f := range marks {
 		if int(f.Range) < len(t) {
 			t[f.Range] = max(t[f.Range], f.Timestamp)
@@ -92,10 +92,10 @@ func tableOf(marks []coord.LowWaterMark) *MarkTable {
 	return t
 }
 
-// MarksRaised returns an error unless the nodes that have raised their low-water marks are
+// marksRaised returns an error unless the nodes that have raised their low-water marks are
 // a quorum of the replicas after the change. Factors are the replication
 // factors before the change.
-func (s *RangeMove) MarksRaised(m *coord.Migration, factors []int, raised func(*cluster.Peer) bool) error {
+func (s *rangeMove) marksRaised(m *coord.Migration, factors []int, raised func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.To}
 	}
@@ -114,10 +114,10 @@ func (s *RangeMove) MarksRaised(m *coord.Migration, factors []int, raised func(*
 	return nil
 }
 
-// Everyone returns all nodes that may hold data of the spans.
-func Everyone(moves []RangeMove, m *coord.Migration) (all []*cluster.Peer) {
+// everyone returns all nodes that may hold data of the spans.
+func everyone(moves []rangeMove, m *coord.Migration) (all []*cluster.Peer) {
 	for i := range moves {
-		for _, p := range moves[i].Asked(m) {
+		for _, p := range moves[i].asked(m) {
 			if !cluster.Contains(all, p) {
 				all = append(all, p)
 			}
@@ -127,26 +127,26 @@ func Everyone(moves []RangeMove, m *coord.Migration) (all []*cluster.Peer) {
 }
 
 // moveMarks passes the low-water marks of the old replicas to the new ones.
-func (cp *streaming) moveMarks(ctx context.Context, moves []RangeMove) error {
+func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	if cp.MarksMoved || mutant.Planted == mutant.FloorsLeft {
 		return nil
 	}
-	var ask []MarkRaise
-	for _, p := range Everyone(moves, cp.m) {
-		ask = append(ask, MarkRaise{Peer: p})
+	var ask []markRaise
+	for _, p := range everyone(moves, cp.m) {
+		ask = append(ask, markRaise{peer: p})
 	}
 	responses, failure := raiseMarks(ctx, cp.v.Topology.Epoch, ask)
-	responded := RespondedBy(responses)
+	responded := respondedBy(responses)
 	for i := range moves {
-		if err := moves[i].Fenced(cp.m, cp.factors, responded); err != nil {
+		if err := moves[i].fenced(cp.m, cp.factors, responded); err != nil {
 			return errors.Join(err, failure)
 		}
 	}
-	raises := MovedMarks(moves, cp.m, responses)
+	raises := movedMarks(moves, cp.m, responses)
 	responses, failure = raiseMarks(ctx, cp.v.Topology.Epoch, raises)
-	raised := RaisedBy(raises, responses)
+	raised := raisedBy(raises, responses)
 	for i := range moves {
-		if err := moves[i].MarksRaised(cp.m, cp.factors, raised); err != nil {
+		if err := moves[i].marksRaised(cp.m, cp.factors, raised); err != nil {
 			return errors.Join(err, failure)
 		}
 	}
@@ -154,41 +154,41 @@ func (cp *streaming) moveMarks(ctx context.Context, moves []RangeMove) error {
 	return cp.checkpoint(ctx, true)
 }
 
-// RespondedBy returns a function that reports whether a peer has responded.
-func RespondedBy(responses []MarkResponse) func(*cluster.Peer) bool {
+// respondedBy returns a function that reports whether a peer has responded.
+func respondedBy(responses []markResponse) func(*cluster.Peer) bool {
 	return func(p *cluster.Peer) bool {
-		return slices.ContainsFunc(responses, func(a MarkResponse) bool { return a.Peer == p })
+		return slices.ContainsFunc(responses, func(a markResponse) bool { return a.peer == p })
 	}
 }
 
-// RaisedBy returns a function that reports whether a peer has all low-water marks that
+// raisedBy returns a function that reports whether a peer has all low-water marks that
 // it needs.
-func RaisedBy(raises []MarkRaise, responses []MarkResponse) func(*cluster.Peer) bool {
-	responded := RespondedBy(responses)
+func raisedBy(raises []markRaise, responses []markResponse) func(*cluster.Peer) bool {
+	responded := respondedBy(responses)
 	return func(p *cluster.Peer) bool {
-		return responded(p) || !slices.ContainsFunc(raises, func(r MarkRaise) bool { return r.Peer == p })
+		return responded(p) || !slices.ContainsFunc(raises, func(r markRaise) bool { return r.peer == p })
 	}
 }
 
 // raiseMarks raises the low-water marks of nodes, or only reads them if there is
 // nothing to raise. It returns the responses, and the errors of the nodes that
 // did not respond.
-func raiseMarks(ctx context.Context, epoch uint64, raises []MarkRaise) (responses []MarkResponse, failure error) {
+func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise) (responses []markResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	peers := make([]*cluster.Peer, len(raises))
 	raise := make(map[*cluster.Peer][]coord.LowWaterMark, len(raises))
 	for i, r := range raises {
-		peers[i], raise[r.Peer] = r.Peer, r.Marks
+		peers[i], raise[r.peer] = r.peer, r.marks
 	}
 	marks, errs := cluster.AskEach(peers, func(p *cluster.Peer) ([]coord.LowWaterMark, error) {
 		return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
 	})
 	for i, r := range raises {
 		if errs[i] == nil {
-			responses = append(responses, MarkResponse{r.Peer, marks[i]})
+			responses = append(responses, markResponse{r.peer, marks[i]})
 		} else {
-			failure = errors.Join(failure, fmt.Errorf("low-water marks of storage node %s: %w", r.Peer.Node.ID, errs[i]))
+			failure = errors.Join(failure, fmt.Errorf("low-water marks of storage node %s: %w", r.peer.Node.ID, errs[i]))
 		}
 	}
 	return responses, failure

@@ -202,8 +202,8 @@ func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []
 	if planned == nil {
 		return nil // another coordinator has just added a node
 	}
-	for _, s := range RangeMoves(planned, factors) {
-		if err := s.Fenced(planned.Migration, factors, usable); err != nil {
+	for _, s := range rangeMoves(planned, factors) {
+		if err := s.fenced(planned.Migration, factors, usable); err != nil {
 			return err
 		}
 	}

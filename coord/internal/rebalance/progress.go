@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// CheckpointName returns the name under which the progress of a migration is stored.
-func CheckpointName(m *coord.Migration) string {
+// checkpointName returns the name under which the progress of a migration is stored.
+func checkpointName(m *coord.Migration) string {
 	if mutant.Planted == mutant.SharedCheckpoint {
 		return "migration"
 	}
@@ -24,7 +24,7 @@ func CheckpointName(m *coord.Migration) string {
 // contains the epoch, because the progress of one change says nothing about
 // another.
 func (r *Rebalancer) loadProgress(ctx context.Context, m *coord.Migration) (p coord.MigrationProgress, err error) {
-	saved, err := r.metadata.Checkpoint(ctx, CheckpointName(m))
+	saved, err := r.metadata.Checkpoint(ctx, checkpointName(m))
 	if err != nil || saved == nil {
 		return p, err
 	}
@@ -41,7 +41,7 @@ func (r *Rebalancer) saveProgress(ctx context.Context, m *coord.Migration, p *co
 	}
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
-	return r.metadata.SaveCheckpoint(ctx, CheckpointName(m), saved)
+	return r.metadata.SaveCheckpoint(ctx, checkpointName(m), saved)
 }
 
 // CancelMigration cancels a migration. It fails with ErrMigrationNotFound, or

@@ -13,15 +13,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// RangeMove is a span of tokens whose replicas are changed by a topology change.
-type RangeMove struct {
+// rangeMove is a span of tokens whose replicas are changed by a topology change.
+type rangeMove struct {
 	ring.Span
 	old, new []*cluster.Peer // for the highest replication factor in use, in the ring's order
 }
 
-// RangeMoves lists what the topology change in progress moves, in order. Factors
+// rangeMoves lists what the topology change in progress moves, in order. Factors
 // are the replication factors in use, in ascending order.
-func RangeMoves(v *cluster.View, factors []int) []RangeMove {
+func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	m := v.Migration
 	if m == nil || len(factors) == 0 || len(v.Members) == 0 {
 		return nil
@@ -38,9 +38,9 @@ func RangeMoves(v *cluster.View, factors []int) []RangeMove {
 	if m.Kind == coord.MigrationResize {
 		from, to = m.From, m.To
 	}
-	var moved []RangeMove
+	var moved []rangeMove
 	for _, r := range ring.Ranges(v.Ring, from, next, to) {
-		s := RangeMove{r.Span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
+		s := rangeMove{r.Span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
 		if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, topology.LostNode(m)) }) {
 			moved = append(moved, s)
 		}
@@ -49,7 +49,7 @@ func RangeMoves(v *cluster.View, factors []int) []RangeMove {
 }
 
 // moves reports whether the keys of a tenant with rf replicas move.
-func (s *RangeMove) moves(rf int, lost string) bool {
+func (s *rangeMove) moves(rf int, lost string) bool {
 	old, new := cluster.First(s.old, rf), cluster.First(s.new, rf)
 	if len(old) != len(new) {
 		return true
@@ -62,8 +62,8 @@ func (s *RangeMove) moves(rf int, lost string) bool {
 	return false
 }
 
-// Asked returns all nodes that may hold data of the span.
-func (s *RangeMove) Asked(m *coord.Migration) []*cluster.Peer {
+// asked returns all nodes that may hold data of the span.
+func (s *rangeMove) asked(m *coord.Migration) []*cluster.Peer {
 	var all []*cluster.Peer
 	for _, p := range append(slices.Clone(s.old), s.new...) {
 		if !cluster.Contains(all, p) && (p.Node.ID != topology.LostNode(m) || cluster.Contains(s.new, p)) {
@@ -73,12 +73,12 @@ func (s *RangeMove) Asked(m *coord.Migration) []*cluster.Peer {
 	return all
 }
 
-// Fenced returns an error unless every quorum of the old replicas includes a
+// fenced returns an error unless every quorum of the old replicas includes a
 // node that responded to a scan at the change's epoch. These nodes reject older
 // epochs from then on. So the responses contain everything that was acknowledged
 // at an older epoch, and nothing more can be acknowledged there. Factors are
 // the replication factors in use.
-func (s *RangeMove) Fenced(m *coord.Migration, factors []int, responded func(*cluster.Peer) bool) error {
+func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.From}
 	}
@@ -124,7 +124,7 @@ func nodeNames(peers []*cluster.Peer) []string {
 
 // share returns the share of all tokens that the spans contain, up to a
 // position.
-func share(moves []RangeMove, upTo *coord.Position) (part float64) {
+func share(moves []rangeMove, upTo *coord.Position) (part float64) {
 	for i := range moves {
 		s := moves[i].Span
 		if upTo != nil {

@@ -41,7 +41,7 @@ func (cp *streaming) run(ctx context.Context) error {
 		return err
 	}
 	cp.throttle = cluster.NewThrottle(cp.r.options.CopyRate)
-	moves := RangeMoves(cp.v, cp.factors)
+	moves := rangeMoves(cp.v, cp.factors)
 	if err := cp.moveMarks(ctx, moves); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (cp *streaming) run(ctx context.Context) error {
 			// The remaining keys of the span come after this position.
 			cp.After = after
 			if !more {
-				cp.After = &coord.Position{Token: s.Last, Keyspace: LastKeyspace}
+				cp.After = &coord.Position{Token: s.Last, Keyspace: lastKeyspace}
 			}
 			cp.Part = share(moves, cp.After) / whole
 			if err := cp.checkpoint(ctx, i == len(moves)-1 && !more); err != nil {
@@ -80,8 +80,8 @@ func (cp *streaming) run(ctx context.Context) error {
 	return nil
 }
 
-// LastKeyspace is higher than every tenant in the order of positions.
-const LastKeyspace = "\U0010ffff"
+// lastKeyspace is higher than every tenant in the order of positions.
+const lastKeyspace = "\U0010ffff"
 
 func (cp *streaming) prepare(ctx context.Context) (err error) {
 	m := cp.m
@@ -109,13 +109,13 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 
 // page copies the next keys of a span. It returns the position after which the
 // copy continues, or nil at the end of the span.
-func (cp *streaming) page(ctx context.Context, s *RangeMove, after *coord.Position) (*coord.Position, error) {
+func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Position) (*coord.Position, error) {
 	req := coord.ScanRequest{Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: cluster.ScanPage}
-	responses, failure := cluster.ScanAll(ctx, s.Asked(cp.m), req)
+	responses, failure := cluster.ScanAll(ctx, s.asked(cp.m), req)
 	responded := func(p *cluster.Peer) bool {
 		return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == p })
 	}
-	if err := s.Fenced(cp.m, cp.factors, responded); err != nil {
+	if err := s.fenced(cp.m, cp.factors, responded); err != nil {
 		return nil, errors.Join(err, failure)
 	}
 	found, next := cluster.MergeScans(responses)
@@ -158,7 +158,7 @@ func (cp *streaming) page(ctx context.Context, s *RangeMove, after *coord.Positi
 
 // adapt doubles the window while nodes respond quickly, and halves it when they
 // slow down, because client requests take precedence.
-func (cp *streaming) adapt(took time.Duration, s *RangeMove) {
+func (cp *streaming) adapt(took time.Duration, s *rangeMove) {
 	limit := time.Duration(0)
 	for _, p := range s.new {
 		limit = max(limit, cp.r.cluster.LatencyLimit(p.Node.ID))
@@ -180,10 +180,10 @@ func (cp *streaming) checkpoint(ctx context.Context, last bool) error {
 
 // count estimates the number of keys to examine. It returns 0 if a node does
 // not respond.
-func (cp *streaming) count(ctx context.Context, moves []RangeMove) (keys int64) {
+func (cp *streaming) count(ctx context.Context, moves []rangeMove) (keys int64) {
 	var replicaRanges []cluster.ReplicaRange
 	for i := range moves {
-		for _, p := range moves[i].Asked(cp.m) {
+		for _, p := range moves[i].asked(cp.m) {
 			if p.Unavailable() == nil && p.Node.ID != topology.LostNode(cp.m) { // a replaced disk is empty
 				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: moves[i].Span, Replicas: []*cluster.Peer{p}})
 				break
