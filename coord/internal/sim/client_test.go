@@ -32,24 +32,24 @@ type simRequest struct {
 	s              *sim
 	id             int
 	client         *simClient // nil for the simulator's own requests
-	key            *simEntry
+	key            *simKey
 	kind           requestKind
 	level          coord.Level
 	value          []byte
 	idempotencyKey string
-	print          coord.Fingerprint
+	fingerprint    coord.Fingerprint
 	group          *effect
 	ttl            time.Duration
-	errand         protocol.ReadMode // for the simulator's own reads
+	mode           protocol.ReadMode // for the simulator's own reads
 	done           func(error)       // receives the result of a background read
 
 	expected  coord.ChangeID            // for requestReplace
-	turns     []*protocol.UpdateRequest // for the simulator's own updates
+	updates   []*protocol.UpdateRequest // for the simulator's own updates
 	token     int64                     // for requestRelease; for requestLease, the highest that was known
 	asked     protocol.Instant          // for requestLease: when the client began to count
 	changed   bool                      // the condition held
 	based     *simChange                // whose value the function was given; nil: none
-	answered  bool                      // an attempt has succeeded
+	responded bool                      // an attempt has succeeded
 	forbidden bool                      // the client was told that it is not applied
 
 	called   int64 // in ticks, like all times in histories
@@ -127,7 +127,7 @@ func (r *simRequest) arrive(c *simCoordinator, level coord.Level, sent protocol.
 		return
 	}
 	if r.kind >= requestCreate {
-		c.beginEdit(r)
+		c.beginUpdate(r)
 		return
 	}
 	a, gen := s.begin(c, r, level)
@@ -295,7 +295,7 @@ func (c *simClient) request() {
 		s.after(s.spread(time.Millisecond, 20*time.Millisecond), c.request)
 		return
 	}
-	if len(c.recent) > 0 && s.chance(s.swarm.keyed*s.swarm.replay) {
+	if len(c.recent) > 0 && s.chance(s.swarm.idempotent*s.swarm.replay) {
 		c.replay(at)
 		return
 	}
@@ -314,8 +314,8 @@ func (c *simClient) request() {
 	case k.leased && r.kind != requestGet:
 		c.prepareLease(r)
 	case k.leased:
-	case s.chance(s.swarm.edits):
-		c.prepareEdit(r)
+	case s.chance(s.swarm.updates):
+		c.prepareUpdate(r)
 	case r.kind != requestGet:
 		c.prepareWrite(r)
 	}
@@ -341,7 +341,7 @@ func (c *simClient) prepareWrite(r *simRequest) {
 	if s.swarm.ttls > 0 && r.kind == requestPut && s.chance(s.swarm.ttls) {
 		r.ttl = s.spread(10*time.Millisecond, 2*s.swarm.hintLifetime)
 	}
-	if !s.chance(s.swarm.keyed) {
+	if !s.chance(s.swarm.idempotent) {
 		return
 	}
 	if len(c.recent) > 0 && r.kind == requestPut && s.chance(s.swarm.reuse) {

@@ -17,7 +17,7 @@ type sim struct {
 	dice
 	seed  uint64
 	swarm swarm
-	keys  []*simEntry
+	keys  []*simKey
 
 	nodes          []*simReplica
 	coordinators   []*simCoordinator
@@ -56,7 +56,7 @@ type simFigures struct {
 	faults       faultCounts
 	expiredHints int64
 	unfinished   int64 // proposals and hints that were left to the comparison of replicas
-	edits        int64 // that were responded
+	updates      int64 // that have succeeded
 }
 
 func (f *simFigures) add(x *simFigures) {
@@ -68,7 +68,7 @@ func (f *simFigures) add(x *simFigures) {
 	f.faults.add(&x.faults)
 	f.expiredHints += x.expiredHints
 	f.unfinished += x.unfinished
-	f.edits += x.edits
+	f.updates += x.updates
 }
 
 // newSim creates the cluster of a seed. Direct, if not nil, changes the
@@ -76,8 +76,8 @@ func (f *simFigures) add(x *simFigures) {
 func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	s := &sim{world: *newWorld(), dice: newDice(seed), seed: seed}
 	s.swarm = newSwarm(s.dice, operations)
-	s.swarm.edits = s.pick(0, 0, 0.3, 0.7)
-	s.swarm.leases = s.swarm.edits > 0 && seed%3 == 0
+	s.swarm.updates = s.pick(0, 0, 0.3, 0.7)
+	s.swarm.leases = s.swarm.updates > 0 && seed%3 == 0
 	if seed%5 == 0 {
 		s.swarm.zones = 3
 	}
@@ -102,10 +102,10 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	s.newEpoch()
 	for i := range w.keys {
 		tenant := i % len(w.tenants)
-		k := &simEntry{
+		k := &simKey{
 			index: i, tenant: s.metadata.tenants[tenant].ID, tenantIndex: tenant,
 			key:     "k" + strconv.Itoa(i/len(w.tenants)), // tenants use the same keys
-			records: map[identity]*record{}, changes: map[coord.ChangeID]*simChange{}, editors: map[*protocol.UpdateRequest]*simRequest{}, owned: make([]bool, maxSimNodes),
+			records: map[identity]*record{}, changes: map[coord.ChangeID]*simChange{}, updaters: map[*protocol.UpdateRequest]*simRequest{}, owned: make([]bool, maxSimNodes),
 		}
 		k.name = k.tenant + "/" + k.key
 		k.token = ring.KeyToken(k.tenant, k.key)
@@ -168,7 +168,7 @@ func (s *sim) newClock() simClock {
 	return c
 }
 
-func (s *sim) newRequest(k *simEntry, c *simClient) *simRequest {
+func (s *sim) newRequest(k *simKey, c *simClient) *simRequest {
 	r := &simRequest{s: s, id: len(s.requests) + 1, client: c, key: k}
 	s.requests = append(s.requests, r)
 	return r

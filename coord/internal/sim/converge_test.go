@@ -22,7 +22,7 @@ func (s *sim) converge() {
 	}
 	s.finishChange()
 	for _, c := range s.coordinators {
-		if c.issuer.Latest()-c.wall().UnixNano() > int64(coord.DefaultMaxClockOffset)/2 {
+		if c.hlc.Latest()-c.wall().UnixNano() > int64(coord.DefaultMaxClockOffset)/2 {
 			// Its first write would be rejected, and would make it acquire a
 			// new incarnation. Here every first write must succeed.
 			c.renew()
@@ -35,14 +35,14 @@ func (s *sim) converge() {
 	}
 	// Reads make the remaining replicas equal.
 	s.withoutHints = true
-	s.sweep()
+	s.readAll()
 	s.checkConverged("after healing and a read of every key")
 	// A node outside the quorum needs hints if it has promised more than the new versions exceed.
 	s.withoutHints = !slices.ContainsFunc(s.nodes, (*simReplica).promisedAhead)
 	expired := s.figures.expiredHints
 	s.checkLive()
 	if s.figures.expiredHints > expired {
-		s.sweep()
+		s.readAll()
 	}
 	s.checkConverged("after a write to every key without faults")
 }
@@ -52,10 +52,10 @@ func (s *sim) settleAll() {
 	}
 }
 
-// sweep reads every key at level all, so that all replicas are compared. If
+// readAll reads every key at level all, so that all replicas are compared. If
 // there are too few nodes for that, it reads at quorum, which settles what the key
 // holds, and at level one, which repairs the others after its response.
-func (s *sim) sweep() {
+func (s *sim) readAll() {
 	for i, k := range s.keys {
 		levels := []coord.Level{coord.All}
 		if p := s.natural(k); len(p.current) < simNeed(coord.Quorum, p.rf[0]) {
@@ -82,7 +82,7 @@ func (s *sim) checkLive() {
 				r.kind, r.level = requestPut, coord.Quorum
 				r.value = []byte("healed by " + c.id)
 			})
-			if s.swarm.edits > 0 && !k.leased {
+			if s.swarm.updates > 0 && !k.leased {
 				s.mustSucceed(k, c, "a conditional write after healing", func(r *simRequest) {
 					r.kind, r.level = requestUpdate, coord.Quorum
 					r.value = []byte("changed by " + c.id)
@@ -94,7 +94,7 @@ func (s *sim) checkLive() {
 
 // mustSucceed sends a request until it succeeds. The first may find more unfinished work
 // than fits into a short timeout, but it leaves less to the second.
-func (s *sim) mustSucceed(k *simEntry, c *simCoordinator, what string, describe func(*simRequest)) {
+func (s *sim) mustSucceed(k *simKey, c *simCoordinator, what string, describe func(*simRequest)) {
 	for tries := 1; s.violation == nil; tries++ {
 		r := s.newRequest(k, nil)
 		describe(r)
@@ -125,8 +125,8 @@ func (s *sim) checkConverged(when string) {
 			case compareIdentity(&held.Head, &first.Head) != 0 || !sameContent(held, first):
 				s.violate(k, "P11", "%s, %s holds %s, but %s holds %s", when,
 					n.uuid, s.name(&held.Head), owners[0].uuid, s.name(&first.Head))
-			case compareIdentity(&held.Head, &k.floor) < 0 && !k.wasCollected(&k.floor):
-				s.violate(k, "P11", "%s, %s holds %s, but clients knew of %s", when, n.uuid, s.name(&held.Head), s.name(&k.floor))
+			case compareIdentity(&held.Head, &k.committed) < 0 && !k.wasCollected(&k.committed):
+				s.violate(k, "P11", "%s, %s holds %s, but clients knew of %s", when, n.uuid, s.name(&held.Head), s.name(&k.committed))
 			}
 		}
 	}

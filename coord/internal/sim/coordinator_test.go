@@ -13,8 +13,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// simCoordinator is a coordinator process. It uses the engine's issuer, state
-// machines and placement. The simulator replaces Coordinator and operation.
+// simCoordinator is a coordinator process. It uses the engine's HLC, state
+// machines and placement. The simulator takes the place of package kv.
 type simCoordinator struct {
 	s           *sim
 	id          string
@@ -27,10 +27,10 @@ type simCoordinator struct {
 	pausedUntil protocol.Instant
 	cutStore    protocol.Instant // the store cannot be reached until then
 
-	issuer    *protocol.HLC
+	hlc       *protocol.HLC
 	env       protocol.Environment
 	queue     kv.Queue
-	turns     []*simTurn      // without a response
+	updates   []*queuedUpdate // without a response
 	peers     []*cluster.Peer // by node
 	links     []*simLink      // by node
 	view      *cluster.View
@@ -40,8 +40,8 @@ type simCoordinator struct {
 	following bool // it is loading a newer ring
 	deaf      bool // metadata does not notify it of changes
 	running   []*simAttempt
-	greatest  int64   // highest reading of its clock in this incarnation
-	issued    []int64 // highest timestamp issued in this incarnation, by simEntry.index
+	highest   int64   // highest reading of its clock in this incarnation
+	issued    []int64 // highest timestamp issued in this incarnation, by simKey.index
 }
 
 // start begins a new process. It has only its id and what metadata stores.
@@ -50,9 +50,9 @@ func (c *simCoordinator) start() {
 	c.process++
 	c.incarnation++
 	c.up = true
-	c.greatest = 0
-	c.issuer = protocol.NewHLC(coord.Writer{ID: c.id, Incarnation: c.incarnation}, c.wall, coord.DefaultMaxClockOffset)
-	c.env = protocol.NewEnvironment(c.issuer, protocol.MaxHedges)
+	c.highest = 0
+	c.hlc = protocol.NewHLC(coord.Writer{ID: c.id, Incarnation: c.incarnation}, c.wall, coord.DefaultMaxClockOffset)
+	c.env = protocol.NewEnvironment(c.hlc, protocol.MaxHedges)
 	c.queue = kv.Queue{}
 	c.issued = make([]int64, len(s.keys))
 	c.links, c.peers = nil, nil
@@ -61,14 +61,14 @@ func (c *simCoordinator) start() {
 	c.deaf = s.chance(s.swarm.deaf)
 	// A process starts once metadata has responded.
 	c.view = nil
-	c.reshape(s.metadata.topology)
+	c.applyTopology(s.metadata.topology)
 	c.tenants = slices.Clone(s.metadata.tenants)
 	for i := range c.tenants {
 		c.tenants[i].AsOf = s.metadata.topology.Epoch
 	}
 }
 
-// wall returns the corrected clock, as Coordinator.wall does.
+// wall returns the corrected clock, as Cluster.Wall does.
 func (c *simCoordinator) wall() time.Time {
 	walls := make([]int64, 0, maxSimNodes)
 	now := c.s.now
@@ -79,16 +79,16 @@ func (c *simCoordinator) wall() time.Time {
 	}
 	low, high := cluster.Middle(walls, len(c.view.Members))
 	ns := cluster.CorrectClock(c.clock.read(now), low, high)
-	c.greatest = max(c.greatest, ns)
+	c.highest = max(c.highest, ns)
 	return time.Unix(0, ns)
 }
 
 // renew acquires a new incarnation when the wall clock has jumped back, as
-// identityKeeper does.
+// package cluster does.
 func (c *simCoordinator) renew() {
 	c.incarnation++
-	c.issuer.Reincarnate(coord.Writer{ID: c.id, Incarnation: c.incarnation})
-	c.greatest = 0
+	c.hlc.Reincarnate(coord.Writer{ID: c.id, Incarnation: c.incarnation})
+	c.highest = 0
 	clear(c.issued)
 }
 
@@ -111,15 +111,15 @@ func (c *simCoordinator) crash() {
 		r.cutOff()
 	}
 	c.parked = nil
-	turns := c.turns
-	c.turns = nil
-	for _, t := range turns {
-		t.turn.Callback = func(coord.UpdateResult, error) {}
-		t.turn.Leave(errSimLost)
+	updates := c.updates
+	c.updates = nil
+	for _, t := range updates {
+		t.update.Callback = func(coord.UpdateResult, error) {}
+		t.update.Leave(errSimLost)
 		t.request.cutOff()
 	}
 	for _, a := range slices.Clone(c.running) {
-		op, wasLeft := a.op, a.left || a.answered
+		op, wasLeft := a.op, a.left || a.responded
 		a.recycle()
 		if !wasLeft {
 			op.cutOff()
@@ -138,36 +138,36 @@ type simAttempt struct {
 	op     *simRequest
 	group  *effect
 
-	key          *simEntry
-	level        coord.Level
-	reading      bool
-	machine      protocol.Machine // write, read or update
-	write        protocol.Write
-	read         protocol.Read
-	edit         *protocol.Update // nil for a write or read
-	fx           protocol.Effects
-	wakeAt       protocol.Instant
-	deadline     protocol.Instant
-	targets      [protocol.MaxTargets]protocol.Target
-	peers        [protocol.MaxTargets]*cluster.Peer
-	heard        [protocol.MaxTargets]cluster.NodeClock
-	round        uint32 // counts the rings that it was tried with
-	slots        uint16
-	open         [simSlots / 64]uint64 // unanswered calls, by slot
-	unanswered   int
-	keyedRequest coord.IdempotentRequest
-	step         uint32 // counts store steps
-	awaited      uint32 // the store step that the state machine waits for, or 0
-	answered     bool
-	left         bool // its client has left
+	key               *simKey
+	level             coord.Level
+	reading           bool
+	machine           protocol.Machine // write, read or update
+	write             protocol.Write
+	read              protocol.Read
+	update            *protocol.Update // nil for a write or read
+	fx                protocol.Effects
+	wakeAt            protocol.Instant
+	deadline          protocol.Instant
+	targets           [protocol.MaxTargets]protocol.Target
+	peers             [protocol.MaxTargets]*cluster.Peer
+	heartbeat         [protocol.MaxTargets]cluster.NodeClock
+	round             uint32 // counts the rings that it was tried with
+	slots             uint16
+	open              [simSlots / 64]uint64 // outstanding calls, by slot
+	outstanding       int
+	idempotentRequest coord.IdempotentRequest
+	step              uint32 // counts store steps
+	awaited           uint32 // the store step that the state machine waits for, or 0
+	responded         bool
+	left              bool // its client has left
 
 	// The following fields are only for the checks.
-	floor   coord.Head // the key's low-water mark when the attempt started
-	seen    int64      // highest timestamp that it received before it issued a version
-	known   coord.Head // the write's version when it was last checked
-	sent    coord.Head // the version that was sent first
-	record  *record    // of known
-	records []*record
+	committed coord.Head // the key's committed version when the attempt started
+	seen      int64      // highest timestamp that it received before it issued a version
+	known     coord.Head // the write's version when it was last checked
+	sent      coord.Head // the version that was sent first
+	record    *record    // of known
+	records   []*record
 }
 
 // simSlots is the maximum number of calls of an attempt.
@@ -191,30 +191,30 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	a.reading = op.kind == requestGet
 	switch {
 	case op.kind >= requestCreate:
-		a.edit = new(protocol.Update)
-		a.machine = a.edit
+		a.update = new(protocol.Update)
+		a.machine = a.update
 	case a.reading:
 		a.machine = &a.read
 	default:
 		a.machine = &a.write
 	}
 	a.wakeAt = protocol.Never
-	a.floor = op.key.floor
+	a.committed = op.key.committed
 	a.deadline = s.now.Add(s.swarm.timeout)
 	a.place(c.view, &c.tenants[op.key.tenantIndex])
 	if s.traced(a.key) {
-		s.note(a.key, "attempt %d on %s at %s, epoch %d: %s", a.serial, c.id, level, a.subject().Epoch, op)
+		s.note(a.key, "attempt %d on %s at %s, epoch %d: %s", a.serial, c.id, level, a.replicaPlan().Epoch, op)
 	}
 	var attempt coord.AttemptID
 	binary.BigEndian.PutUint64(attempt[:], uint64(a.serial))
 	idempotencyKey := op.idempotencyKey
 	switch {
-	case a.edit != nil:
-		idempotencyKey = op.turns[0].Request.IdempotencyKey
-		a.edit.Prepare(c.env, a.deadline, op.turns, attempt)
+	case a.update != nil:
+		idempotencyKey = op.updates[0].Request.IdempotencyKey
+		a.update.Prepare(c.env, a.deadline, op.updates, attempt)
 	case a.reading:
-		await := s.swarm.awaitRepair || s.healed || op.errand != protocol.ModeRead
-		a.read.Prepare(c.env, a.deadline, c.wall(), protocol.ReadOptions{Mode: op.errand, AwaitRepair: await})
+		await := s.swarm.awaitRepair || s.healed || op.mode != protocol.ModeRead
+		a.read.Prepare(c.env, a.deadline, c.wall(), protocol.ReadOptions{Mode: op.mode, AwaitRepair: await})
 	default:
 		req := coord.WriteRequest{Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey}
 		a.write.Prepare(c.env, a.deadline, &req, attempt)
@@ -223,17 +223,17 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		}
 	}
 	if idempotencyKey != "" {
-		a.keyedRequest = coord.IdempotentRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: idempotencyKey}
+		a.idempotentRequest = coord.IdempotentRequest{Tenant: op.key.tenant, Key: op.key.key, IdempotencyKey: idempotencyKey}
 	}
 	a.machine.Start(s.now, &a.fx)
 	gen := a.gen
-	a.carryOut()
+	a.dispatch()
 	return a, gen
 }
 
 // backgroundRead starts a read that no client has requested.
-func (c *simCoordinator) backgroundRead(k *simEntry, mode protocol.ReadMode, done func(error)) {
-	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestGet, level: coord.Quorum, errand: mode, done: done, running: 1}, coord.Quorum)
+func (c *simCoordinator) backgroundRead(k *simKey, mode protocol.ReadMode, done func(error)) {
+	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestGet, level: coord.Quorum, mode: mode, done: done, running: 1}, coord.Quorum)
 }
 
 // place chooses and ranks the replicas as operation.place does.
@@ -255,18 +255,18 @@ func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 	if a.reading {
 		asked = protocol.Needed(a.level, t.ReplicationFactor)
 	}
-	sub := a.subject()
+	sub := a.replicaPlan()
 	*sub = protocol.NewReplicaPlan(k.tenant, k.key, k.token, a.level, a.deadline)
 	sub.Place(v.Topology.Epoch, t.ReplicationFactor, a.targets[:len(peers)], p.Sets(peers), cluster.HedgeAfter(peers, asked))
 	for i, p := range peers {
 		sub.Targets[i] = protocol.Target{Node: p.Node.UUID, Down: down[i]}
-		a.heard[i] = p.NodeClock()
+		a.heartbeat[i] = p.NodeClock()
 	}
 }
 
-// carryOut runs the effects of the last event, as operation.carryOut
+// dispatch runs the effects of the last event, as operation.dispatch
 // does.
-func (a *simAttempt) carryOut() {
+func (a *simAttempt) dispatch() {
 	s := a.s
 	fx := &a.fx
 	state := a.machine.Snapshot()
@@ -274,17 +274,17 @@ func (a *simAttempt) carryOut() {
 		s.figures.unfinished++
 	}
 	a.key.newest = max(a.key.newest, state.Ballot.Timestamp)
-	if !a.reading && a.edit == nil {
+	if !a.reading && a.update == nil {
 		s.noteVersion(a)
 	}
 	for target, hint := range fx.Hints(a.machine.Plan()) {
 		a.noteMissed(target, &hint)
 	}
 	if fx.Respond {
-		if a.answered {
-			s.violate(a.key, "engine", "attempt %d answered twice", a.serial)
+		if a.responded {
+			s.violate(a.key, "engine", "attempt %d responded twice", a.serial)
 		}
-		a.answered = true
+		a.responded = true
 		a.finished()
 	}
 	at := a.machine.WakeAt()
@@ -296,7 +296,7 @@ func (a *simAttempt) carryOut() {
 		a.takeStep(fx.Store)
 	}
 	select {
-	case <-a.c.issuer.Stuck:
+	case <-a.c.hlc.Stuck:
 		s.plan(s.now.Add(s.upTo(20*time.Millisecond)), &simRenewal{a.c, a.c.process})
 	default:
 	}
@@ -304,7 +304,7 @@ func (a *simAttempt) carryOut() {
 		a.send(send)
 	}
 	fx.Reset()
-	if a.answered && a.unanswered == 0 && a.awaited == 0 {
+	if a.responded && a.outstanding == 0 && a.awaited == 0 {
 		a.recycle()
 	}
 }
@@ -317,7 +317,7 @@ func (a *simAttempt) send(send protocol.Send) {
 	n := p.Replica.(*simLink).n
 	call := s.newCall(&simCall{
 		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process, n: n, key: a.key,
-		epoch: a.subject().Epoch, heard: a.heard[send.Target],
+		epoch: a.replicaPlan().Epoch, heartbeat: a.heartbeat[send.Target],
 		kind: content.Kind, intent: content.Intent, hold: content.Hold, phase: send.Phase, target: send.Target,
 		learn: content.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
 	})
@@ -327,7 +327,7 @@ func (a *simAttempt) send(send protocol.Send) {
 	}
 	a.open[a.slots/64] |= 1 << (a.slots % 64)
 	a.slots++
-	a.unanswered++
+	a.outstanding++
 	call.version = content.Version
 	if content.Kind == coord.CallApply {
 		call.record = s.sending(a, send.Phase, &call.version, n)
@@ -350,8 +350,8 @@ func (c *simCoordinator) finish(call *simCall) {
 		s.plan(c.pausedUntil, call)
 		return
 	}
-	if call.told.Incarnation == call.n.incarnation { // responses of an earlier incarnation came over another connection
-		c.links[call.n.index].hear(call.told)
+	if call.reported.Incarnation == call.n.incarnation { // responses of an earlier incarnation came over another connection
+		c.links[call.n.index].observe(call.reported)
 	}
 	a := call.attempt
 	if bit := uint64(1) << (call.slot % 64); a.gen != call.gen || a.open[call.slot/64]&bit == 0 {
@@ -360,7 +360,7 @@ func (c *simCoordinator) finish(call *simCall) {
 	} else {
 		a.open[call.slot/64] &^= bit
 	}
-	a.unanswered--
+	a.outstanding--
 	if call.err != nil && !s.healed && s.chance(0.2) && !errors.Is(call.err, coord.ErrReplicaRejected) {
 		c.links[call.n.index].downUntil = s.now.Add(s.spread(2*time.Millisecond, 300*time.Millisecond))
 	}
@@ -369,32 +369,32 @@ func (c *simCoordinator) finish(call *simCall) {
 		if call.err != nil {
 			s.note(a.key, "failed: %s: %v", call, call.err)
 		} else {
-			s.note(a.key, "answered: %s: holds %s", call, s.name(&call.held.Head))
+			s.note(a.key, "responded: %s: holds %s", call, s.name(&call.held.Head))
 		}
 	}
 	newer := protocol.NewerEpoch(call.err)
 	switch {
-	case !a.subject().Counts(call.round, a.round):
-	case newer != 0 && !a.isAnswered():
+	case !a.replicaPlan().Counts(call.round, a.round):
+	case newer != 0 && !a.hasResponded():
 		a.outdate(newer)
 	default:
 		if call.phase == protocol.PhaseClocks && !a.machine.Snapshot().ClocksKnown && call.err == nil {
 			a.seen = max(a.seen, call.held.Timestamp)
 		}
 		if call.phase == protocol.PhasePrepare {
-			a.heard[call.target] = a.peers[call.target].NodeClock()
+			a.heartbeat[call.target] = a.peers[call.target].NodeClock()
 		}
-		a.machine.Reply(call.phase, int(call.target), protocol.Response{Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.floor, Err: call.err, Sent: call.version.Ballot()}, s.now, &a.fx)
+		a.machine.Reply(call.phase, int(call.target), protocol.Response{Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.lowWaterMark, Err: call.err, Sent: call.version.Ballot()}, s.now, &a.fx)
 	}
 	s.freeCall(call)
-	a.carryOut()
+	a.dispatch()
 }
 
 // finished passes the result to the simulator and the client.
 func (a *simAttempt) finished() {
-	if a.edit != nil {
+	if a.update != nil {
 		a.left = true
-		a.finishedEdit()
+		a.finishedUpdate()
 		return
 	}
 	if a.op.done != nil {
@@ -402,12 +402,12 @@ func (a *simAttempt) finished() {
 		a.op.done(a.err())
 		return
 	}
-	a.s.checkAnswer(a)
+	a.s.checkResponse(a)
 	if a.left {
 		return
 	}
 	a.left = true
-	if a.s.strikes(faultAnswerLost) && !a.s.healed {
+	if a.s.strikes(faultResponseLost) && !a.s.healed {
 		a.op.cutOff()
 		return
 	}
@@ -417,7 +417,7 @@ func (a *simAttempt) finished() {
 // abandon simulates a client that leaves before the response.
 func (a *simAttempt) abandon() {
 	s := a.s
-	if a.answered || a.left || a.edit != nil {
+	if a.responded || a.left || a.update != nil {
 		return
 	}
 	a.left = true
@@ -438,9 +438,9 @@ func (a *simAttempt) abandon() {
 	}
 	// The client has left, so nobody receives this response.
 	if a.fx.Respond {
-		a.fx.Respond, a.answered = false, true
+		a.fx.Respond, a.responded = false, true
 	}
-	a.carryOut()
+	a.dispatch()
 }
 
 func (a *simAttempt) recycle() {
@@ -469,15 +469,15 @@ func (t *simTimer) happen() {
 		return
 	}
 	a.wakeAt = protocol.Never
-	if sub := a.subject(); sub.Waiting() {
-		cluster.Revisit(a.peers[:len(sub.Targets)], sub.Targets, a.heard[:])
+	if sub := a.replicaPlan(); sub.Waiting() {
+		cluster.Revisit(a.peers[:len(sub.Targets)], sub.Targets, a.heartbeat[:])
 	}
 	a.machine.Wake(s.now, &a.fx)
-	a.carryOut()
+	a.dispatch()
 }
 
-// simEntry is a key, with everything that is known about it.
-type simEntry struct {
+// simKey is a key, with everything that is known about it.
+type simKey struct {
 	index       int
 	tenant      string
 	key         string
@@ -494,10 +494,10 @@ type simEntry struct {
 
 	records   map[identity]*record
 	changes   map[coord.ChangeID]*simChange
-	editors   map[*protocol.UpdateRequest]*simRequest
+	updaters  map[*protocol.UpdateRequest]*simRequest
 	shown     coord.ChangeID // the newest that a client of an update has seen
 	newest    int64          // highest timestamp of any version
-	floor     coord.Head     // a quorum holds at least this, because a client was told so
+	committed coord.Head     // a quorum holds at least this, because a client was told so
 	collected *record        // the highest version that was collected
 	last      *simChange     // the last change that was collected
 	leased    bool           // only leases use the key

@@ -171,7 +171,7 @@ func (s *sim) advanceChange() {
 }
 
 // handOver tries to take the three steps for a key.
-func (s *sim) handOver(k *simEntry, c *simCoordinator) {
+func (s *sim) handOver(k *simKey, c *simCoordinator) {
 	epoch := s.metadata.topology.Epoch
 	switch {
 	case !c.up || c.pausedUntil > s.now:
@@ -192,7 +192,7 @@ func (s *sim) handOver(k *simEntry, c *simCoordinator) {
 
 // fence takes the first two steps on as few replicas as possible. It returns
 // false if too few are available.
-func (s *sim) fence(k *simEntry, epoch uint64) bool {
+func (s *sim) fence(k *simKey, epoch uint64) bool {
 	p := s.natural(k)
 	fence, quorum := s.someOf(p.current, p.of-p.rf[0]/2), s.someOf(p.pending, simNeed(coord.Quorum, p.rf[1]))
 	if fence == nil || quorum == nil {

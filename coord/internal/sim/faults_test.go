@@ -221,7 +221,7 @@ func (s *sim) heal() {
 		c.clock = simClock{skew: s.around(10*time.Millisecond) + c.wrong}
 		s.revive(c)
 		for _, l := range c.links {
-			l.downUntil, l.cutOut, l.cutBack, l.heard = 0, 0, 0, cluster.NodeClock{}
+			l.downUntil, l.cutOut, l.cutBack, l.heartbeat = 0, 0, 0, cluster.NodeClock{}
 		}
 	}
 }

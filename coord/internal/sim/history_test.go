@@ -43,7 +43,7 @@ func (s *sim) observe(r *simRequest) {
 // before both may still return the lower version, which no order of effects can
 // explain. So a late write is omitted, together with the reads that saw it. Their
 // versions are still checked by checkRead.
-func (s *sim) history(k *simEntry) []porcupine.Operation {
+func (s *sim) history(k *simKey) []porcupine.Operation {
 	var ops []porcupine.Operation
 	for _, r := range s.requests {
 		if r.key != k || r.late || r.level == coord.One && r.kind == requestGet {
@@ -52,7 +52,7 @@ func (s *sim) history(k *simEntry) []porcupine.Operation {
 		op := porcupine.Operation{ClientId: 0, Input: boxedReads, Output: boxed[0], Call: r.called, Return: r.returned}
 		switch {
 		case r.kind >= requestCreate:
-			if !r.edited(&op) {
+			if !r.describeUpdate(&op) {
 				continue
 			}
 		case r.kind == requestGet && (!r.ok || r.saw != nil && (r.saw.request == nil || r.saw.request.late)):
@@ -73,9 +73,9 @@ func (s *sim) history(k *simEntry) []porcupine.Operation {
 	return ops
 }
 
-// edited fills in a conditional request, or reports false if it tells nothing. One that
+// describeUpdate fills in a conditional request, or reports false if it tells nothing. One that
 // changed nothing is a read.
-func (r *simRequest) edited(op *porcupine.Operation) bool {
+func (r *simRequest) describeUpdate(op *porcupine.Operation) bool {
 	saw, late := int32(0), false
 	if r.based != nil && r.based.request != nil {
 		saw, late = int32(r.based.request.id), r.based.request.late
@@ -89,15 +89,15 @@ func (r *simRequest) edited(op *porcupine.Operation) bool {
 	case !r.ok:
 		op.Return = r.observed
 	}
-	if op.Input = any(simEdit{saw, int32(r.id)}); late {
+	if op.Input = any(updateInput{saw, int32(r.id)}); late {
 		op.Input = boxed[r.id]
 	}
 	return true
 }
 
-// simEdit is the input of a conditional request that changed the key: the number of the
+// updateInput is the input of a conditional request that changed the key: the number of the
 // request whose value it replaced, and its own.
-type simEdit struct{ saw, writes int32 }
+type updateInput struct{ saw, writes int32 }
 
 // Values are converted to interfaces once, because porcupine needs interfaces.
 var (
@@ -118,8 +118,8 @@ func boxNumbers(n int) []any {
 var register = porcupine.Model{
 	Init: func() any { return boxed[0] },
 	Step: func(state, input, output any) (bool, any) {
-		if edit, ok := input.(simEdit); ok {
-			return state.(int32) == edit.saw, boxed[edit.writes]
+		if update, ok := input.(updateInput); ok {
+			return state.(int32) == update.saw, boxed[update.writes]
 		}
 		if input.(int32) < 0 {
 			return state.(int32) == output.(int32), state

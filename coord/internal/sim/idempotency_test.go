@@ -23,12 +23,12 @@ type simRecord struct {
 // recordStep is a step as it is sent to the store. It contains copies of all
 // arguments, because the write may have changed when the step arrives.
 type recordStep struct {
-	step    protocol.StoreStep
-	print   coord.Fingerprint
-	attempt coord.AttemptID
-	version coord.Head
-	level   coord.Level
-	answer  []byte
+	step        protocol.StoreStep
+	fingerprint coord.Fingerprint
+	attempt     coord.AttemptID
+	version     coord.Head
+	level       coord.Level
+	response    []byte
 }
 
 func (s *simIdempotency) get(k coord.IdempotentRequest) coord.IdempotencyRecord {
@@ -49,12 +49,12 @@ func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease t
 	switch m.step {
 	case protocol.StepReserve:
 		if c.State == 0 {
-			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.print, Attempt: m.attempt}
+			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
 			s.records[k] = simRecord{c, s.world.now.Add(lease)}
 		}
 	case protocol.StepAssignVersion:
 		if c.State == coord.RecordReserved && c.Attempt == m.attempt {
-			c.State, c.Version, c.Response = coord.RecordAssigned, m.version, m.answer
+			c.State, c.Version, c.Response = coord.RecordAssigned, m.version, m.response
 			s.records[k] = simRecord{c, s.world.now.Add(s.ttl)}
 		}
 	case protocol.StepComplete:

@@ -33,17 +33,17 @@ func (c *simClient) prepareLease(r *simRequest) {
 
 // lease runs the UpdateFunc of leases that clients use.
 func (r *simRequest) lease(found coord.State, now time.Time) (coord.Mutation, any) {
-	edit := coord.ReleaseLease(r.token)
+	update := coord.ReleaseLease(r.token)
 	if r.kind == requestLease {
-		edit = coord.AcquireLease(strconv.Itoa(r.client.id), simLeaseTTL)
+		update = coord.AcquireLease(strconv.Itoa(r.client.id), simLeaseTTL)
 	}
-	update, answer := edit(found, now)
-	return update, simSeen{found: found, changed: update.Kind != coord.MutationNone, lease: answer.(coord.LeaseResponse)}
+	mutation, response := update(found, now)
+	return mutation, updateResponse{found: found, changed: mutation.Kind != coord.MutationNone, lease: response.(coord.LeaseResponse)}
 }
 
 // checkLease checks that no two clients have the lease at the same time, as they count, and
 // that fencing tokens increase.
-func (r *simRequest) checkLease(seen *simSeen, change coord.ChangeID) {
+func (r *simRequest) checkLease(seen *updateResponse, change coord.ChangeID) {
 	s, k := r.s, r.key
 	if r.kind != requestLease || !seen.changed {
 		return

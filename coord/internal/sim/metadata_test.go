@@ -13,18 +13,18 @@ import (
 // simMetadata is the metadata store.
 type simMetadata struct {
 	topology  coord.Topology
-	tenants   []coord.Tenant // by simEntry.tenant
+	tenants   []coord.Tenant // by simKey.tenant
 	downUntil protocol.Instant
 }
 
 // simEpoch is the simulator's own knowledge of an epoch, computed without the
 // engine.
 type simEpoch struct {
-	ring, next *ring.Ring
-	change     *coord.Migration
-	factors    []int         // of tenants, before the change in progress
-	seats      []*simReplica // by the ring's index
-	nextSeats  []*simReplica
+	ring, next  *ring.Ring
+	change      *coord.Migration
+	factors     []int         // of tenants, before the change in progress
+	members     []*simReplica // by the ring's index
+	nextMembers []*simReplica
 }
 
 // simPlaces contains a key's replicas at an epoch: those before the change in
@@ -51,7 +51,7 @@ func (s *sim) setTopology(next coord.Topology, resize *coord.Resize) {
 		s.noteFault("topology %s", describeTopology(&m.topology))
 	}
 	for _, c := range s.coordinators {
-		c.hearOfTopology()
+		c.notifyOfTopology()
 	}
 }
 
@@ -73,17 +73,17 @@ func (s *sim) newEpoch() {
 	for i := range s.metadata.tenants {
 		e.factors = append(e.factors, s.metadata.tenants[i].ReplicationFactor)
 	}
-	seats := func(r *ring.Ring) (seats []*simReplica) {
+	members := func(r *ring.Ring) (members []*simReplica) {
 		for _, n := range r.Nodes() {
-			seats = append(seats, s.nodeOf(t.Node(n.ID)))
+			members = append(members, s.nodeOf(t.Node(n.ID)))
 		}
-		return seats
+		return members
 	}
-	e.seats = seats(r)
+	e.members = members(r)
 	if next == nil {
 		next = r
 	}
-	e.nextSeats = seats(next)
+	e.nextMembers = members(next)
 	s.epochs = append(s.epochs, e)
 }
 
@@ -102,7 +102,7 @@ func (s *sim) tenantIndex(id string) int {
 }
 
 // replicasAt returns a key's replicas at an epoch.
-func (s *sim) replicasAt(k *simEntry, epoch uint64) *simPlaces {
+func (s *sim) replicasAt(k *simKey, epoch uint64) *simPlaces {
 	for len(k.places) < len(s.epochs) {
 		k.places = append(k.places, nil)
 	}
@@ -115,7 +115,7 @@ func (s *sim) replicasAt(k *simEntry, epoch uint64) *simPlaces {
 	rf := e.factors[k.tenantIndex]
 	p.rf = [2]int{rf, rf}
 	for _, n := range e.ring.Replicas(nil, k.token, rf) {
-		p.current = append(p.current, e.seats[n])
+		p.current = append(p.current, e.members[n])
 	}
 	p.of = len(p.current)
 	if m := e.change; m != nil && (m.Kind != coord.MigrationResize || m.Tenant == k.tenant) {
@@ -127,7 +127,7 @@ func (s *sim) replicasAt(k *simEntry, epoch uint64) *simPlaces {
 			next = e.ring
 		}
 		for _, n := range next.Replicas(nil, k.token, p.rf[1]) {
-			p.pending = append(p.pending, e.nextSeats[n])
+			p.pending = append(p.pending, e.nextMembers[n])
 		}
 		lost := ""
 		if m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force {
@@ -181,7 +181,7 @@ func (p *simPlaces) needs(level coord.Level) (old, new int) {
 }
 
 // natural returns a key's replicas in the current topology.
-func (s *sim) natural(k *simEntry) *simPlaces { return s.replicasAt(k, s.metadata.topology.Epoch) }
+func (s *sim) natural(k *simKey) *simPlaces { return s.replicasAt(k, s.metadata.topology.Epoch) }
 
 func describeTopology(t *coord.Topology) string {
 	text := fmt.Sprintf("version %d epoch %d:", t.Version, t.Epoch)

@@ -34,7 +34,7 @@ func (a *simAttempt) noteMissed(target int, hint *coord.Hint) {
 		s.note(k, "attempt %d hints %s for %s", a.serial, s.name(&version.Head), n.id)
 	}
 	late := &lateDelivery{expires: a.deadline.Add(s.swarm.hintLifetime - s.swarm.timeout), call: simCall{
-		s: s, c: a.c, process: a.c.process, n: n, key: k, epoch: a.subject().Epoch,
+		s: s, c: a.c, process: a.c.process, n: n, key: k, epoch: a.replicaPlan().Epoch,
 		kind: coord.CallApply, intent: intent, version: *version, record: record,
 	}}
 	late.schedule()

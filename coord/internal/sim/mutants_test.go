@@ -58,21 +58,21 @@ var plantedBugs = []plantedBug{
 	{mutant.SurvivorsTooFew, "fewer survivors than a fence respond for a lost node", "losses"},
 	{mutant.ReplacementVotes, "a replacement votes before it is rebuilt", "losses"},
 	{mutant.FloorIgnored, "a write ignores the low-water mark", "laggards"},
-	{mutant.AnyBallot, "a replica promises lower ballots than it has promised", "edits"},
-	{mutant.PlainPasses, "plain writes ignore promises", "edits"},
-	{mutant.AckGreater, "a replica acknowledges a proposal below the version that it holds", "edits"},
-	{mutant.BallotBelowHeld, "a ballot may be below the version that a replica holds", "edits"},
-	{mutant.BallotBelowFloor, "a ballot may be below the low-water mark", "editedCollections"},
-	{mutant.PromiseInMemory, "a replica forgets its promises when it restarts", "editedRestarts"},
-	{mutant.RepairDecides, "a repair spreads versions that are not committed", "edits"},
-	{mutant.RefusesUnsettled, "a condition is rejected because of a version that is not committed", "edits"},
-	{mutant.RefusesBare, "a rejection leaves an earlier proposal alive", "editedExpiry"},
-	{mutant.ForgetsAttempts, "a lost proposal is not looked for", "edits"},
-	{mutant.WritesAgain, "a preempted write is not looked for", "edits"},
-	{mutant.Guesses, "an attempt that the history cannot show counts as lost", "edits"},
-	{mutant.LateComers, "a request that has its response takes effect", "edits"},
-	{mutant.OneName, "changes that were proposed together have one version", "editedTogether"},
-	{mutant.LoserStays, "a read leaves a version that has lost", "editedLosers"},
+	{mutant.AnyBallot, "a replica promises lower ballots than it has promised", "updates"},
+	{mutant.PlainPasses, "plain writes ignore promises", "updates"},
+	{mutant.AckGreater, "a replica acknowledges a proposal below the version that it holds", "updates"},
+	{mutant.BallotBelowHeld, "a ballot may be below the version that a replica holds", "updates"},
+	{mutant.BallotBelowFloor, "a ballot may be below the low-water mark", "updatesWithCollection"},
+	{mutant.PromiseInMemory, "a replica forgets its promises when it restarts", "updatesWithRestarts"},
+	{mutant.RepairDecides, "a repair spreads versions that are not committed", "updates"},
+	{mutant.RefusesUnsettled, "a condition is rejected because of a version that is not committed", "updates"},
+	{mutant.RefusesBare, "a rejection leaves an earlier proposal alive", "updatesWithExpiry"},
+	{mutant.ForgetsAttempts, "a lost proposal is not looked for", "updates"},
+	{mutant.WritesAgain, "a preempted write is not looked for", "updates"},
+	{mutant.Guesses, "an attempt that the history cannot show counts as lost", "updates"},
+	{mutant.LateComers, "a request that has its response takes effect", "updates"},
+	{mutant.OneName, "changes that were proposed together have one version", "batchedUpdates"},
+	{mutant.LoserStays, "a read leaves a version that has lost", "preemptedWrites"},
 	{mutant.SameToken, "two holders of a lease get the same fencing token", "leases"},
 	{mutant.LeaseByWall, "a lease ends by the coordinator's clock", "leases"},
 	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
@@ -82,30 +82,30 @@ var plantedBugs = []plantedBug{
 // directions change the configuration that a seed has drawn, so that a run
 // meets situations that are rare in random ones.
 var directions = map[string]func(*swarm, dice){
-	"":                  nil,
-	"brokenClocks":      brokenClocks,
-	"changes":           changes,
-	"collections":       collections,
-	"laggards":          laggards,
-	"lateMints":         lateMints,
-	"edits":             edits,
-	"editedChanges":     editedChanges,
-	"editedCollections": editedCollections,
-	"editedExpiry":      editedExpiry,
-	"editedLosers":      editedLosers,
-	"editedRestarts":    editedRestarts,
-	"editedTogether":    editedTogether,
-	"leases":            leases,
-	"losses":            losses,
-	"resizes":           resizes,
-	"restarts":          restarts,
-	"returns":           returns,
+	"":                      nil,
+	"brokenClocks":          brokenClocks,
+	"changes":               changes,
+	"collections":           collections,
+	"laggards":              laggards,
+	"lateAssignments":       lateAssignments,
+	"updates":               updates,
+	"updatesWithChanges":    updatesWithChanges,
+	"updatesWithCollection": updatesWithCollection,
+	"updatesWithExpiry":     updatesWithExpiry,
+	"preemptedWrites":       preemptedWrites,
+	"updatesWithRestarts":   updatesWithRestarts,
+	"batchedUpdates":        batchedUpdates,
+	"leases":                leases,
+	"losses":                losses,
+	"resizes":               resizes,
+	"restarts":              restarts,
+	"returns":               returns,
 }
 
-// edits makes most operations conditional, on few keys, while messages are lost and delayed.
-func edits(w *swarm, d dice) {
-	w.edits, w.keys, w.tenants = d.pick(0.5, 0.8), 2, []int{3}
-	w.keyed, w.churn, w.collect = 0, 0, 0
+// updates makes most operations conditional, on few keys, while messages are lost and delayed.
+func updates(w *swarm, d dice) {
+	w.updates, w.keys, w.tenants = d.pick(0.5, 0.8), 2, []int{3}
+	w.idempotent, w.churn, w.collect = 0, 0, 0
 	w.levels = [4]float64{coord.Quorum: 1}
 	w.coordinators, w.clients = 3, 6
 	w.on[faultLoss], w.chance[faultLoss] = true, d.pick(0.01, 0.05, 0.1)
@@ -116,49 +116,49 @@ func edits(w *swarm, d dice) {
 
 // leases makes clients compete for a lease through coordinators whose clocks disagree.
 func leases(w *swarm, d dice) {
-	edits(w, d)
+	updates(w, d)
 	w.leases, w.keys, w.skew = true, 1, 2*time.Second
 }
 
-// editedChanges changes the ring while conditional and plain writes compete.
-func editedChanges(w *swarm, d dice) {
+// updatesWithChanges changes the ring while conditional and plain writes compete.
+func updatesWithChanges(w *swarm, d dice) {
 	changes(w, d)
-	w.edits, w.keys = 0.5, 4
+	w.updates, w.keys = 0.5, 4
 	w.on[faultDelay], w.chance[faultDelay] = true, 0.1
 }
 
-// editedCollections collects deletions while conditional operations create the keys again.
-func editedCollections(w *swarm, d dice) {
+// updatesWithCollection collects deletions while conditional operations create the keys again.
+func updatesWithCollection(w *swarm, d dice) {
 	laggards(w, d)
-	w.edits, w.deletes = 0.7, 0.3
+	w.updates, w.deletes = 0.7, 0.3
 }
 
-// editedExpiry lets values expire between the attempts of an operation.
-func editedExpiry(w *swarm, d dice) {
-	edits(w, d)
+// updatesWithExpiry lets values expire between the attempts of an operation.
+func updatesWithExpiry(w *swarm, d dice) {
+	updates(w, d)
 	w.ttls = 0.7
 	w.hintLifetime = 200 * time.Millisecond
 }
 
-// editedLosers leaves plain writes on a minority, after updates that changed nothing have preempted
+// preemptedWrites leaves plain writes on a minority, after updates that changed nothing have preempted
 // them elsewhere. Few operations follow on each key that would replace them.
-func editedLosers(w *swarm, d dice) {
-	edits(w, d)
-	w.edits, w.reads, w.keys = 0.5, 0.1, 48
+func preemptedWrites(w *swarm, d dice) {
+	updates(w, d)
+	w.updates, w.reads, w.keys = 0.5, 0.1, 48
 	w.on[faultCoordinatorCrash], w.every[faultCoordinatorCrash] = true, 30*time.Millisecond
 	w.on[faultDelay], w.chance[faultDelay] = true, 0.3
 }
 
-// editedRestarts restarts storage nodes in quick succession.
-func editedRestarts(w *swarm, d dice) {
-	edits(w, d)
+// updatesWithRestarts restarts storage nodes in quick succession.
+func updatesWithRestarts(w *swarm, d dice) {
+	updates(w, d)
 	w.on[faultNodeCrash], w.every[faultNodeCrash] = true, 20*time.Millisecond
 	w.brutal = true
 }
 
-// editedTogether makes all clients change one key through one coordinator.
-func editedTogether(w *swarm, d dice) {
-	edits(w, d)
+// batchedUpdates makes all clients change one key through one coordinator.
+func batchedUpdates(w *swarm, d dice) {
+	updates(w, d)
 	w.coordinators, w.keys = 1, 1
 }
 
@@ -183,7 +183,7 @@ func changes(w *swarm, d dice) {
 	w.on[faultCoordinatorPause], w.every[faultCoordinatorPause] = true, 300*time.Millisecond
 	w.timeout = d.spread(50*time.Millisecond, 200*time.Millisecond)
 	w.levels = [4]float64{coord.Quorum: 1}
-	w.tenants, w.keys, w.keyed = []int{3}, 2, 0
+	w.tenants, w.keys, w.idempotent = []int{3}, 2, 0
 	w.deaf = d.pick(0, 0.3)
 }
 
@@ -192,7 +192,7 @@ func changes(w *swarm, d dice) {
 func collections(w *swarm, d dice) {
 	w.enableCollection(d)
 	w.churn = 0
-	w.keys, w.tenants, w.keyed, w.drift = 3, []int{3}, 0, 0
+	w.keys, w.tenants, w.idempotent, w.drift = 3, []int{3}, 0, 0
 	w.levels = [4]float64{coord.Quorum: 1}
 	w.on[faultLateDuplicate], w.chance[faultLateDuplicate] = true, 0.05
 	w.on[faultLoss], w.chance[faultLoss] = true, 0.05
@@ -215,7 +215,7 @@ func resizes(w *swarm, d dice) {
 	w.deaf, w.gossip = 0, 5*time.Millisecond
 	w.timeout = d.spread(50*time.Millisecond, 100*time.Millisecond)
 	w.levels = [4]float64{coord.Quorum: 1}
-	w.tenants, w.keys, w.keyed, w.reads = []int{1}, 2, 0, 0.6
+	w.tenants, w.keys, w.idempotent, w.reads = []int{1}, 2, 0, 0.6
 	w.nodes = max(w.nodes, 5)
 	w.shuffle = true
 }
@@ -235,7 +235,7 @@ func returns(w *swarm, d dice) {
 	w.changes = [changeKinds]float64{changeAdd: 1, changeRemove: 1}
 	w.think = 300 * time.Millisecond
 	w.clients, w.deaf = 4, 0
-	w.tenants, w.keys, w.keyed, w.reads, w.deletes = []int{3}, 12, 0, 0.3, 0.5
+	w.tenants, w.keys, w.idempotent, w.reads, w.deletes = []int{3}, 12, 0, 0.3, 0.5
 	w.levels = [4]float64{coord.Quorum: 1}
 }
 
@@ -265,12 +265,12 @@ func restarts(w *swarm, d dice) {
 	w.levels = [4]float64{coord.One: 1, coord.Quorum: 1}
 }
 
-// lateMints delays assigns until their reservation has ended, and makes clients
+// lateAssignments delays the assignment of versions until the reservation has ended, and makes clients
 // reuse idempotency keys that they believe to be free.
-func lateMints(w *swarm, d dice) {
+func lateAssignments(w *swarm, d dice) {
 	w.on[faultStoreDelay], w.chance[faultStoreDelay] = true, 0.3
 	w.on[faultStoreDuplicate], w.chance[faultStoreDuplicate] = true, 0.3
-	w.keyed, w.reuse, w.retry, w.replay, w.reads = 1, 0.5, 0.2, 0, 0
+	w.idempotent, w.reuse, w.retry, w.replay, w.reads = 1, 0.5, 0.2, 0, 0
 	w.timeout = 3 * time.Second
 	w.think = 500 * time.Millisecond
 }

@@ -35,25 +35,25 @@ type simCall struct {
 	copied  bool // there are several copies of the call
 	learn   bool
 
-	kind     coord.CallKind
-	hold     time.Duration
-	valued   bool
-	age      time.Duration
-	settled  bool // the replica has decided on it
-	intent   coord.Intent
-	phase    protocol.Phase
-	target   uint8
-	sentAt   protocol.Instant
-	deadline protocol.Instant
-	key      *simEntry
-	epoch    uint64
-	heard    cluster.NodeClock // by n, before version was decided on
-	version  coord.Version
-	record   *record // of version
-	held     coord.Version
-	told     cluster.NodeClock // by n, with the response
-	floor    int64
-	err      error
+	kind         coord.CallKind
+	hold         time.Duration
+	valued       bool
+	age          time.Duration
+	settled      bool // the replica has decided on it
+	intent       coord.Intent
+	phase        protocol.Phase
+	target       uint8
+	sentAt       protocol.Instant
+	deadline     protocol.Instant
+	key          *simKey
+	epoch        uint64
+	heartbeat    cluster.NodeClock // by n, before version was decided on
+	version      coord.Version
+	record       *record // of version
+	held         coord.Version
+	reported     cluster.NodeClock // by n, with the response
+	lowWaterMark int64
+	err          error
 }
 
 // newCall takes a call from the free list, as a copy of like.
@@ -88,7 +88,7 @@ func (call *simCall) happen() {
 // depart sends a call to its node. It may be lost.
 func (call *simCall) depart() {
 	s := call.s
-	if s.strikes(faultRefusal) {
+	if s.strikes(faultRejection) {
 		call.err = errSimBusy
 		call.stage = callReturns
 		s.plan(s.now, call)
@@ -122,11 +122,11 @@ func (call *simCall) duplicate(delay time.Duration) {
 	call.s.plan(call.s.now.Add(delay), twin)
 }
 
-// answer sends the response back.
-func (call *simCall) answer() {
+// respond sends the response back.
+func (call *simCall) respond() {
 	s := call.s
 	call.stage = callReturns
-	call.told = cluster.NodeClock{Incarnation: call.n.incarnation, Clock: call.n.elapsed()}
+	call.reported = cluster.NodeClock{Incarnation: call.n.incarnation, Clock: call.n.elapsed()}
 	if stale := (*coord.StaleRingError)(nil); call.copied && call.err != nil && errors.Is(call.err, coord.ErrReplicaRejected) && !errors.As(call.err, &stale) {
 		// A rejection promises that the call never takes effect. Nobody can
 		// promise this for a duplicated call.
@@ -170,26 +170,26 @@ type simLink struct {
 	downUntil     protocol.Instant // the coordinator knows that the node is down
 	cutOut        protocol.Instant // requests are lost until then
 	cutBack       protocol.Instant // responses are lost until then
-	heard         cluster.NodeClock
-	heardAt       protocol.Instant
+	heartbeat     cluster.NodeClock
+	heartbeatAt   protocol.Instant
 	wall          int64 // the node's wall clock when it was heard, at instant 0
 }
 
 // Heartbeat returns the latest known reading of the node's own clock.
 func (l *simLink) Heartbeat() coord.Heartbeat {
 	l.listen()
-	return coord.Heartbeat{Incarnation: l.heard.Incarnation, Clock: l.heard.Clock}
+	return coord.Heartbeat{Incarnation: l.heartbeat.Incarnation, Clock: l.heartbeat.Clock}
 }
 
-// hear records a reading of the node's own clock.
-func (l *simLink) hear(h cluster.NodeClock) {
-	if h.Incarnation > l.heard.Incarnation || h.Incarnation == l.heard.Incarnation && h.Clock > l.heard.Clock {
-		l.heard, l.heardAt = h, l.s.now
+// observe records a reading of the node's own clock.
+func (l *simLink) observe(h cluster.NodeClock) {
+	if h.Incarnation > l.heartbeat.Incarnation || h.Incarnation == l.heartbeat.Incarnation && h.Clock > l.heartbeat.Clock {
+		l.heartbeat, l.heartbeatAt = h, l.s.now
 		if h.Incarnation == l.n.incarnation {
 			// Here responses can be delayed for longer than the lifetime of a
 			// message. A real connection gives up on a silent node long before
 			// that.
-			l.heardAt = l.s.now.Add(h.Clock - l.n.elapsed())
+			l.heartbeatAt = l.s.now.Add(h.Clock - l.n.elapsed())
 			l.wall = l.n.clock.read(l.s.now) - int64(l.s.now)
 		}
 	}
@@ -198,17 +198,17 @@ func (l *simLink) hear(h cluster.NodeClock) {
 // listen receives the clock of a node that was idle for a while.
 func (l *simLink) listen() {
 	now := l.s.now
-	if l.heard.Incarnation != 0 && time.Duration(now-l.heardAt) < l.s.swarm.messageLifetime/4 {
+	if l.heartbeat.Incarnation != 0 && time.Duration(now-l.heartbeatAt) < l.s.swarm.messageLifetime/4 {
 		return
 	}
 	if n := l.n; n.up && n.pausedUntil <= now && l.cutOut <= now && l.cutBack <= now {
-		l.hear(cluster.NodeClock{Incarnation: n.incarnation, Clock: n.elapsed()})
+		l.observe(cluster.NodeClock{Incarnation: n.incarnation, Clock: n.elapsed()})
 	}
 }
 
 func (l *simLink) Unavailable() error {
 	l.listen()
-	if l.downUntil > l.s.now || l.heard.Incarnation == 0 {
+	if l.downUntil > l.s.now || l.heartbeat.Incarnation == 0 {
 		return errSimLinkDown
 	}
 	return nil

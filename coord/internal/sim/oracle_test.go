@@ -55,16 +55,16 @@ func (r *record) first() *record {
 // effect is the effect of one request with an idempotency key, or of one
 // attempt without.
 type effect struct {
-	since    protocol.Instant // when the request was first made
-	applied  *record          // the version that replicas received
-	answered *record          // the version that clients were told
-	mixed    bool             // the idempotency key was used for different requests
+	since     protocol.Instant // when the request was first made
+	applied   *record          // the version that replicas received
+	responded *record          // the version that clients were told
+	mixed     bool             // the idempotency key was used for different requests
 }
 
 // violation is a predicate that did not hold.
 type violation struct {
 	predicate string
-	key       *simEntry
+	key       *simKey
 	what      string
 	at        protocol.Instant
 }
@@ -77,7 +77,7 @@ func (v *violation) Error() string {
 	return fmt.Sprintf("%s is violated at %v%s: %s", v.predicate, time.Duration(v.at), where, v.what)
 }
 
-func (s *sim) violate(k *simEntry, predicate, format string, args ...any) {
+func (s *sim) violate(k *simKey, predicate, format string, args ...any) {
 	if s.violation != nil || s.predicate != "" && predicate != s.predicate {
 		return
 	}
@@ -132,25 +132,25 @@ func (s *sim) checkIssued(a *simAttempt) {
 	c.issued[k.index] = h.Timestamp
 	// A timestamp from a broken clock may raise only the next timestamp of its
 	// own key, unless the clock of a replica agreed with it.
-	if h.Timestamp > c.greatest+int64(coord.DefaultMaxClockOffset+time.Second) && h.Timestamp > max(k.newest, s.agreed)+1 {
+	if h.Timestamp > c.highest+int64(coord.DefaultMaxClockOffset+time.Second) && h.Timestamp > max(k.newest, s.agreed)+1 {
 		s.violate(k, "trap 11", "attempt %d issued %s, far above both the clock of %s (at most %s) and the key's versions (at most %s)",
-			a.serial, s.name(h), c.id, s.when(c.greatest), s.when(k.newest))
+			a.serial, s.name(h), c.id, s.when(c.highest), s.when(k.newest))
 	}
 	k.newest = max(k.newest, h.Timestamp)
-	if compareIdentity(h, &a.floor) > 0 {
+	if compareIdentity(h, &a.committed) > 0 {
 		return
 	}
 	if a.level == coord.One {
 		a.op.late = true
 	} else {
-		s.violate(k, "P3", "attempt %d at %s issued %s, but before it began a quorum held %s", a.serial, a.level, s.name(h), s.name(&a.floor))
+		s.violate(k, "P3", "attempt %d at %s issued %s, but before it began a quorum held %s", a.serial, a.level, s.name(h), s.name(&a.committed))
 	}
 }
 
 // sending checks a version before it is sent, and returns its record.
 func (s *sim) sending(a *simAttempt, p protocol.Phase, v *coord.Version, n *simReplica) *record {
 	k, r := a.key, a.record
-	if a.reading || a.edit != nil || r == nil || compareIdentity(&r.version.Head, &v.Head) != 0 {
+	if a.reading || a.update != nil || r == nil || compareIdentity(&r.version.Head, &v.Head) != 0 {
 		r = k.records[identityOf(&v.Head)]
 	}
 	if r == nil && p == protocol.PhasePropose {
@@ -163,7 +163,7 @@ func (s *sim) sending(a *simAttempt, p protocol.Phase, v *coord.Version, n *simR
 	case !sameContent(&r.version, v):
 		s.violate(k, "P2", "attempt %d sends %s to %s with %s, but it was issued with %s",
 			a.serial, s.name(&v.Head), n.id, describeContent(v), describeContent(&r.version))
-	case !s.replicasAt(k, a.subject().Epoch).has(n) && mutant.Planted == mutant.None:
+	case !s.replicasAt(k, a.replicaPlan().Epoch).has(n) && mutant.Planted == mutant.None:
 		s.violate(k, "P11", "attempt %d sends %s to %s, which is no replica of the key", a.serial, s.name(&v.Head), n.uuid)
 	}
 	if p == protocol.PhaseSend {
@@ -188,7 +188,7 @@ func describeContent(v *coord.Version) string {
 }
 
 // storing is called before a replica replaces what it holds.
-func (s *sim) storing(n *simReplica, k *simEntry, held *simHeld, v coord.Version, r *record) {
+func (s *sim) storing(n *simReplica, k *simKey, held *simHeld, v coord.Version, r *record) {
 	switch {
 	case compareIdentity(&v.Head, &held.version.Head) <= 0:
 		s.violate(k, "P6", "%s replaces %s by %s", n.id, s.name(&held.version.Head), s.name(&v.Head))
@@ -205,8 +205,8 @@ func (s *sim) storing(n *simReplica, k *simEntry, held *simHeld, v coord.Version
 	}
 }
 
-// checkAnswer checks the result of an attempt.
-func (s *sim) checkAnswer(a *simAttempt) {
+// checkResponse checks the result of an attempt.
+func (s *sim) checkResponse(a *simAttempt) {
 	k := a.key
 	if a.reading {
 		s.checkRead(a)
@@ -214,7 +214,7 @@ func (s *sim) checkAnswer(a *simAttempt) {
 	}
 	result, err := a.write.Response()
 	if s.traced(k) {
-		s.note(k, "attempt %d answers: %v", a.serial, cmp.Or(err, errors.New("ok")))
+		s.note(k, "attempt %d responds: %v", a.serial, cmp.Or(err, errors.New("ok")))
 	}
 	if err != nil {
 		failure := (*coord.WriteError)(nil)
@@ -229,7 +229,7 @@ func (s *sim) checkAnswer(a *simAttempt) {
 	s.figures.succeeded++
 	r := a.record
 	if r == nil {
-		s.violate(k, "P2", "attempt %d answers with no version", a.serial)
+		s.violate(k, "P2", "attempt %d responds with no version", a.serial)
 		return
 	}
 	v := &r.version
@@ -237,12 +237,12 @@ func (s *sim) checkAnswer(a *simAttempt) {
 		s.violate(k, "P8", "attempt %d succeeds as %s, which has %s instead of %q", a.serial, s.name(&v.Head), describeContent(v), a.op.value)
 	}
 	s.checkHeld(a, &v.Head)
-	if first := a.group.answered; first != nil && first != r || !slices.Equal(result.Clock, v.Clock) {
-		s.violate(k, "P8", "attempt %d answers %s with %s, but the first answer was another", a.serial, s.name(&v.Head), result.Clock)
+	if first := a.group.responded; first != nil && first != r || !slices.Equal(result.Clock, v.Clock) {
+		s.violate(k, "P8", "attempt %d responds %s with %s, but the first response was another", a.serial, s.name(&v.Head), result.Clock)
 	}
-	a.group.answered = r
+	a.group.responded = r
 	if a.level != coord.One {
-		s.raiseFloor(k, &v.Head)
+		s.raiseCommitted(k, &v.Head)
 	}
 }
 
@@ -251,7 +251,7 @@ func (s *sim) checkAnswer(a *simAttempt) {
 // held it until they were allowed to drop it.
 func (s *sim) checkHeld(a *simAttempt, h *coord.Head) {
 	k := a.key
-	epoch := a.subject().Epoch
+	epoch := a.replicaPlan().Epoch
 	if epoch == 0 { // only the idempotency record says that it was done
 		return
 	}
@@ -276,7 +276,7 @@ func (s *sim) checkHeld(a *simAttempt, h *coord.Head) {
 }
 
 // collected records that a replica drops a version which all replicas have held.
-func (s *sim) collected(k *simEntry, r *record) {
+func (s *sim) collected(k *simKey, r *record) {
 	if k.collected == nil || compareIdentity(&r.version.Head, &k.collected.version.Head) > 0 {
 		k.collected = r
 		if change := k.changes[r.version.Change()]; change != nil {
@@ -287,7 +287,7 @@ func (s *sim) collected(k *simEntry, r *record) {
 
 // wasCollected reports whether all replicas may have dropped a version, or one
 // that replaced it.
-func (k *simEntry) wasCollected(h *coord.Head) bool {
+func (k *simKey) wasCollected(h *coord.Head) bool {
 	return k.collected != nil && compareIdentity(h, &k.collected.version.Head) <= 0
 }
 
@@ -321,7 +321,7 @@ func (s *sim) checkRead(a *simAttempt) {
 	result, err := a.read.Response()
 	best := &r.Version.Head
 	if s.traced(k) {
-		s.note(k, "attempt %d answers: %s, %v", a.serial, s.name(best), err)
+		s.note(k, "attempt %d responds: %s, %v", a.serial, s.name(best), err)
 	}
 	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
 		return
@@ -331,32 +331,32 @@ func (s *sim) checkRead(a *simAttempt) {
 		a.record = k.records[identityOf(best)]
 		switch {
 		case a.record == nil:
-			s.violate(k, "P9", "attempt %d answers with %s, which nobody wrote to this key", a.serial, s.name(best))
+			s.violate(k, "P9", "attempt %d responds with %s, which nobody wrote to this key", a.serial, s.name(best))
 		case best.Tombstone != a.record.version.Tombstone, (err == nil) == (best.Tombstone || best.Expires != 0 && r.Wall.UnixNano() >= best.Expires),
 			err == nil && !bytes.Equal(result.Value, a.record.version.Value):
-			s.violate(k, "P9", "attempt %d answers %q, %v for %s, which was written with %s",
+			s.violate(k, "P9", "attempt %d responds %q, %v for %s, which was written with %s",
 				a.serial, result.Value, err, s.name(best), describeContent(&a.record.version))
 		}
 	} else if err == nil {
-		s.violate(k, "P9", "attempt %d answers %q for a key that does not exist", a.serial, result.Value)
+		s.violate(k, "P9", "attempt %d responds %q for a key that does not exist", a.serial, result.Value)
 	}
 	if a.level == coord.One {
 		return
 	}
 	if !best.Exists() && k.collected != nil {
 		a.record = k.collected // it saw that nothing is left of it
-		if k.wasCollected(&a.floor) {
+		if k.wasCollected(&a.committed) {
 			return
 		}
 	}
-	if compareIdentity(best, &a.floor) < 0 {
-		s.violate(k, "P3/P4/P10", "attempt %d at %s read %s, but before it began a client knew of %s", a.serial, a.level, s.name(best), s.name(&a.floor))
+	if compareIdentity(best, &a.committed) < 0 {
+		s.violate(k, "P3/P4/P10", "attempt %d at %s read %s, but before it began a client knew of %s", a.serial, a.level, s.name(best), s.name(&a.committed))
 	}
-	s.raiseFloor(k, best)
+	s.raiseCommitted(k, best)
 }
 
-func (s *sim) raiseFloor(k *simEntry, h *coord.Head) {
-	if compareIdentity(h, &k.floor) > 0 {
-		k.floor = *h
+func (s *sim) raiseCommitted(k *simKey, h *coord.Head) {
+	if compareIdentity(h, &k.committed) > 0 {
+		k.committed = *h
 	}
 }

@@ -28,7 +28,7 @@ type simReplica struct {
 	uuid        string
 	index       int
 	clock       simClock
-	data        []simHeld        // by simEntry.index; durable
+	data        []simHeld        // by simKey.index; durable
 	marks       map[uint16]int64 // its low-water marks, by range; durable
 	promises    *coord.Promises
 	promised    int64   // all ballots that were promised before the current epoch are below it; durable
@@ -72,7 +72,7 @@ func (n *simReplica) start() {
 	n.promises = coord.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) }, coord.DefaultMaxClockOffset)
 	for _, c := range n.s.coordinators {
 		if n.s.healed || n.s.chance(0.8) { // the coordinator has noticed that the connection broke
-			c.links[n.index].heard = cluster.NodeClock{}
+			c.links[n.index].heartbeat = cluster.NodeClock{}
 		}
 	}
 	for i := range n.data {
@@ -98,13 +98,13 @@ func (n *simReplica) adoptEpoch(epoch uint64) {
 
 // fresh checks the age of a mutation by the node's own clock.
 func (n *simReplica) fresh(call *simCall) error {
-	if call.heard.Incarnation == 0 {
+	if call.heartbeat.Incarnation == 0 {
 		return nil
 	}
 	switch {
-	case call.heard.Incarnation != n.incarnation:
+	case call.heartbeat.Incarnation != n.incarnation:
 		return errSimRestarted
-	case n.elapsed()-call.heard.Clock > n.s.swarm.messageLifetime:
+	case n.elapsed()-call.heartbeat.Clock > n.s.swarm.messageLifetime:
 		return errSimLate
 	}
 	return nil
@@ -117,27 +117,27 @@ func (n *simReplica) arrive(call *simCall) {
 		s.plan(n.pausedUntil, call)
 		return
 	case !n.up:
-		call.err = errSimRefused
-		call.answer()
+		call.err = errSimNoConnection
+		call.respond()
 		return
 	}
 	held := &n.data[call.key.index].version
 	switch {
 	case call.kind == coord.CallRead || call.kind == coord.CallHead:
 		if call.err = n.knows(call.epoch); call.err == nil {
-			call.held, call.floor = *held, n.promises.LowWaterMark(&call.key.position, n.lowWaterMark(call.key))
+			call.held, call.lowWaterMark = *held, n.promises.LowWaterMark(&call.key.position, n.lowWaterMark(call.key))
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}
 		}
-		call.answer()
+		call.respond()
 	case call.kind == coord.CallRelease:
 		n.promises.Release(&call.key.position, call.version.Ballot())
-		call.answer()
+		call.respond()
 	case n.fullUntil > s.now && call.kind == coord.CallApply:
 		s.strike(faultDiskFull)
 		call.err = coord.ErrDiskFull
-		call.answer()
+		call.respond()
 	default:
 		call.stage = callSyncs
 		n.syncing = append(n.syncing, call)
@@ -159,7 +159,7 @@ func (n *simReplica) commit(call *simCall) {
 	} else if !call.settled {
 		n.apply(call)
 	}
-	call.answer()
+	call.respond()
 }
 
 // prepare promises a ballot. It gets its response after everything that came before it for the same
@@ -188,14 +188,14 @@ func (n *simReplica) prepare(call *simCall) {
 	}
 	n.cover(k, cover)
 	call.age = n.elapsed() - n.data[k.index].changed
-	call.held, call.floor, call.valued = *held, n.lowWaterMark(k), !s.chance(0.1)
+	call.held, call.lowWaterMark, call.valued = *held, n.lowWaterMark(k), !s.chance(0.1)
 	if !call.valued {
 		call.held.Value = nil
 	}
 }
 
 // cover makes a promise durable.
-func (n *simReplica) cover(k *simEntry, cover coord.Cover) {
+func (n *simReplica) cover(k *simKey, cover coord.Cover) {
 	n.s.agreed = max(n.s.agreed, cover.Stored)
 	if cover.LowWaterMark != 0 {
 		n.raise(k, cover.LowWaterMark)
@@ -221,7 +221,7 @@ func (n *simReplica) apply(call *simCall) {
 	}
 	if call.err != nil {
 		if s.traced(call.key) {
-			s.note(call.key, "%s refused %s: %v", n.id, call, call.err)
+			s.note(call.key, "%s rejected %s: %v", n.id, call, call.err)
 		}
 		return
 	}
@@ -230,7 +230,7 @@ func (n *simReplica) apply(call *simCall) {
 	if err != nil {
 		call.err = err
 		if s.traced(call.key) {
-			s.note(call.key, "%s refused %s from %s: %v", n.id, s.name(&call.version.Head), call.c.id, err)
+			s.note(call.key, "%s rejected %s from %s: %v", n.id, s.name(&call.version.Head), call.c.id, err)
 		}
 		return
 	}
@@ -249,15 +249,15 @@ func (n *simReplica) apply(call *simCall) {
 }
 
 // lowWaterMark returns the low-water mark of a key's range.
-func (n *simReplica) lowWaterMark(k *simEntry) int64 { return n.marks[coord.RangeOf(k.token)] }
+func (n *simReplica) lowWaterMark(k *simKey) int64 { return n.marks[coord.RangeOf(k.token)] }
 
 // raise raises the low-water mark of a key's range.
-func (n *simReplica) raise(k *simEntry, timestamp int64) {
+func (n *simReplica) raise(k *simKey, timestamp int64) {
 	n.marks[coord.RangeOf(k.token)] = max(n.lowWaterMark(k), timestamp)
 }
 
 // drop removes what the node holds for a key.
-func (n *simReplica) drop(k *simEntry) {
+func (n *simReplica) drop(k *simKey) {
 	held := &n.data[k.index]
 	if n.s.traced(k) && held.version.Exists() {
 		n.s.note(k, "%s dropped %s", n.uuid, n.s.name(&held.version.Head))
@@ -289,13 +289,13 @@ func (e absent) Error() string { return string(e) }
 func (absent) Unwrap() []error { return []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable} }
 
 var (
-	errSimRefused     = absent("replica unavailable: connection refused")
-	errSimReset       = fmt.Errorf("%w: connection reset", coord.ErrReplicaUnavailable)
-	errSimLost        = fmt.Errorf("%w: deadline exceeded", coord.ErrReplicaUnavailable)
-	errSimRestarted   = absent("the message was sent to another incarnation")
-	errSimLate        = fmt.Errorf("%w: the message is too old", coord.ErrReplicaRejected)
-	errSimBusy        = absent("too many calls wait")
-	errSimLinkDown    = fmt.Errorf("%w: the link is down", coord.ErrReplicaUnavailable)
-	errSimStoreFailed = fmt.Errorf("%w: it failed", coord.ErrIdempotencyUnavailable)
-	errSimStoreLost   = fmt.Errorf("%w: deadline exceeded", coord.ErrIdempotencyUnavailable)
+	errSimNoConnection = absent("replica unavailable: connection refused")
+	errSimReset        = fmt.Errorf("%w: connection reset", coord.ErrReplicaUnavailable)
+	errSimLost         = fmt.Errorf("%w: deadline exceeded", coord.ErrReplicaUnavailable)
+	errSimRestarted    = absent("the message was sent to another incarnation")
+	errSimLate         = fmt.Errorf("%w: the message is too old", coord.ErrReplicaRejected)
+	errSimBusy         = absent("too many calls wait")
+	errSimLinkDown     = fmt.Errorf("%w: the link is down", coord.ErrReplicaUnavailable)
+	errSimStoreFailed  = fmt.Errorf("%w: it failed", coord.ErrIdempotencyUnavailable)
+	errSimStoreLost    = fmt.Errorf("%w: deadline exceeded", coord.ErrIdempotencyUnavailable)
 )

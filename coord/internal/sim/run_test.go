@@ -51,8 +51,8 @@ func TestSimulation(t *testing.T) {
 	}
 	results := openResults(t, *simResults)
 	var total simChunk
-	for from := uint64(1); from <= runs && !t.Failed(); from += seedsAChunk {
-		to := min(from+seedsAChunk-1, runs)
+	for from := uint64(1); from <= runs && !t.Failed(); from += seedsPerChunk {
+		to := min(from+seedsPerChunk-1, runs)
 		if results.done[seedRange{from, to}] {
 			continue
 		}
@@ -140,8 +140,8 @@ type simChunk struct {
 	took     time.Duration
 }
 
-// seedsAChunk is the number of seeds per line of the results file.
-const seedsAChunk = 500
+// seedsPerChunk is the number of seeds per line of the results file.
+const seedsPerChunk = 500
 
 func (c *simChunk) add(x *simChunk) {
 	c.seeds += x.seeds

@@ -20,8 +20,8 @@ import (
 // of quorum operations. Time in them is virtual. The commands are:
 //
 //	replicas n1=5ms n2=20ms n3=down   the key's replicas in order of preference, with the time
-//	                                  that each needs to answer; "down" is known to be down,
-//	                                  "lost" loses all messages, "full" refuses writes
+//	                                  that each needs to respond; "down" is known to be down,
+//	                                  "lost" loses all messages, "full" rejects writes
 //	put c1 KEY VALUE [level=L] [id=K] [timeout=T] [leave=T] [hedge=T] [hedges=N]
 //	                                  through coordinator c1; id is the idempotency key; the
 //	                                  client leaves after leave; after hedge one more replica is
@@ -38,7 +38,7 @@ import (
 //	ring n1 n2 n3                     the key's replicas from the next epoch on (all, without this
 //	                                  command); "ring n1 n2 n3 to n2 n3 n4" during a change;
 //	                                  "lost=n1" means that n1 is lost and its data is rebuilt
-//	learn c1                          tells c1 the newest ring; otherwise a replica that refuses
+//	learn c1                          tells c1 the newest ring; otherwise a replica that rejects
 //	                                  a call does, and c1 needs 10ms to load the ring
 //	copy c1 KEY                       c1 copies the key to its new replicas
 func TestScenarios(t *testing.T) {
@@ -74,7 +74,7 @@ type scenarioCoordinator struct {
 	epoch       uint64 // of the ring that it knows
 	incarnation uint64
 	offset      time.Duration
-	issuer      *protocol.HLC
+	hlc         *protocol.HLC
 	crashed     *bool // of this incarnation
 	running     []runningOp
 }
@@ -125,7 +125,7 @@ func (s *scenario) command(t *testing.T, d *datadriven.TestData) string {
 		}
 	case "forget":
 		s.settle()
-		delete(s.node(words[1]).data, simKey(tenantOfScenarios, words[2]))
+		delete(s.node(words[1]).data, storageKey(tenantOfScenarios, words[2]))
 	default:
 		t.Fatalf("%s: unknown command %q", d.Pos, d.Cmd)
 	}
@@ -177,21 +177,21 @@ func (s *scenario) epoch() uint64 { return uint64(len(s.rings) - 1) }
 // ring takes the next step of the topology. New coordinators know it at once.
 func (s *scenario) ring(words []string) {
 	var r scenarioRing
-	side := &r.old
+	set := &r.old
 	for _, word := range words {
 		if lost, ok := strings.CutPrefix(word, "lost="); ok {
 			r.lost = lost
 		} else if word == "to" {
-			side = &r.new
+			set = &r.new
 		} else {
-			*side = append(*side, word)
+			*set = append(*set, word)
 		}
 	}
 	s.rings = append(s.rings, r)
 	fmt.Fprintf(&s.out, "epoch %d\n", s.epoch())
 }
 
-// place sets a subject's replicas from the ring of an epoch, in order of
+// place sets a plan's replicas from the ring of an epoch, in order of
 // preference.
 func (s *scenario) place(sub *protocol.ReplicaPlan, epoch uint64, hedgeAfter time.Duration) {
 	r := s.rings[epoch]
@@ -233,12 +233,12 @@ func (s *scenario) down(node string) error {
 	if s.behaviour[node] != "down" {
 		return nil
 	}
-	return errSimRefused
+	return errSimNoConnection
 }
 
 func (s *scenario) newCoordinator(id string, incarnation uint64, offset time.Duration) *scenarioCoordinator {
 	c := &scenarioCoordinator{id: id, epoch: s.epoch(), incarnation: incarnation, offset: offset, crashed: new(bool)}
-	c.issuer = protocol.NewHLC(coord.Writer{ID: id, Incarnation: incarnation}, func() time.Time { return s.wall(c.offset)() }, coord.DefaultMaxClockOffset)
+	c.hlc = protocol.NewHLC(coord.Writer{ID: id, Incarnation: incarnation}, func() time.Time { return s.wall(c.offset)() }, coord.DefaultMaxClockOffset)
 	return c
 }
 
@@ -329,12 +329,12 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 		t.Fatal(err)
 	}
 	op := &simOp{world: s.world, down: s.down}
-	keyedRequest := coord.IdempotentRequest{Tenant: tenantOfScenarios, Key: key, IdempotencyKey: options["id"]}
+	idempotentRequest := coord.IdempotentRequest{Tenant: tenantOfScenarios, Key: key, IdempotencyKey: options["id"]}
 	op.place = func() {
 		c.epoch = s.epoch()
-		s.place(op.subject(), c.epoch, hedgeAfter)
+		s.place(op.replicaPlan(), c.epoch, hedgeAfter)
 	}
-	env := protocol.NewEnvironment(c.issuer, hedges)
+	env := protocol.NewEnvironment(c.hlc, hedges)
 	switch kind {
 	case "get":
 		op.read = &protocol.Read{ReplicaPlan: sub}
@@ -354,7 +354,7 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 			if *crashed {
 				return
 			}
-			record := s.records.take(step, keyedRequest, op.write, protocol.RecordLease)
+			record := s.records.take(step, idempotentRequest, op.write, protocol.RecordLease)
 			s.after(time.Millisecond, func() {
 				if !*crashed {
 					done(record, nil)
@@ -364,7 +364,7 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 	}
 	op.calls = func(call *coord.Call, target int, done func(coord.Version, error)) {
 		if !*crashed {
-			s.deliver(t, s.node(op.subject().Targets[target].Node), call, deadline, func(v coord.Version, err error) {
+			s.deliver(t, s.node(op.replicaPlan().Targets[target].Node), call, deadline, func(v coord.Version, err error) {
 				if !*crashed {
 					done(v, err)
 				}
@@ -391,7 +391,7 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 			outcome := op.write.Abandon(coord.ErrDeadlineExceeded, &op.fx)
 			op.finished = func(*simOp) {}
 			fmt.Fprintf(&s.out, "%s: the client has left: %s\n", strings.Join(words[:3], " "), outcome)
-			op.carryOut()
+			op.dispatch()
 		})
 	}
 	return done

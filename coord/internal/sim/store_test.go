@@ -16,15 +16,15 @@ type simStep struct {
 	serial  int
 	c       *simCoordinator
 	process uint32
-	key     *simEntry
+	key     *simKey
 	number  uint32 // number of the step in its attempt
 	copy    bool
 	returns bool
 	recordStep
-	keyedRequest coord.IdempotentRequest
-	deadline     protocol.Instant
-	record       coord.IdempotencyRecord
-	err          error
+	idempotentRequest coord.IdempotentRequest
+	deadline          protocol.Instant
+	record            coord.IdempotencyRecord
+	err               error
 }
 
 // takeStep sends a step to the store.
@@ -33,7 +33,7 @@ func (a *simAttempt) takeStep(step protocol.StoreStep) {
 	a.step++
 	m := &simStep{
 		s: s, attempt: a, gen: a.gen, serial: a.serial, c: a.c, process: a.c.process, key: a.key, number: a.step, deadline: a.deadline,
-		recordStep: recordStep{step, args.Fingerprint, args.Attempt, args.Version, args.Level, args.Response}, keyedRequest: a.keyedRequest,
+		recordStep: recordStep{step, args.Fingerprint, args.Attempt, args.Version, args.Level, args.Response}, idempotentRequest: a.idempotentRequest,
 	}
 	if step == protocol.StepReserve || step == protocol.StepAssignVersion || step == protocol.StepRetract {
 		a.awaited = a.step
@@ -71,13 +71,13 @@ func (m *simStep) happen() {
 	case s.storeDownUntil > s.now:
 		m.err = errSimStoreFailed
 		if s.chance(0.3) { // the step took effect before the store failed
-			s.records.apply(&m.recordStep, m.keyedRequest, protocol.RecordLease)
+			s.records.apply(&m.recordStep, m.idempotentRequest, protocol.RecordLease)
 		}
 	default:
-		m.record = s.records.apply(&m.recordStep, m.keyedRequest, protocol.RecordLease)
+		m.record = s.records.apply(&m.recordStep, m.idempotentRequest, protocol.RecordLease)
 	}
 	if s.traced(m.key) {
-		s.note(m.key, "store: %s of attempt %d for %s: %s", stepNames[m.step], m.serial, m.keyedRequest.IdempotencyKey, s.describeRecord(m))
+		s.note(m.key, "store: %s of attempt %d for %s: %s", stepNames[m.step], m.serial, m.idempotentRequest.IdempotencyKey, s.describeRecord(m))
 	}
 	m.returns = true
 	if m.c.cutStore > s.now || s.strikes(faultStoreLoss) {
@@ -117,12 +117,12 @@ func (c *simCoordinator) stepped(m *simStep) {
 	}
 	a.awaited = 0
 	a.machine.(protocol.Recorder).Recorded(m.step, m.record, m.err, s.now, &a.fx)
-	a.carryOut()
+	a.dispatch()
 }
 
 var (
-	stepNames   = [...]string{"nothing", "reserve", "mint", "complete", "release", "retract"}
-	recordNames = [...]string{"none", "reserved", "minted", "done"}
+	stepNames   = [...]string{"nothing", "reserve", "assign", "complete", "release", "retract"}
+	recordNames = [...]string{"none", "reserved", "assigned", "done"}
 )
 
 func (s *sim) describeRecord(m *simStep) string {

@@ -19,12 +19,12 @@ const (
 	faultLateDuplicate
 	faultDelay
 	faultReset
-	faultRefusal
+	faultRejection
 	faultStoreLoss
 	faultStoreDuplicate
 	faultStoreDelay
 	faultClientGone
-	faultAnswerLost
+	faultResponseLost
 	// Faults that affect a process, a link or the store from time to time.
 	faultNodeCrash
 	faultNodePause
@@ -43,8 +43,8 @@ const firstTimedFault = faultNodeCrash
 
 func (k faultKind) String() string {
 	return [...]string{
-		"loss", "duplicate", "late_duplicate", "delay", "reset", "refusal",
-		"store_loss", "store_duplicate", "store_delay", "client_gone", "answer_lost",
+		"loss", "duplicate", "late_duplicate", "delay", "reset", "rejection",
+		"store_loss", "store_duplicate", "store_delay", "client_gone", "response_lost",
 		"node_crash", "node_pause", "disk_full", "node_clock",
 		"coordinator_crash", "coordinator_pause", "coordinator_clock", "partition", "store_outage", "metadata_outage",
 	}[k]
@@ -70,9 +70,9 @@ type swarm struct {
 	shuffle     bool // replicas are preferred in random order, not in the ring's
 
 	reads, deletes float64    // shares of operations
-	edits          float64    // share of operations that are conditional
+	updates        float64    // share of operations that are conditional
 	leases         bool       // the first key is a lease
-	keyed          float64    // share of writes that have an idempotency key
+	idempotent     float64    // share of writes that have an idempotency key
 	reuse          float64    // share of those that use the key of another request
 	replay         float64    // share of those that repeat a request that has ended
 	impatient      float64    // share of those that are sent to several coordinators at the same time
@@ -151,7 +151,7 @@ func newSwarm(d dice, operations int) swarm {
 		shuffle:      d.chance(0.5),
 		reads:        d.pick(0.3, 0.5, 0.7),
 		deletes:      d.pick(0, 0.05, 0.2),
-		keyed:        d.pick(0, 0.2, 0.5, 1),
+		idempotent:   d.pick(0, 0.2, 0.5, 1),
 		reuse:        d.pick(0, 0.05),
 		replay:       d.pick(0, 0.1),
 		impatient:    d.pick(0, 0.2),
@@ -227,11 +227,11 @@ func (w *swarm) enable(k faultKind, d dice) {
 	switch k {
 	case faultLoss, faultDelay, faultDuplicate:
 		w.chance[k] = d.pick(0.002, 0.01, 0.05)
-	case faultReset, faultRefusal, faultLateDuplicate:
+	case faultReset, faultRejection, faultLateDuplicate:
 		w.chance[k] = d.pick(0.002, 0.01)
 	case faultStoreLoss, faultStoreDuplicate, faultStoreDelay:
 		w.chance[k] = d.pick(0.01, 0.05, 0.15)
-	case faultClientGone, faultAnswerLost:
+	case faultClientGone, faultResponseLost:
 		w.chance[k] = d.pick(0.01, 0.05)
 	default:
 		w.every[k] = d.spread(50*time.Millisecond, 800*time.Millisecond)
@@ -265,6 +265,6 @@ func (w *swarm) String() string {
 			on = append(on, fmt.Sprintf("%s/%v", k, w.every[k]))
 		}
 	}
-	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v keyed=%g levels=%v skew=%v drift=%d brutal=%t churn=%v%v collect=%v faults=%v",
-		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.keyed, w.levels[1:], w.skew, w.drift, w.brutal, w.churn, w.changes, w.collect, on)
+	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v idempotent=%g levels=%v skew=%v drift=%d brutal=%t churn=%v%v collect=%v faults=%v",
+		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.idempotent, w.levels[1:], w.skew, w.drift, w.brutal, w.churn, w.changes, w.collect, on)
 }

@@ -16,16 +16,16 @@ type simTrace struct {
 
 type traceLine struct {
 	at   protocol.Instant
-	key  *simEntry   // nil: it is a fault
+	key  *simKey     // nil: it is a fault
 	node *simReplica // the node of the fault, if it affects only one
 	text string
 }
 
 // traced reports whether events of a key are logged. Callers check it first,
 // so that nothing is formatted without a trace.
-func (s *sim) traced(*simEntry) bool { return s.trace != nil }
+func (s *sim) traced(*simKey) bool { return s.trace != nil }
 
-func (s *sim) note(k *simEntry, format string, args ...any) {
+func (s *sim) note(k *simKey, format string, args ...any) {
 	s.trace.lines = append(s.trace.lines, traceLine{at: s.now, key: k, text: fmt.Sprintf(format, args...)})
 }
 
@@ -44,7 +44,7 @@ func (s *sim) noteFault(format string, args ...any) {
 }
 
 // text returns the last lines about k, or about all keys if k is nil.
-func (t *simTrace) text(k *simEntry, limit int) string {
+func (t *simTrace) text(k *simKey, limit int) string {
 	var picked []traceLine
 	for _, l := range t.lines {
 		if k == nil || l.key == k || l.key == nil && (l.node == nil || l.node.index < len(k.owned) && k.owned[l.node.index]) {

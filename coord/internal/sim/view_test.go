@@ -9,9 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// hearOfTopology simulates metadata's notification of a new topology. It may
+// notifyOfTopology simulates metadata's notification of a new topology. It may
 // come late or never. Then replicas report the newer ring.
-func (c *simCoordinator) hearOfTopology() {
+func (c *simCoordinator) notifyOfTopology() {
 	s, process := c.s, c.process
 	if c.deaf && !s.healed || s.chance(0.1) {
 		return
@@ -28,7 +28,7 @@ func (c *simCoordinator) refresh(then func(error)) {
 	var t coord.Topology
 	c.ask(func() error { t = c.s.metadata.topology; return nil }, func(err error) {
 		if err == nil {
-			c.reshape(t)
+			c.applyTopology(t)
 		}
 		if then != nil {
 			then(err)
@@ -36,8 +36,8 @@ func (c *simCoordinator) refresh(then func(error)) {
 	})
 }
 
-// reshape replaces the view, as Coordinator.reshape does.
-func (c *simCoordinator) reshape(t coord.Topology) {
+// applyTopology replaces the view, as package cluster does.
+func (c *simCoordinator) applyTopology(t coord.Topology) {
 	if c.view != nil && t.Version <= c.view.Topology.Version {
 		return
 	}
@@ -66,7 +66,7 @@ func (c *simCoordinator) connect() {
 }
 
 // ready reports whether a tenant may be used in the current view.
-func (c *simCoordinator) ready(k *simEntry) bool {
+func (c *simCoordinator) ready(k *simKey) bool {
 	return c.view.Serves(&c.tenants[k.tenantIndex])
 }
 
@@ -99,7 +99,7 @@ type simWait struct {
 // outdate stops an attempt until the coordinator knows the ring of an epoch.
 func (a *simAttempt) outdate(epoch uint64) {
 	c := a.c
-	a.subject().Outdate()
+	a.replicaPlan().Outdate()
 	c.waiting = append(c.waiting, simWait{a, a.gen, epoch})
 	if a.s.traced(a.key) {
 		a.s.note(a.key, "attempt %d waits for the ring of epoch %d", a.serial, epoch)
@@ -110,7 +110,7 @@ func (a *simAttempt) outdate(epoch uint64) {
 // follow loads newer rings while attempts wait for one.
 func (c *simCoordinator) follow() {
 	s := c.s
-	c.waiting = slices.DeleteFunc(c.waiting, func(w simWait) bool { return w.a.gen != w.gen || w.a.answered })
+	c.waiting = slices.DeleteFunc(c.waiting, func(w simWait) bool { return w.a.gen != w.gen || w.a.responded })
 	if c.following || len(c.waiting) == 0 {
 		return
 	}
@@ -149,19 +149,19 @@ func (c *simCoordinator) resumeWaiting() {
 // resume continues with a newer ring, as operation.resume does.
 func (a *simAttempt) resume() {
 	s, c := a.s, a.c
-	if a.isAnswered() {
+	if a.hasResponded() {
 		return
 	}
 	if s.now >= a.deadline {
 		a.machine.Wake(s.now, &a.fx)
-		a.carryOut()
+		a.dispatch()
 		return
 	}
 	if !c.ready(a.key) {
 		gen := a.gen
 		c.load(a.key.tenantIndex, func(err error) {
 			switch {
-			case a.gen != gen || a.isAnswered():
+			case a.gen != gen || a.hasResponded():
 			case err != nil:
 				a.abort(err)
 			default:
@@ -173,18 +173,18 @@ func (a *simAttempt) resume() {
 	a.round++
 	a.place(c.view, &c.tenants[a.key.tenantIndex])
 	if s.traced(a.key) {
-		s.note(a.key, "attempt %d goes on at epoch %d", a.serial, a.subject().Epoch)
+		s.note(a.key, "attempt %d goes on at epoch %d", a.serial, a.replicaPlan().Epoch)
 	}
 	a.machine.Restart(s.now, &a.fx)
-	a.carryOut()
+	a.dispatch()
 }
 
 // abort does what operation.abort does.
 func (a *simAttempt) abort(err error) {
 	a.machine.Cancel(err, &a.fx)
-	a.carryOut()
+	a.dispatch()
 }
 
-func (a *simAttempt) subject() *protocol.ReplicaPlan { return a.machine.Plan() }
+func (a *simAttempt) replicaPlan() *protocol.ReplicaPlan { return a.machine.Plan() }
 
-func (a *simAttempt) isAnswered() bool { return a.machine.Responded() }
+func (a *simAttempt) hasResponded() bool { return a.machine.Responded() }

@@ -126,14 +126,14 @@ type simNode struct {
 	offset time.Duration // of its clock
 }
 
-func simKey(tenant, key string) string { return tenant + "\x00" + key }
+func storageKey(tenant, key string) string { return tenant + "\x00" + key }
 
 func (n *simNode) handle(c *coord.Call, wall time.Time) (coord.Version, error) {
 	if c.Epoch < n.epoch {
 		return coord.Version{}, &coord.StaleRingError{Epoch: n.epoch}
 	}
 	n.epoch = c.Epoch
-	k := simKey(c.Keyspace, c.Key)
+	k := storageKey(c.Keyspace, c.Key)
 	held := n.data[k]
 	switch c.Kind {
 	case coord.CallRead:
@@ -154,18 +154,18 @@ func (n *simNode) handle(c *coord.Call, wall time.Time) (coord.Version, error) {
 
 // simOp drives one state machine in a world, as operation does in the engine.
 type simOp struct {
-	world    *world
-	write    *protocol.Write
-	read     *protocol.Read
-	calls    func(call *coord.Call, target int, done func(held coord.Version, err error)) // sends a call
-	records  func(step protocol.StoreStep, done func(coord.IdempotencyRecord, error))     // takes a store step
-	finished func(op *simOp)                                                              // called once, when the result is known
-	down     func(node string) error                                                      // why a node cannot be reached, or nil
-	place    func()                                                                       // sets the replica plan's replicas to those of the newest ring
-	round    uint32                                                                       // counts the rings that it was tried with
-	fx       protocol.Effects
-	answered bool
-	wakeAt   protocol.Instant
+	world     *world
+	write     *protocol.Write
+	read      *protocol.Read
+	calls     func(call *coord.Call, target int, done func(held coord.Version, err error)) // sends a call
+	records   func(step protocol.StoreStep, done func(coord.IdempotencyRecord, error))     // takes a store step
+	finished  func(op *simOp)                                                              // called once, when the result is known
+	down      func(node string) error                                                      // why a node cannot be reached, or nil
+	place     func()                                                                       // sets the replica plan's replicas to those of the newest ring
+	round     uint32                                                                       // counts the rings that it was tried with
+	fx        protocol.Effects
+	responded bool
+	wakeAt    protocol.Instant
 }
 
 func (o *simOp) machine() protocol.Machine {
@@ -175,22 +175,22 @@ func (o *simOp) machine() protocol.Machine {
 	return o.read
 }
 
-func (o *simOp) subject() *protocol.ReplicaPlan { return o.machine().Plan() }
+func (o *simOp) replicaPlan() *protocol.ReplicaPlan { return o.machine().Plan() }
 
 func (o *simOp) start() {
 	o.wakeAt = protocol.Never
 	o.machine().Start(o.world.now, &o.fx)
-	o.carryOut()
+	o.dispatch()
 }
 
-func (o *simOp) carryOut() {
+func (o *simOp) dispatch() {
 	fx := o.fx
 	o.fx.Reset()
 	if fx.Respond {
-		if o.answered {
-			panic("an operation answered twice")
+		if o.responded {
+			panic("an operation responded twice")
 		}
-		o.answered = true
+		o.responded = true
 		o.finished(o)
 	}
 	at := o.machine().WakeAt()
@@ -198,13 +198,13 @@ func (o *simOp) carryOut() {
 		o.wakeAt = at
 		o.world.at(at, func() {
 			o.wakeAt = protocol.Never
-			if sub := o.subject(); sub.Waiting() {
+			if sub := o.replicaPlan(); sub.Waiting() {
 				for i := range sub.Targets {
 					sub.Targets[i].Down = o.down(sub.Targets[i].Node)
 				}
 			}
 			o.machine().Wake(o.world.now, &o.fx)
-			o.carryOut()
+			o.dispatch()
 		})
 	}
 	if fx.Store != protocol.NoStep {
@@ -212,7 +212,7 @@ func (o *simOp) carryOut() {
 			if fx.Store == protocol.StepReserve || fx.Store == protocol.StepAssignVersion {
 				o.write.Recorded(fx.Store, c, err, o.world.now, &o.fx)
 			}
-			o.carryOut()
+			o.dispatch()
 		})
 	}
 	for _, s := range fx.Sends() {
@@ -220,15 +220,15 @@ func (o *simOp) carryOut() {
 		fx.FillCall(call, o.machine(), s)
 		round := o.round
 		o.calls(call, int(s.Target), func(held coord.Version, err error) {
-			if !o.subject().Counts(round, o.round) {
+			if !o.replicaPlan().Counts(round, o.round) {
 				return
 			}
-			if protocol.NewerEpoch(err) != 0 && !o.answered {
+			if protocol.NewerEpoch(err) != 0 && !o.responded {
 				o.outdate()
 				return
 			}
 			o.machine().Reply(s.Phase, int(s.Target), protocol.Response{Held: &held, Err: err, Sent: call.Version.Ballot()}, o.world.now, &o.fx)
-			o.carryOut()
+			o.dispatch()
 		})
 	}
 }
@@ -238,17 +238,17 @@ const ringDelay = 10 * time.Millisecond
 
 // outdate stops the operation until its coordinator has the newest ring.
 func (o *simOp) outdate() {
-	o.subject().Outdate()
+	o.replicaPlan().Outdate()
 	o.world.after(ringDelay, func() {
 		o.round++
 		o.place()
 		o.machine().Restart(o.world.now, &o.fx)
-		o.carryOut()
+		o.dispatch()
 	})
 }
 
 func describeHeld(n *simNode, tenant, key string) string {
-	v, ok := n.data[simKey(tenant, key)]
+	v, ok := n.data[storageKey(tenant, key)]
 	switch {
 	case !ok:
 		return fmt.Sprintf("%s absent", n.id)

@@ -20,40 +20,40 @@ type simChange struct {
 	saw     *simChange  // an update: whose value its function was given; nil: none
 }
 
-// simSeen is the response of a simulated update.
-type simSeen struct {
+// updateResponse is the response of a simulated update.
+type updateResponse struct {
 	found   coord.State
 	changed bool
 	lease   coord.LeaseResponse
 }
 
-// edit is the UpdateFunc of a request.
-func (r *simRequest) edit(found coord.State, now time.Time) (coord.Mutation, any) {
-	update := coord.Mutation{Kind: coord.MutationSet, Value: r.value}
+// update is the UpdateFunc of a request.
+func (r *simRequest) update(found coord.State, now time.Time) (coord.Mutation, any) {
+	mutation := coord.Mutation{Kind: coord.MutationSet, Value: r.value}
 	if r.ttl != 0 {
-		update.Expires = now.Add(r.ttl).UnixNano()
+		mutation.Expires = now.Add(r.ttl).UnixNano()
 	}
-	refuses := false
+	rejects := false
 	switch r.kind {
 	case requestLease, requestRelease:
 		return r.lease(found, now)
 	case requestCreate:
-		refuses = found.Exists
+		rejects = found.Exists
 	case requestReplace:
-		refuses = found.Change != r.expected
+		rejects = found.Change != r.expected
 	case requestRemove:
-		refuses = !found.Exists
-		update = coord.Mutation{Kind: coord.MutationDelete}
+		rejects = !found.Exists
+		mutation = coord.Mutation{Kind: coord.MutationDelete}
 	}
-	if refuses {
-		return coord.Mutation{}, simSeen{found: found}
+	if rejects {
+		return coord.Mutation{}, updateResponse{found: found}
 	}
-	return update, simSeen{found: found, changed: true}
+	return mutation, updateResponse{found: found, changed: true}
 }
 
-// encodeSeen and decodeSeen convert the response of a simulated update, without the value.
-func encodeSeen(answer any) []byte {
-	seen := answer.(simSeen)
+// encodeResponse and decodeResponse convert the response of a simulated update, without the value.
+func encodeResponse(response any) []byte {
+	seen := response.(updateResponse)
 	change, flags := seen.found.Change, byte(0)
 	if seen.changed {
 		flags |= 1
@@ -68,16 +68,16 @@ func encodeSeen(answer any) []byte {
 
 const encodedResponseSize = 17
 
-func decodeSeen(b []byte) (any, error) {
+func decodeResponse(b []byte) (any, error) {
 	if len(b) != encodedResponseSize {
 		return nil, fmt.Errorf("a response of %d bytes", len(b))
 	}
 	change := coord.ChangeID{Timestamp: int64(binary.BigEndian.Uint64(b)), Writer: binary.BigEndian.Uint32(b[8:]), Part: binary.BigEndian.Uint32(b[12:])}
-	return simSeen{changed: b[16]&1 != 0, found: coord.State{Exists: b[16]&2 != 0, Change: change}}, nil
+	return updateResponse{changed: b[16]&1 != 0, found: coord.State{Exists: b[16]&2 != 0, Change: change}}, nil
 }
 
-// prepareEdit makes a request a conditional one.
-func (c *simClient) prepareEdit(r *simRequest) {
+// prepareUpdate makes a request a conditional one.
+func (c *simClient) prepareUpdate(r *simRequest) {
 	s := c.s
 	r.kind = requestCreate + requestKind(s.IntN(4))
 	r.expected = r.key.shown
@@ -91,27 +91,27 @@ func (c *simClient) prepareEdit(r *simRequest) {
 			r.ttl = s.spread(10*time.Millisecond, 2*s.swarm.hintLifetime)
 		}
 	}
-	if s.chance(s.swarm.keyed) {
+	if s.chance(s.swarm.idempotent) {
 		r.idempotencyKey = "k" + strconv.Itoa(r.id)
 		r.group = &effect{since: s.now}
-		r.print = coord.Fingerprint{byte(r.id), byte(r.id >> 8), 1}
+		r.fingerprint = coord.Fingerprint{byte(r.id), byte(r.id >> 8), 1}
 		if len(c.recent) < 8 {
 			c.recent = append(c.recent, r)
 		}
 	}
 }
 
-// beginEdit adds a request to the queue of its key, as StartUpdate does.
-func (c *simCoordinator) beginEdit(r *simRequest) {
+// beginUpdate adds a request to the queue of its key, as StartUpdate does.
+func (c *simCoordinator) beginUpdate(r *simRequest) {
 	s, process := c.s, c.process
-	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.edit, Level: r.level, NeedsValue: r.id%2 == 0 || r.key.leased,
-		IdempotencyKey: r.idempotencyKey, Fingerprint: r.print, Encode: encodeSeen, Decode: decodeSeen}}
+	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.update, Level: r.level, NeedsValue: r.id%2 == 0 || r.key.leased,
+		IdempotencyKey: r.idempotencyKey, Fingerprint: r.fingerprint, Encode: encodeResponse, Decode: decodeResponse}}
 	t.Callback = func(result coord.UpdateResult, err error) {
-		c.turns = slices.DeleteFunc(c.turns, func(other *simTurn) bool { return other.turn == t })
-		r.editEnded(result, err)
+		c.updates = slices.DeleteFunc(c.updates, func(other *queuedUpdate) bool { return other.update == t })
+		r.updateEnded(result, err)
 	}
-	c.turns = append(c.turns, &simTurn{t, r})
-	r.key.editors[t] = r
+	c.updates = append(c.updates, &queuedUpdate{t, r})
+	r.key.updaters[t] = r
 	s.after(s.swarm.timeout, func() {
 		if c.process == process && c.up {
 			t.Leave(coord.ErrDeadlineExceeded)
@@ -122,88 +122,88 @@ func (c *simCoordinator) beginEdit(r *simRequest) {
 	case err != nil:
 		t.Leave(err)
 	case first:
-		c.runEdit(r.key, []*protocol.UpdateRequest{t})
+		c.runUpdate(r.key, []*protocol.UpdateRequest{t})
 	}
 }
 
-// simTurn is a turn that has no response yet.
-type simTurn struct {
-	turn    *protocol.UpdateRequest
+// queuedUpdate is an update that has no response yet.
+type queuedUpdate struct {
+	update  *protocol.UpdateRequest
 	request *simRequest
 }
 
-// runEdit starts an operation for turns, as startEdit does.
-func (c *simCoordinator) runEdit(k *simEntry, turns []*protocol.UpdateRequest) {
+// runUpdate starts an operation for requests, as kv does.
+func (c *simCoordinator) runUpdate(k *simKey, updates []*protocol.UpdateRequest) {
 	if !c.ready(k) {
 		c.load(k.tenantIndex, func(err error) {
 			if err == nil {
-				c.runEdit(k, turns)
+				c.runUpdate(k, updates)
 				return
 			}
-			for _, t := range turns {
+			for _, t := range updates {
 				t.Leave(err)
 			}
-			c.nextEdit(k)
+			c.nextUpdate(k)
 		})
 		return
 	}
 	level := coord.Quorum
-	for _, t := range turns {
+	for _, t := range updates {
 		level = max(level, t.Request.Level)
 	}
-	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestCreate, level: level, turns: turns}, level)
+	c.s.begin(c, &simRequest{s: c.s, key: k, kind: requestCreate, level: level, updates: updates}, level)
 }
 
-// requestOf returns the request of a turn.
+// requestOf returns the request of an update.
 func (a *simAttempt) requestOf(t *protocol.UpdateRequest) *simRequest {
-	return a.key.editors[t]
+	return a.key.updaters[t]
 }
 
-// finishedEdit passes the results to the clients, and starts the next update of the key.
-func (a *simAttempt) finishedEdit() {
-	s, c, k, e := a.s, a.c, a.key, a.edit
-	turns, results, err := e.Response()
+// finishedUpdate passes the results to the clients, and starts the next update of the key.
+func (a *simAttempt) finishedUpdate() {
+	s, c, k, e := a.s, a.c, a.key, a.update
+	updates, results, err := e.Response()
 	state := e.Snapshot()
 	result := &state.Version.Head
 	if s.traced(k) {
-		s.note(k, "attempt %d answers: %s, %v", a.serial, s.name(result), err)
+		s.note(k, "attempt %d responds: %s, %v", a.serial, s.name(result), err)
 	}
 	if err == nil && state.Ballot != (coord.Ballot{}) { // otherwise the response is in the idempotency record
-		if compareIdentity(result, &a.floor) < 0 && !k.wasCollected(&a.floor) {
-			s.violate(k, "P3/P4/P10", "attempt %d ends with %s, but before it began a client knew of %s", a.serial, s.name(result), s.name(&a.floor))
+		if compareIdentity(result, &a.committed) < 0 && !k.wasCollected(&a.committed) {
+			s.violate(k, "P3/P4/P10", "attempt %d ends with %s, but before it began a client knew of %s", a.serial, s.name(result), s.name(&a.committed))
 		}
 		if result.Exists() {
-			s.raiseFloor(k, result)
+			s.raiseCommitted(k, result)
 		}
 	}
-	for i, t := range turns {
+	for i, t := range updates {
 		if err != nil {
 			t.End(coord.UpdateResult{}, err)
 		} else {
 			t.End(results[i], nil)
 		}
 	}
-	c.nextEdit(k)
+	c.nextUpdate(k)
 }
 
-func (c *simCoordinator) nextEdit(k *simEntry) {
+func (c *simCoordinator) nextUpdate(k *simKey) {
 	process := c.process
 	if next := c.queue.Next(k.tenant, k.key); len(next) > 0 {
 		c.s.after(0, func() {
 			if c.up && c.process == process {
-				c.runEdit(k, next)
+				c.runUpdate(k, next)
 			}
 		})
 	}
 }
 
-// editEnded processes the response to a conditional request.
-func (r *simRequest) editEnded(result coord.UpdateResult, err error) {
+// updateEnded processes the response to a conditional request.
+func (r *simRequest) updateEnded(result coord.UpdateResult, err error) {
 	s, k := r.s, r.key
 	if err != nil {
 		failure := (*coord.WriteError)(nil)
 		if !errors.As(err, &failure) {
-			s.violate(k, "engine", "a failed edit has no outcome: %v", err)
+			s.violate(k, "engine", "a failed update has no outcome: %v", err)
 			return
 		}
 		r.err = err
@@ -219,15 +219,15 @@ func (r *simRequest) editEnded(result coord.UpdateResult, err error) {
 		return
 	}
 	s.figures.succeeded++
-	s.figures.edits++
-	seen := result.Response.(simSeen)
+	s.figures.updates++
+	seen := result.Response.(updateResponse)
 	if result.Change != (coord.ChangeID{}) {
 		k.shown = result.Change
 	}
-	if r.answered && (r.changed != seen.changed || r.based != k.origin(seen.found.Change)) {
-		s.violate(k, "P8", "request #%d gets another answer than before", r.id)
+	if r.responded && (r.changed != seen.changed || r.based != k.origin(seen.found.Change)) {
+		s.violate(k, "P8", "request #%d gets another response than before", r.id)
 	}
-	r.answered, r.changed = true, seen.changed
+	r.responded, r.changed = true, seen.changed
 	if r.based = k.origin(seen.found.Change); r.based != nil && r.based.request != nil {
 		if want := r.based.request.value; seen.found.Exists && !k.leased && len(seen.found.Value) > 0 && string(seen.found.Value) != string(want) {
 			s.violate(k, "P9", "request #%d found %q, but request #%d wrote %q", r.id, seen.found.Value, r.based.request.id, want)
@@ -245,7 +245,7 @@ func (r *simRequest) editEnded(result coord.UpdateResult, err error) {
 }
 
 // origin returns what is known about a change. It is nil if the key never had a value.
-func (k *simEntry) origin(id coord.ChangeID) *simChange {
+func (k *simKey) origin(id coord.ChangeID) *simChange {
 	if id == (coord.ChangeID{}) {
 		return k.last
 	}
@@ -264,7 +264,7 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 	if state := a.machine.Snapshot(); state.Proposed != nil {
 		for i, t := range state.Proposed {
 			result := &state.Results[i]
-			if seen, ok := result.Response.(simSeen); ok && seen.changed {
+			if seen, ok := result.Response.(updateResponse); ok && seen.changed {
 				request := a.requestOf(t)
 				if request.forbidden {
 					s.violate(k, "outcome", "attempt %d proposes the change of request #%d, which is not applied", a.serial, request.id)
