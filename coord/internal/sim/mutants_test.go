@@ -73,7 +73,7 @@ var plantedBugs = []plantedBug{
 	{mutant.LateComers, "a request that has its response takes effect", "updates"},
 	{mutant.OneName, "changes that were proposed together have one version", "batchedUpdates"},
 	{mutant.LoserStays, "a read leaves a version that has lost", "preemptedWrites"},
-	{mutant.SameToken, "two holders of a lease get the same fencing token", "leases"},
+	{mutant.SameToken, "two holders of a lease get the same fencing token", "expiringLeases"},
 	{mutant.LeaseByWall, "a lease ends by the coordinator's clock", "leases"},
 	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
 	{mutant.StaleFactor, "a tenant's replication factor is taken from an outdated cache", "changes"},
@@ -95,6 +95,7 @@ var directions = map[string]func(*swarm, dice){
 	"preemptedWrites":       preemptedWrites,
 	"updatesWithRestarts":   updatesWithRestarts,
 	"batchedUpdates":        batchedUpdates,
+	"expiringLeases":        expiringLeases,
 	"leases":                leases,
 	"losses":                losses,
 	"resizes":               resizes,
@@ -120,6 +121,15 @@ func leases(w *swarm, d dice) {
 	w.leases, w.keys, w.skew = true, 1, 2*time.Second
 }
 
+// expiringLeases lets leases expire while ballots are ahead of all clocks, because
+// nodes restart. Coordinators then count up from the same timestamps.
+func expiringLeases(w *swarm, d dice) {
+	leases(w, d)
+	w.on, w.chance, w.every = [faultKinds]bool{}, [faultKinds]float64{}, [faultKinds]time.Duration{}
+	w.on[faultNodeCrash], w.every[faultNodeCrash] = true, 500*time.Millisecond
+	w.clients, w.reads, w.think, w.sticky, w.skew = 3, 0, 6*simLeaseTTL, true, 0
+}
+
 // updatesWithChanges changes the ring while conditional and plain writes compete.
 func updatesWithChanges(w *swarm, d dice) {
 	changes(w, d)
@@ -130,7 +140,10 @@ func updatesWithChanges(w *swarm, d dice) {
 // updatesWithCollection collects deletions while conditional operations create the keys again.
 func updatesWithCollection(w *swarm, d dice) {
 	laggards(w, d)
-	w.updates, w.deletes = 0.7, 0.3
+	w.updates, w.deletes = 0.5, 0.8
+	if d.chance(0.5) {
+		w.churn = 0
+	}
 }
 
 // updatesWithExpiry lets values expire between the attempts of an operation.
