@@ -36,7 +36,7 @@ func Admit(held *Head, mark int64, promised Ballot, incoming *Head, intent Inten
 		return true, nil
 	}
 	order := incoming.Compare(held)
-	if order == 0 || order < 0 && mutant.Planted == mutant.AckGreater {
+	if order == 0 || order < 0 && mutant.Planted == mutant.AckBelowHeld {
 		return false, nil
 	}
 	if intent != IntentRepair && !(intent == IntentWrite && mutant.Planted == mutant.PlainPasses) {
@@ -44,7 +44,7 @@ func Admit(held *Head, mark int64, promised Ballot, incoming *Head, intent Inten
 			promised = held.Ballot()
 		}
 		own := incoming.Ballot() == promised && mark > wall.Add(maxOffset).UnixNano()
-		if mark >= promised.Timestamp && !own && mutant.Planted != mutant.BallotBelowFloor {
+		if mark >= promised.Timestamp && !own && mutant.Planted != mutant.BallotBelowLowWaterMark {
 			promised = Ballot{mark, lastWriter}
 		}
 		if incoming.Ballot().Compare(promised) < 0 {

@@ -143,7 +143,7 @@ func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, m
 	defer p.mu.Unlock()
 	known := p.find(key)
 	above := max(known.ballot.Timestamp, mark, held.Timestamp)
-	if mutant.Planted == mutant.BallotBelowFloor {
+	if mutant.Planted == mutant.BallotBelowLowWaterMark {
 		above = max(known.ballot.Timestamp, held.Timestamp)
 	}
 	order := b.Compare(known.ballot)
@@ -151,7 +151,7 @@ func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, m
 	case known.busyUntil > now && order != 0:
 		return Cover{}, &PreemptedError{Above: above, Busy: true}
 	case order < 0 && mutant.Planted != mutant.AnyBallot,
-		b.Timestamp <= mark && mutant.Planted != mutant.BallotBelowFloor,
+		b.Timestamp <= mark && mutant.Planted != mutant.BallotBelowLowWaterMark,
 		b.Compare(held.Ballot()) <= 0 && mutant.Planted != mutant.BallotBelowHeld:
 		return Cover{}, &PreemptedError{Above: above}
 	}

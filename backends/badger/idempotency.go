@@ -213,7 +213,7 @@ func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentReq
 		return coord.IdempotencyRecord{}, err
 	}
 	return c.do(ctx, "assign version in", &key, func(r *storedRecord, now time.Time) {
-		if r.State == coord.RecordReserved && (r.Attempt == attempt || mutant.Planted == mutant.MintByAnyone) {
+		if r.State == coord.RecordReserved && (r.Attempt == attempt || mutant.Planted == mutant.AssignByAnyone) {
 			r.State, r.Version, r.Response, r.ends = coord.RecordAssigned, version, response, now.Add(c.opts.TTL)
 		}
 	})

@@ -23,26 +23,26 @@ const (
 	ClocksAtOne
 	LiveMajority
 	HintAcks
-	RefusedHinted
+	RejectedHinted
 	NewIdentity
 	FailedNotApplied
 	GoneNotApplied
-	FirstAnswer
+	FirstResponse
 	ReadAtOne
-	AnswerBeforeWriteBack
+	RespondBeforeWriteBack
 	NoWriteBack
 	RepairRestamped
 	RepairAsWrite
-	MintAfterSend
-	NoMint
-	RetryMintsAgain
-	LostMintSent
-	MintByAnyone
+	AssignAfterSend
+	NoAssignment
+	RetryAssignsAgain
+	UnassignedSent
+	AssignByAnyone
 	NoFingerprint
-	OldSideOnly
-	NewSideOnly
-	ReadOldSide
-	WriteBackOldSide
+	CurrentSetOnly
+	PendingSetOnly
+	ReadCurrentSet
+	WriteBackCurrentSet
 	MixedEpochs
 	LowEpochs
 	SharedCheckpoint
@@ -51,21 +51,21 @@ const (
 	StaleFactor
 	CollectAtMajority
 	NoMessageBound
-	FloorIgnored
-	FloorsLeft
-	JoinUnswept
+	LowWaterMarkIgnored
+	LowWaterMarksLeft
+	JoinWithoutCleanup
 	NoFence
 	CopyFromOne
 	AnyBallot
 	PlainPasses
-	AckGreater
+	AckBelowHeld
 	BallotBelowHeld
-	BallotBelowFloor
+	BallotBelowLowWaterMark
 	PrepareFromDisk
 	PromiseInMemory
 	RepairDecides
-	RefusesUnsettled
-	RefusesBare
+	RejectsUncommitted
+	RejectionKeepsProposal
 	ForgetsAttempts
 	WritesAgain
 	Guesses

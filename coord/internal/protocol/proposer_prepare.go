@@ -68,7 +68,7 @@ func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Durati
 // committed reports whether as many replicas as the level needs, and at least a quorum, hold
 // exactly what was found.
 func (c *proposer) committed() bool {
-	if mutant.Planted == mutant.RefusesUnsettled || !c.found.Exists() {
+	if mutant.Planted == mutant.RejectsUncommitted || !c.found.Exists() {
 		return true
 	}
 	t := tally{groups: c.at(max(c.level, coord.Quorum))}
@@ -129,7 +129,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		}
 	}
 	// A lost attempt could still take effect, until a higher ballot is committed.
-	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RefusesBare
+	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RejectionKeepsProposal
 	if settled && c.committed() {
 		c.finish()
 		c.release(fx)

@@ -98,10 +98,10 @@ func (r *Read) Start(now Instant, fx *Effects) {
 	r.asks.open(r.Targets, r.at(level))
 	r.fetches.open(r.Targets, groups{{voters: FirstN(len(r.Targets)), need: 1}})
 	r.repairs.open(r.Targets, r.at(coord.Quorum))
-	if mutant.Planted == mutant.ReadOldSide {
+	if mutant.Planted == mutant.ReadCurrentSet {
 		r.asks.tally.groups[1] = group{}
 	}
-	if mutant.Planted == mutant.WriteBackOldSide {
+	if mutant.Planted == mutant.WriteBackCurrentSet {
 		r.repairs.tally.groups[1] = group{}
 	}
 	if r.mode == ModeCopy {
@@ -246,7 +246,7 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 func (r *Read) meet(i int, held *coord.Version) {
 	r.conflict.note(&r.best.Head, &held.Head)
 	full := r.valued.has(i) || held.Tombstone
-	if mutant.Planted == mutant.FirstAnswer && r.best.Exists() {
+	if mutant.Planted == mutant.FirstResponse && r.best.Exists() {
 		return
 	}
 	switch order := held.Compare(&r.best.Head); {
@@ -311,9 +311,9 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.askRest(fx)
 		return
 	}
-	if mutant.Planted == mutant.AnswerBeforeWriteBack || mutant.Planted == mutant.NoWriteBack {
+	if mutant.Planted == mutant.RespondBeforeWriteBack || mutant.Planted == mutant.NoWriteBack {
 		r.respond(fx)
-		if mutant.Planted == mutant.AnswerBeforeWriteBack {
+		if mutant.Planted == mutant.RespondBeforeWriteBack {
 			r.checkBackground(fx)
 		}
 		return

@@ -80,7 +80,7 @@ func (s *ReplicaPlan) joint() bool { return s.sets[1].members != 0 }
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	for i := range s.sets {
 		set := &s.sets[i]
-		if set.members == 0 || s.joint() && (mutant.Planted == mutant.OldSideOnly && i == 1 || mutant.Planted == mutant.NewSideOnly && i == 0) {
+		if set.members == 0 || s.joint() && (mutant.Planted == mutant.CurrentSetOnly && i == 1 || mutant.Planted == mutant.PendingSetOnly && i == 0) {
 			continue
 		}
 		g[i] = group{voters: set.members, need: set.quorum}

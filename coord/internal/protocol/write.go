@@ -182,7 +182,7 @@ func (w *Write) unsent() coord.Outcome {
 func (w *Write) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	switch p {
 	case PhaseClocks:
-		if mutant.Planted != mutant.FloorIgnored {
+		if mutant.Planted != mutant.LowWaterMarkIgnored {
 			w.lowWaterMark = max(w.lowWaterMark, a.LowWaterMark)
 		}
 		w.clockReply(i, a.Held, a.Err, now, fx)
@@ -207,7 +207,7 @@ func (w *Write) succeed(fx *Effects) {
 	w.hint(fx)
 	if w.idempotent && !(w.noted == coord.RecordDone && w.doneAt >= w.level) {
 		fx.Store = StepComplete
-		if mutant.Planted == mutant.MintAfterSend {
+		if mutant.Planted == mutant.AssignAfterSend {
 			fx.Store = StepAssignVersion
 		}
 	}

@@ -82,7 +82,7 @@ func (w *Write) proceed(now Instant, fx *Effects) {
 		return
 	}
 	w.issue(max(w.seen.Timestamp, w.lowWaterMark))
-	if w.idempotent && mutant.Planted != mutant.MintAfterSend && mutant.Planted != mutant.NoMint {
+	if w.idempotent && mutant.Planted != mutant.AssignAfterSend && mutant.Planted != mutant.NoAssignment {
 		w.stage = writeAssigning
 		w.assignSent = true
 		fx.Store = StepAssignVersion

@@ -50,7 +50,7 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	switch {
 	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt && record.Version.Compare(&w.version.Head) == 0:
 		w.send(now, fx)
-	case record.State == 0 && mutant.Planted == mutant.LostMintSent:
+	case record.State == 0 && mutant.Planted == mutant.UnassignedSent:
 		w.send(now, fx)
 	case record.State == 0:
 		// The reservation ended before the assignment arrived. The attempt keeps its
@@ -81,7 +81,7 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 		w.retryAt = now.Add(w.backoff)
 		w.backoff = min(2*w.backoff, recordPollMax)
 	default:
-		if mutant.Planted == mutant.RetryMintsAgain {
+		if mutant.Planted == mutant.RetryAssignsAgain {
 			w.issue(max(w.seen.Timestamp, record.Version.Timestamp))
 			w.send(now, fx)
 			return

@@ -101,7 +101,7 @@ func (w *Write) hint(fx *Effects) {
 	if w.stage != writeResponded || w.sends.asked == 0 || failed == 0 {
 		return
 	}
-	if failure := (*coord.WriteError)(nil); errors.As(w.err, &failure) && failure.Outcome == coord.NotApplied && mutant.Planted != mutant.RefusedHinted {
+	if failure := (*coord.WriteError)(nil); errors.As(w.err, &failure) && failure.Outcome == coord.NotApplied && mutant.Planted != mutant.RejectedHinted {
 		return
 	}
 	w.hinted |= failed

@@ -128,7 +128,7 @@ func everyone(moves []rangeMove, m *coord.Migration) (all []*cluster.Peer) {
 
 // moveMarks passes the low-water marks of the old replicas to the new ones.
 func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
-	if cp.MarksMoved || mutant.Planted == mutant.FloorsLeft {
+	if cp.MarksMoved || mutant.Planted == mutant.LowWaterMarksLeft {
 		return nil
 	}
 	var ask []markRaise

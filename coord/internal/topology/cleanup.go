@@ -31,7 +31,7 @@ func SettledSince(t *coord.Topology) (at time.Time) {
 // NodesToClean lists the nodes that a migration gives ranges to, and that may
 // still hold old keys of such ranges. They must be cleaned up before it begins.
 func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
-	if mutant.Planted == mutant.JoinUnswept {
+	if mutant.Planted == mutant.JoinWithoutCleanup {
 		return nil
 	}
 	for i := range t.Nodes {
