@@ -140,6 +140,8 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 		w.sentBefore = true
 	}
 	if w.stage == writeContending {
+		// The failed sends are indexes into the former plan, so they must not become hints.
+		w.hinted = w.sends.tally.no
 		w.proposer.restart(now, fx)
 		w.settle(fx)
 		return
