@@ -28,8 +28,7 @@ type Executor struct {
 	handoff *handoff.Handoff
 
 	env     protocol.Environment
-	queue   Queue // of conditional operations
-	alarms  alarms
+	queue   Queue     // of conditional operations
 	rings   rings     // operations that wait for a newer ring
 	pool    sync.Pool // of operations
 	futures sync.Pool
@@ -38,10 +37,8 @@ type Executor struct {
 // New returns an Executor that passes the versions that replicas miss to hints.
 // Operations that meet a newer ring continue only while Run is running.
 func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
-	x := &Executor{
+	return &Executor{
 		options: options, cluster: c, handoff: hints, env: protocol.NewEnvironment(c.HLC, protocol.MaxHedges),
 		rings: rings{wake: make(chan struct{}, 1)}, pool: sync.Pool{New: func() any { return new(operation) }}, futures: sync.Pool{New: newFuture},
 	}
-	x.alarms.init(c.Now)
-	return x
 }

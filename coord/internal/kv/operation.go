@@ -30,9 +30,8 @@ type operation struct {
 	update  *protocol.Update // nil before the first update
 	fx      protocol.Effects // of the current event; protected by mu
 	refs    int              // references: the caller, and calls and store steps in flight
-	wakeAt  protocol.Instant // the time of its alarm, or later
-	alarm   alarm
-	timer   *time.Timer // if the alarms cannot wake it in time; may be nil
+	wakeAt  protocol.Instant // when the timer fires
+	timer   *time.Timer      // calls wake; nil before its first use
 
 	keyspace string
 	key      string
@@ -81,7 +80,7 @@ type outCall struct {
 }
 
 // acquire takes an operation from the pool. It has one reference, for its
-// caller. It is locked, because an alarm from its previous use may still fire.
+// caller. It is locked, because the timer of its previous use may still fire.
 func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation {
 	o := x.pool.Get().(*operation)
 	o.mu.Lock()
@@ -219,7 +218,7 @@ func (o *operation) dispatch() {
 		o.noteResponse()
 		callback = o.waiter != nil || o.kind == opUpdate
 	}
-	o.setAlarm()
+	o.setTimer()
 	// The operation may be recycled once mu is released and no reference is
 	// left. The code below uses only what it has counted as references.
 	if o.refs == 0 {
@@ -270,18 +269,15 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 	return out
 }
 
-func (o *operation) setAlarm() {
+func (o *operation) setTimer() {
 	at := o.machine.WakeAt()
 	if at != protocol.Never { // it has no response yet
 		at = min(at, o.limit)
 	}
 	if at >= o.wakeAt {
-		return // the alarm is early enough; waking too early is harmless
+		return // the timer is early enough; waking too early is harmless
 	}
 	o.wakeAt = at
-	if o.x.alarms.set(o, at) {
-		return
-	}
 	wait := time.Duration(at - o.x.cluster.Now())
 	if o.timer == nil {
 		o.timer = time.AfterFunc(wait, o.wake)
