@@ -102,7 +102,7 @@ func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteReque
 	w.hlc, w.hedges, w.deadline = env.hlc, env.hedges, deadline
 	w.value, w.delete, w.ttl = req.Value, req.Delete, req.TTL
 	if req.IdempotencyKey != "" {
-		w.idempotent, w.fingerprint, w.attempt = true, Fingerprint(*req), attempt
+		w.idempotent, w.fingerprint, w.attempt = true, fingerprintOf(*req), attempt
 	}
 }
 

@@ -99,11 +99,11 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 	}
 }
 
-// Fingerprint identifies what a request with an idempotency key does. A retry
+// fingerprintOf identifies what a request with an idempotency key does. A retry
 // may use another level, but not another value, lifetime or operation. The
 // hash includes the value's length, so that the bytes after the value cannot
 // be mistaken for a part of it.
-func Fingerprint(req coord.WriteRequest) coord.Fingerprint {
+func fingerprintOf(req coord.WriteRequest) coord.Fingerprint {
 	h := sha256.New()
 	var head [9]byte
 	if req.Delete {
