@@ -61,7 +61,7 @@ func bench(ctx context.Context, in *invocation, o benchOptions) error {
 	}
 	conns := make([]*remote.Conn, o.connections)
 	for i := range conns {
-		conn, err := in.dial()
+		conn, err := in.endpoint().Dial()
 		if err != nil {
 			return err
 		}

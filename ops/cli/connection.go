@@ -53,7 +53,7 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "tenant", Destination: &c.tenant, Value: "default", Sources: fromEnv("COORDINATOR_TENANT"), Usage: "tenant `ID`"},
 		&cli.StringFlag{Name: "consistency", Destination: &c.consistency, Usage: "`LEVEL`: one, quorum or all; default: the coordinator's"},
 		&cli.StringFlag{Name: "idempotency-key", Destination: &c.idempotencyKey, Usage: "`KEY` that makes retries of a write safe: it takes effect at most once"},
-		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.addr, Value: defaultAddr, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: the first that can be reached"},
+		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.addr, Value: defaultAddr, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: those that cannot be reached are skipped"},
 		&cli.DurationFlag{Name: "timeout", Category: group, Destination: &c.timeout, Value: 15 * time.Second, Usage: "maximum `TIME` to wait for a response"},
 		&cli.StringFlag{Name: "token-file", Category: group, Destination: &c.tokenFile, Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN"},
 		&cli.StringFlag{Name: "ca", Category: group, Destination: &c.ca, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS and trust these certificate authorities"},
@@ -103,17 +103,12 @@ func (c *connection) check() error {
 	return nil
 }
 
-func (c *connection) endpoint() *remote.Endpoint {
+func (in *invocation) endpoint() *remote.Endpoint {
+	c := &in.connection
 	return &remote.Endpoint{
 		Addr: c.addr, Timeout: c.timeout, TokenFile: c.tokenFile, CA: c.ca, Cert: c.cert, Key: c.key, SystemTLS: c.systemTLS,
+		Version: in.Version, Warnings: in.Stderr,
 	}
-}
-
-// dial returns a connection. It connects on first use.
-func (in *invocation) dial() (*remote.Conn, error) {
-	e := in.endpoint()
-	e.Version, e.Warnings = in.Version, in.Stderr
-	return e.Dial()
 }
 
 // connected returns an action that runs with a connection.
@@ -122,7 +117,7 @@ func (in *invocation) connected(run func(context.Context, *remote.Conn) error) c
 }
 
 func (in *invocation) withConn(ctx context.Context, run func(context.Context, *remote.Conn) error) error {
-	conn, err := in.dial()
+	conn, err := in.endpoint().Dial()
 	if err != nil {
 		return err
 	}
@@ -135,7 +130,7 @@ func call[Q, A any](
 	ctx context.Context, in *invocation,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
 ) (*A, error) {
-	conn, err := in.dial()
+	conn, err := in.endpoint().Dial()
 	if err != nil {
 		return nil, err
 	}

@@ -184,7 +184,7 @@ func prefixFlag(prefix *string) cli.Flag {
 }
 
 func listKeys(ctx context.Context, in *invocation, prefix string) error {
-	conn, err := in.dial()
+	conn, err := in.endpoint().Dial()
 	if err != nil {
 		return err
 	}

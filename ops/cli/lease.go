@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v3"
-	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/ops/cli/internal/procgroup"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -123,12 +122,7 @@ started. On other systems all continue.`,
 func runWithLease(ctx context.Context, in *invocation, request client.LeaseRequest) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
-	conn, err := in.dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	c, err := client.New([]*grpc.ClientConn{conn.GRPC}, client.Options{Tenant: in.tenant, Timeout: in.timeout})
+	c, err := in.endpoint().Client(client.Options{Tenant: in.tenant})
 	if err != nil {
 		return err
 	}

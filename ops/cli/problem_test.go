@@ -3,9 +3,11 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -146,4 +148,38 @@ func TestAbsentStorageNode(t *testing.T) {
 	if o := run(t, addr, "", "node", "add", "n", "127.0.0.1:9"); o.code != 1 || !strings.Contains(o.stderr, "finds no storage node at 127.0.0.1:9") {
 		t.Errorf("%+v", o)
 	}
+}
+
+// Commands prefer the first coordinator, and those with streams skip one that is down, too.
+func TestOrderOfAddresses(t *testing.T) {
+	first, second := newStore("k", "first").server().start(t), newStore("k", "second").server().start(t)
+	run(t, first+","+second, "", "get", "k").expect(t, 0, "first", "")
+	run(t, "127.0.0.1:1,"+second+","+first, "", "get", "k").expect(t, 0, "second", "")
+	if o := run(t, "127.0.0.1:1,"+second, "", "dump"); o.code != 0 || !strings.Contains(o.out, `"k"`) {
+		t.Errorf("%+v", o)
+	}
+}
+
+func TestPlaintextTokenIsSentWithAWarning(t *testing.T) {
+	addr := newStore("k", "v").server().start(t) + ",coordinator.invalid:1,other.invalid:1"
+	run(t, addr, "", "get", "k").expect(t, 0, "v", "warning: the token is sent to "+addr+" unencrypted; use -ca or -tls\n")
+}
+
+// The file of a shell's <(...) can be read only once.
+func TestAuthorityFromAPipe(t *testing.T) {
+	addr, files := secureServer(t)
+	pem, err := os.ReadFile(files.CA)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	if _, err := w.Write(pem); err != nil {
+		t.Fatal(err)
+	}
+	w.Close()
+	run(t, addr, "", "get", "k", "-ca", fmt.Sprintf("/dev/fd/%d", r.Fd())).expect(t, 0, "v", "")
 }

@@ -42,7 +42,7 @@ func onlyTenant(id *string) cli.Flag {
 }
 
 func repair(ctx context.Context, in *invocation, req *pb.RepairReplicasRequest) error {
-	conn, err := in.dial()
+	conn, err := in.endpoint().Dial()
 	if err != nil {
 		return err
 	}

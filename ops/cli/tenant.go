@@ -64,7 +64,7 @@ func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
 }
 
 func listTenants(ctx context.Context, in *invocation) error {
-	conn, err := in.dial()
+	conn, err := in.endpoint().Dial()
 	if err != nil {
 		return err
 	}

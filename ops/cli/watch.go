@@ -7,7 +7,6 @@ import (
 	"io"
 
 	"github.com/urfave/cli/v3"
-	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -31,12 +30,7 @@ value_omitted is true if there is a value that is not printed.`,
 }
 
 func watchKeys(ctx context.Context, in *invocation, request client.WatchRequest) error {
-	conn, err := in.dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	c, err := client.New([]*grpc.ClientConn{conn.GRPC}, client.Options{Tenant: in.tenant, Timeout: in.timeout, MaxAttempts: remote.Attempts})
+	c, err := in.endpoint().Client(client.Options{Tenant: in.tenant, MaxAttempts: remote.DefaultAttempts})
 	if err != nil {
 		return err
 	}

@@ -10,14 +10,11 @@ import (
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-const (
-	joinTimeout    = 10 * time.Second
-	joinBackoffMin = 200 * time.Millisecond
-	joinBackoffMax = 5 * time.Second
-)
+const joinTimeout = 10 * time.Second
 
 // join registers node id at the address advertise, and returns
 // when the coordinator has accepted it or ctx has ended. It calls failed when an
@@ -36,8 +33,8 @@ func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise 
 		Version: Version(), Warnings: warnings,
 	}
 	request := &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: int32(port), VirtualNodes: j.VirtualNodes, Zone: j.Zone}
-	backoff, last := joinBackoffMin, ""
-	for {
+	last := ""
+	for attempt := 1; ; attempt++ {
 		err := addNode(ctx, endpoint, request)
 		if err == nil {
 			return nil
@@ -49,13 +46,7 @@ func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise 
 			last = err.Error()
 			failed(fmt.Errorf("join %s: %v", j.Coordinator, endpoint.Describe(err)))
 		}
-		timer := time.NewTimer(backoff)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-		}
-		backoff = min(2*backoff, joinBackoffMax)
+		_ = client.Backoff(ctx, attempt, err) // the next attempt reports the end of ctx
 	}
 }
 

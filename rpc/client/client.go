@@ -278,7 +278,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 
 // attempt tries an operation once.
 func (c *Client) attempt(ctx context.Context, call *call) *Error {
-	cn, err := c.pick(ctx, call)
+	cn, err := c.pick(ctx, call, c.next.Add(1))
 	if err != nil {
 		return err
 	}
@@ -292,8 +292,9 @@ func (c *Client) attempt(ctx context.Context, call *call) *Error {
 	return err
 }
 
-// pick returns the next connection in turn, and skips those that are down unless all are.
-func (c *Client) pick(ctx context.Context, call *call) (*conn, *Error) {
+// pick chooses the connection of every operation and RPC. It begins at index first, and skips
+// connections that are down unless all are.
+func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Error) {
 	conns := *c.conns.Load()
 	if len(conns) == 0 {
 		var err *Error
@@ -302,7 +303,6 @@ func (c *Client) pick(ctx context.Context, call *call) (*conn, *Error) {
 		}
 	}
 	n := uint32(len(conns))
-	first := c.next.Add(1)
 	for i := range n {
 		if cn := conns[(first+i)%n]; cn.down.Load() == nil {
 			return cn, nil

@@ -50,7 +50,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 	change, keepTTL, idempotencyKey := req.Update, req.KeepTTL, req.IdempotencyKey
 	req.Update = nil
 	current := &Current{Omitted: true}
-	for round, pause := 1, time.Millisecond; ; round, pause = round+1, min(2*pause, maxUpdateBackoff) {
+	for round := 1; ; round++ {
 		if current.Omitted {
 			found, err := c.Read(ctx, ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level})
 			if err != nil && !errors.Is(err, ErrKeyNotFound) {
@@ -72,7 +72,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		if !errors.As(err, &failed) || !errors.Is(err, ErrConditionNotMet) || failed.Current == nil {
 			return result, err
 		}
-		if sleep(ctx, rand.N(pause)) != nil {
+		if sleep(ctx, rand.N(exponential(round, time.Millisecond, maxUpdateBackoff))) != nil {
 			return WriteResult{}, err
 		}
 		current = failed.Current

@@ -75,11 +75,7 @@ func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, onEnd func(
 	return cn
 }
 
-var callOptions = []grpc.CallOption{
-	grpc.ForceCodecV2(codec.New()),
-	grpc.MaxCallRecvMsgSize(maxMessage),
-	grpc.MaxCallSendMsgSize(maxMessage),
-}
+var callOptions = append([]grpc.CallOption{grpc.ForceCodecV2(codec.New())}, sizeLimits...)
 
 // do sends a call on the stream, and waits for its response or for the end of ctx.
 func (cn *conn) do(ctx context.Context, call *call) *Error {

@@ -33,7 +33,16 @@ func (o *Options) transport() (credentials.TransportCredentials, error) {
 		return nil, fmt.Errorf("client options: %w", err)
 	}
 	files.TransportCredentials = credentials.NewTLS(config)
+	if isPipe(o.CA) || isPipe(o.Cert) || isPipe(o.Key) {
+		return files.TransportCredentials, nil
+	}
 	return &files, nil
+}
+
+// isPipe reports whether a file can be read only once, like standard input or a shell's <(...).
+func isPipe(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.Mode().IsRegular()
 }
 
 // tlsFiles secures each connection with what the files contain at that time.
@@ -97,6 +106,9 @@ func (o *Options) token() (*token, error) {
 	default:
 		if err := t.read(); err != nil {
 			return nil, fmt.Errorf("client options: read TokenFile: %w", err)
+		}
+		if isPipe(t.path) {
+			t.path = ""
 		}
 	}
 	if strings.ContainsAny(*t.last.Load(), " \t\r\n") {

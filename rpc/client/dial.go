@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -99,10 +100,13 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 		return nil, err
 	}
 	if token != nil {
-		for _, t := range targets {
-			if !t.local && transport.Info().SecurityProtocol == "insecure" && !o.PlaintextToken {
-				return nil, fmt.Errorf("dial coordinator %s: the token would be sent unencrypted: set CA or TLS, or PlaintextToken to permit it", t.text)
-			}
+		exposed := slices.IndexFunc(targets, func(t target) bool { return !t.local })
+		switch {
+		case exposed < 0 || transport.Info().SecurityProtocol != "insecure":
+		case !o.PlaintextToken:
+			return nil, fmt.Errorf("dial coordinator %s: the token would be sent unencrypted: set CA or TLS, or PlaintextToken to permit it", targets[exposed].text)
+		case o.OnPlaintextToken != nil:
+			o.OnPlaintextToken()
 		}
 		settings = append(settings, grpc.WithPerRPCCredentials(token))
 	}

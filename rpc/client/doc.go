@@ -11,7 +11,7 @@
 //
 // # Errors
 //
-// Every error is an *Error. errors.Is finds its kind (ErrKeyNotFound,
+// Every error of an operation is an *Error. errors.Is finds its kind (ErrKeyNotFound,
 // ErrOverloaded, ...). For a write or delete, Outcome says whether it may have
 // taken effect.
 //

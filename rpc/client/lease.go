@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"google.golang.org/grpc"
@@ -71,8 +70,7 @@ func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 			return nil, err
 		}
 		// The holder may release the lease early.
-		pause := min(err.RetryDelay, maxBackoff)
-		if err := sleep(ctx, pause/2+rand.N(pause/2+1)); err != nil {
+		if err := sleep(ctx, jitter(min(err.RetryDelay, maxBackoff))); err != nil {
 			return nil, timedOut(true, false, err)
 		}
 	}

@@ -38,6 +38,9 @@ type Options struct {
 	// PlaintextToken permits a token without TLS to addresses of other machines.
 	// Everybody on the way can then read and use the token.
 	PlaintextToken bool
+	// OnPlaintextToken is called once by Dial if PlaintextToken was needed, for example
+	// to print a warning. It may be nil.
+	OnPlaintextToken func()
 
 	// CA is a PEM file with the authorities that may sign the certificates of
 	// coordinators. Cert and Key are PEM files with the client's own certificate, if

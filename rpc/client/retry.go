@@ -82,14 +82,33 @@ func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	return &e
 }
 
+// Temporary reports whether another attempt of a failed RPC may succeed: the coordinator was
+// unreachable or overloaded, lacked a quorum, or met contention. The caller decides whether the
+// RPC is safe to repeat.
+func Temporary(err error) bool { return callError(err, false).temporary() }
+
+// Backoff waits after a failed attempt of an RPC, counted from 1. The delay doubles from 20 ms
+// to 1 s, with jitter, and is at least what the coordinator has asked for in err. It fails if
+// ctx ends first.
+func Backoff(ctx context.Context, attempt int, err error) error {
+	return sleep(ctx, max(jitter(exponential(attempt, minBackoff, maxBackoff)), callError(err, false).RetryDelay))
+}
+
+// exponential returns the delay after an attempt, counted from 1. It doubles from first to limit.
+func exponential(attempt int, first, limit time.Duration) time.Duration {
+	return min(first<<min(max(attempt-1, 0), 10), limit)
+}
+
+// jitter shortens a delay by up to half.
+func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
+
 // retryDelay returns how long to wait before the next attempt.
 func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
 	longest := maxBackoff
 	if e.unsent {
 		longest = maxDialBackoff
 	}
-	longest = min(minBackoff<<min(attempt-1, 10), longest)
-	pause := longest/2 + rand.N(longest/2+1)
+	pause := jitter(exponential(attempt, minBackoff, longest))
 	if attempt == 1 && e.unsent {
 		pause = rand.N(minBackoff / 10) // another connection may work
 	}

@@ -82,7 +82,7 @@ func (b *backupJob) tenantAt(ctx context.Context, id string, begun bool, token s
 	if read {
 		return false, nil
 	}
-	err = remote.Resume(ctx, remote.Transient, func() (bool, error) { return b.export(ctx, id, &token) })
+	err = b.conn.Resume(ctx, remote.Transient, func() (bool, error) { return b.export(ctx, id, &token) })
 	if status.Code(err) == codes.NotFound {
 		return true, nil
 	}

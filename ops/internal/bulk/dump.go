@@ -27,12 +27,8 @@ type DumpOptions struct {
 
 // Dump writes the keys and values of a tenant as JSON lines, in token order, and
 // returns the totals. It is not a snapshot.
-func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (_ *progress.Tally, err error) {
+func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (*progress.Tally, error) {
 	d := &dumper{conn: conn, opts: opts}
-	if d.reader, err = remote.Pipelined(opts.Tenant, opts.Consistency, conn); err != nil {
-		return nil, err
-	}
-	defer d.reader.Close()
 	d.Start = time.Now()
 	defer reporter.Show(&d.Tally)()
 	return &d.Tally, d.run(ctx, w, opts.Concurrency)
@@ -68,10 +64,9 @@ func replaceFile(path string, write func(io.Writer) error) (err error) {
 // dumper reads many values at once and prints them in the order of the keys.
 type dumper struct {
 	progress.Tally
-	conn   *remote.Conn
-	reader *client.Client
-	opts   DumpOptions
-	reads  sync.WaitGroup
+	conn  *remote.Conn
+	opts  DumpOptions
+	reads sync.WaitGroup
 }
 
 // slot receives the value of one key.
@@ -122,8 +117,9 @@ func (d *dumper) list(ctx context.Context, slots chan<- slot) error {
 
 func (d *dumper) read(ctx context.Context, key string) dumped {
 	out := dumped{key: key}
-	out.err = d.conn.Retry(ctx, func(ctx context.Context) (err error) {
-		out.value, err = d.reader.Get(ctx, key)
+	out.err = d.conn.Retry(ctx, func(ctx context.Context) error {
+		found, err := d.conn.Pipelined.Read(ctx, client.ReadRequest{Key: key, Tenant: d.opts.Tenant, Level: client.Level(d.opts.Consistency)})
+		out.value = found.Value
 		return err
 	})
 	if errors.Is(out.err, client.ErrKeyNotFound) {

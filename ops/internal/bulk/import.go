@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,6 @@ type importJob struct {
 	reporter progress.Reporter
 	opts     ImportOptions
 
-	client  *client.Client
 	ctx     context.Context // of the import
 	stop    context.CancelCauseFunc
 	entries chan Entry
@@ -72,10 +72,6 @@ func (i *importJob) run(ctx context.Context, tenants []string, read func(context
 	if err := i.needTenants(ctx, tenants); err != nil {
 		return nil, err
 	}
-	if i.client, err = remote.Pipelined(i.opts.Tenant, i.opts.Consistency, i.conn); err != nil {
-		return nil, err
-	}
-	defer i.client.Close()
 	i.ctx, i.stop = context.WithCancelCause(ctx)
 	defer i.stop(nil)
 	i.entries, i.memory = make(chan Entry, i.opts.Concurrency*queuedRecords), semaphore.NewWeighted(maxLoadBytes)
@@ -161,12 +157,14 @@ func (i *importJob) write(e *Entry) {
 	if i.ctx.Err() != nil {
 		return
 	}
-	request := client.WriteRequest{Tenant: e.Tenant, Key: e.Key, Value: e.Value, IfAbsent: !i.opts.Overwrite}
+	request := client.WriteRequest{
+		Tenant: cmp.Or(e.Tenant, i.opts.Tenant), Level: client.Level(i.opts.Consistency), Key: e.Key, Value: e.Value, IfAbsent: !i.opts.Overwrite,
+	}
 	if e.Expires != 0 {
 		request.ExpiresAt = time.UnixMilli(e.Expires)
 	}
 	err := i.conn.Retry(i.ctx, func(ctx context.Context) error {
-		_, err := i.client.Write(ctx, request)
+		_, err := i.conn.Pipelined.Write(ctx, request)
 		return err
 	})
 	switch {

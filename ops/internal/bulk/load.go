@@ -52,10 +52,6 @@ func Load(ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOpti
 	l := &loader{conn: conn, opts: opts, reporter: reporter, memory: semaphore.NewWeighted(maxLoadBytes), seed: maphash.MakeSeed()}
 	ctx, l.stop = context.WithCancelCause(ctx)
 	defer l.stop(nil)
-	if l.client, err = remote.Pipelined(opts.Tenant, opts.Consistency, conn); err != nil {
-		return nil, err
-	}
-	defer l.client.Close()
 	l.Start = time.Now()
 	hide := reporter.Show(&l.Tally)
 	err = l.run(ctx, &lines{r: bufio.NewReaderSize(ctxio.Reader(ctx, input), 1<<16)}, opts.Concurrency)
@@ -70,7 +66,6 @@ type loader struct {
 	progress.Tally
 	conn     *remote.Conn
 	reporter progress.Reporter
-	client   *client.Client
 	memory   *semaphore.Weighted // bytes of lines read but not yet written
 	opts     LoadOptions
 	stop     context.CancelCauseFunc
@@ -146,9 +141,11 @@ func (l *loader) write(ctx context.Context, r loadRecord) {
 	if ctx.Err() != nil {
 		return
 	}
-	request := client.WriteRequest{Key: r.key, Value: r.value, IdempotencyKey: l.opts.IdempotencyKey}
+	request := client.WriteRequest{
+		Tenant: l.opts.Tenant, Level: client.Level(l.opts.Consistency), Key: r.key, Value: r.value, IdempotencyKey: l.opts.IdempotencyKey,
+	}
 	if err := l.conn.Retry(ctx, func(ctx context.Context) error {
-		_, err := l.client.Write(ctx, request)
+		_, err := l.conn.Pipelined.Write(ctx, request)
 		return err
 	}); err != nil {
 		if ctx.Err() != nil {

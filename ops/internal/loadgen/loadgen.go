@@ -39,14 +39,8 @@ type Options struct {
 
 // Run measures a workload on one or more connections. It overwrites the keys bench-0,
 // bench-1, ... with values that expire. Failed requests are counted in the report.
-func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (_ *Report, err error) {
+func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (*Report, error) {
 	g := newGenerator(conns, opts, reporter)
-	if opts.Pipeline {
-		if g.pipelined, err = remote.Pipelined(opts.Tenant, opts.Consistency, conns...); err != nil {
-			return nil, err
-		}
-		defer g.pipelined.Close()
-	}
 	if opts.ReadPercent > 0 {
 		if err := g.prepare(ctx); err != nil {
 			return nil, fmt.Errorf("write the keys to read: %w", err)
@@ -62,12 +56,11 @@ func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progr
 // generator sends requests and measures them.
 type generator struct {
 	Options
-	reporter  progress.Reporter
-	conns     []*remote.Conn
-	pipelined *client.Client // nil without Pipeline
-	value     []byte         // the longest value; the others are prefixes of it
-	chooser   keys
-	keep      time.Duration // until the keys expire
+	reporter progress.Reporter
+	conns    []*remote.Conn
+	value    []byte // the longest value; the others are prefixes of it
+	chooser  keys
+	keep     time.Duration // until the keys expire
 }
 
 func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *generator {
@@ -88,27 +81,27 @@ func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *
 	return g
 }
 
-func (g *generator) write(ctx context.Context, unary *remote.Conn, key string, value []byte) error {
-	if g.pipelined != nil {
-		_, err := g.pipelined.Write(ctx, client.WriteRequest{Key: key, Value: value, TTL: g.keep})
+func (g *generator) write(ctx context.Context, conn *remote.Conn, key string, value []byte) error {
+	if g.Pipeline {
+		_, err := conn.Pipelined.Write(ctx, client.WriteRequest{Tenant: g.Tenant, Level: client.Level(g.Consistency), Key: key, Value: value, TTL: g.keep})
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, unary.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := unary.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+	_, err := conn.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
 		TenantId: g.Tenant, Key: key, Value: value, Consistency: g.Consistency, TtlSeconds: int64(g.keep / time.Second),
 	})
 	return err
 }
 
-func (g *generator) read(ctx context.Context, unary *remote.Conn, key string) error {
-	if g.pipelined != nil {
-		_, err := g.pipelined.Get(ctx, key)
+func (g *generator) read(ctx context.Context, conn *remote.Conn, key string) error {
+	if g.Pipeline {
+		_, err := conn.Pipelined.Read(ctx, client.ReadRequest{Tenant: g.Tenant, Level: client.Level(g.Consistency), Key: key})
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, unary.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := unary.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: g.Tenant, Key: key, Consistency: g.Consistency})
+	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: g.Tenant, Key: key, Consistency: g.Consistency})
 	return err
 }
 
@@ -122,14 +115,14 @@ func (g *generator) prepare(ctx context.Context) error {
 	defer g.reporter.Show(progress.Func(func() string { return fmt.Sprintf("writing key %d of %d", next.Load(), g.Keys) }))()
 	var workers sync.WaitGroup
 	for w := range g.Workers {
-		unary := g.conns[w%len(g.conns)]
+		conn := g.conns[w%len(g.conns)]
 		workers.Go(func() {
 			for ctx.Err() == nil {
 				i := int(next.Add(1)) - 1
 				if i >= g.Keys {
 					return
 				}
-				err := unary.Retry(ctx, func(ctx context.Context) error { return g.write(ctx, unary, benchKey(i), g.value) })
+				err := conn.Retry(ctx, func(ctx context.Context) error { return g.write(ctx, conn, benchKey(i), g.value) })
 				if err != nil {
 					cancel(err)
 				}
@@ -164,7 +157,7 @@ func (g *generator) measure(ctx context.Context) *Report {
 	var workers sync.WaitGroup
 	for w := range g.Workers {
 		workers.Go(func() {
-			unary := g.conns[w%len(g.conns)]
+			conn := g.conns[w%len(g.conns)]
 			random := rand.New(rand.NewPCG(uint64(w), 7))
 			writes, reads := newMeasured(), newMeasured()
 			for ctx.Err() == nil {
@@ -185,9 +178,9 @@ func (g *generator) measure(ctx context.Context) *Report {
 				to, err := &writes, error(nil)
 				if random.IntN(100) < g.ReadPercent {
 					to = &reads
-					err = g.read(ctx, unary, key)
+					err = g.read(ctx, conn, key)
 				} else {
-					err = g.write(ctx, unary, key, g.value[:g.Sizes.pick(random)])
+					err = g.write(ctx, conn, key, g.value[:g.Sizes.pick(random)])
 				}
 				if ctx.Err() != nil {
 					break // an interrupted request has not failed

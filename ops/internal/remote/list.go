@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -21,7 +22,7 @@ func (c *Conn) TenantPage(ctx context.Context, token string) (*pb.ListTenantsRes
 // stream.
 func (c *Conn) EachKey(ctx context.Context, tenant, prefix string, found func(key string) error) error {
 	token := ""
-	return Resume(ctx, Unavailable, func() (bool, error) { return c.scanOnce(ctx, tenant, prefix, &token, found) })
+	return c.Resume(ctx, client.Temporary, func() (bool, error) { return c.scanOnce(ctx, tenant, prefix, &token, found) })
 }
 
 // scanOnce reads one stream to its end. The token says where to continue.
