@@ -92,7 +92,7 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 		}
 	}
 	defer cn.capacity.Release(weight)
-	t, first, err := cn.add(call)
+	id, first, err := cn.add(call)
 	if err != nil {
 		cn.redial.Need()
 		return err
@@ -105,7 +105,7 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 		return call.err
 	case <-ctx.Done():
 	}
-	sent, mine := cn.withdraw(t)
+	sent, mine := cn.withdraw(id)
 	if !mine {
 		<-call.done // it has just been finished
 		return call.err

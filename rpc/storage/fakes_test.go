@@ -87,6 +87,6 @@ func budgetCalls(kind coord.CallKind, n int) []*coord.Call {
 
 // testLink returns a link without a connection.
 func testLink() *link {
-	l := &link{opts: &Options{}, clock: new(nodeClock), limits: linkLimits{calls: 4096, bytes: 16 << 20, inFlight: 4096}, wake: make(chan struct{}, 1), sweeping: true}
+	l := &link{opts: &Options{}, clock: new(nodeClock), limits: linkLimits{calls: 4096, bytes: 16 << 20, inFlight: 4096}, wake: make(chan struct{}, 1), expiring: true}
 	return l
 }

@@ -3,7 +3,6 @@ package storage
 import (
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,9 +11,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// sweepInterval is how often a link looks for calls whose deadline has passed.
-// One sweep is cheaper than a timer for each call.
-const sweepInterval = 10 * time.Millisecond
+// expiryInterval is the time between two checks for calls past their deadline.
+const expiryInterval = 10 * time.Millisecond
 
 // linkLimits are the limits of one link.
 type linkLimits struct {
@@ -26,11 +24,11 @@ type linkLimits struct {
 }
 
 // link is one stream of operations to a storage node, on a connection of its
-// own. A call occupies a slot until it is finished: by its reply, by the sweep
-// after its deadline, or by the end of the stream.
+// own. A call stays in the table until it is finished: by its reply, by its
+// deadline, or by the end of the stream.
 //
 // It has two goroutines: run connects and then receives replies, and send sends
-// what is queued. A timer sweeps while calls wait.
+// what is queued. A timer runs expire while calls wait.
 type link struct {
 	opts         *Options
 	clock        *nodeClock
@@ -46,12 +44,9 @@ type link struct {
 	down atomic.Pointer[reason] // why calls are rejected; nil while they are accepted
 
 	mu         sync.Mutex
-	slots      []slot
-	unused     []uint32 // slots without a call
-	queue      []ticket // calls to send, oldest first; finished ones are skipped
-	bytes      int      // of all calls
-	sending    bool     // send is working and will look at the queue again
-	sweeping   bool     // the timer is armed
+	table      stream.Table[coord.Call]
+	sending    bool // send is working and will look at the queue again
+	expiring   bool // the timer is armed
 	closed     bool
 	timer      *time.Timer
 	unanswered int       // operations that were sent on this stream and not answered, including those past their deadline
@@ -61,27 +56,6 @@ type link struct {
 }
 
 type reason struct{ err error }
-
-// ticket identifies a call by its slot and the number of calls that the slot has
-// held, so that a late reply never meets another call.
-type ticket struct {
-	at         uint32
-	generation uint32
-}
-
-// id is the ticket as an operation and its reply contain it.
-func (t ticket) id() uint64 { return uint64(t.generation)<<32 | uint64(t.at) }
-
-func ticketOf(id uint64) ticket { return ticket{uint32(id), uint32(id >> 32)} }
-
-// slot holds a call that is not finished.
-type slot struct {
-	call       *coord.Call
-	deadline   time.Time
-	bytes      int
-	generation uint32
-	sent       bool
-}
 
 // newLink returns a link that starts to connect at once.
 func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue func(*coord.Call)) *link {
@@ -99,7 +73,7 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 			opts.name(), limits.calls, limits.bytes),
 	}
 	l.down.Store(&reason{notSent("%s: not connected yet", opts.name())})
-	l.timer = time.AfterFunc(math.MaxInt64, l.sweep)
+	l.timer = time.AfterFunc(math.MaxInt64, l.expire)
 	l.timer.Stop()
 	go l.run(ctx)
 	return l
@@ -136,34 +110,19 @@ func (l *link) enqueue(call *coord.Call) error {
 		l.mu.Unlock()
 		return down.err
 	}
-	calls := len(l.slots) - len(l.unused)
-	if calls >= l.limits.calls || calls > 0 && l.bytes+bytes > l.limits.bytes {
+	calls := l.table.Len()
+	if calls >= l.limits.calls || calls > 0 && l.table.Bytes()+bytes > l.limits.bytes {
 		l.mu.Unlock()
 		return l.full
 	}
-	var at uint32
-	if n := len(l.unused); n > 0 {
-		at, l.unused = l.unused[n-1], l.unused[:n-1]
-	} else {
-		at = uint32(len(l.slots))
-		l.slots = append(l.slots, slot{})
+	deadline := call.Deadline
+	if deadline.IsZero() {
+		deadline = time.Now().Add(maxCallTime)
 	}
-	s := &l.slots[at]
-	s.call, s.bytes, s.sent, s.deadline = call, bytes, false, call.Deadline
-	s.generation++
-	if s.deadline.IsZero() {
-		s.deadline = time.Now().Add(maxCallTime)
-	}
-	l.bytes += bytes
-	t := ticket{at, s.generation}
-	if call.Caller == (*prober)(l) {
-		l.queue = slices.Insert(l.queue, 0, t)
-	} else {
-		l.queue = append(l.queue, t)
-	}
-	if !l.sweeping {
-		l.sweeping = true
-		l.timer.Reset(sweepInterval)
+	l.table.Add(call, deadline, bytes, call.Caller == (*prober)(l))
+	if !l.expiring {
+		l.expiring = true
+		l.timer.Reset(expiryInterval)
 	}
 	wake := !l.sending
 	l.sending = true
@@ -181,45 +140,11 @@ func (l *link) signal() {
 	}
 }
 
-// take empties a slot and returns its call, which the caller must finish. The
-// lock is held.
-func (l *link) take(at uint32) *coord.Call {
-	s := &l.slots[at]
-	call := s.call
-	s.call = nil
-	l.bytes -= s.bytes
-	l.unused = append(l.unused, at)
-	return call
-}
-
-// find returns the slot of a call, and nil if the call is finished. The lock is held.
-func (l *link) find(t ticket) *slot {
-	if uint64(t.at) >= uint64(len(l.slots)) {
-		return nil
-	}
-	if s := &l.slots[t.at]; s.call != nil && s.generation == t.generation {
-		return s
-	}
-	return nil
-}
-
-// sweep finishes calls whose deadline has passed, and detects a node that no longer responds.
-func (l *link) sweep() {
+// expire finishes calls whose deadline has passed, and detects a node that no longer responds.
+func (l *link) expire() {
 	now := time.Now()
-	var late, unsent []*coord.Call
 	l.mu.Lock()
-	for at := range l.slots {
-		s := &l.slots[at]
-		if s.call == nil || now.Before(s.deadline) {
-			continue
-		}
-		if s.sent {
-			late = append(late, l.take(uint32(at)))
-		} else {
-			unsent = append(unsent, l.take(uint32(at)))
-		}
-	}
-	l.compact()
+	late, unsent := l.table.TakeExpired(now)
 	if l.unanswered > 0 && !l.hung && now.Sub(l.waiting) >= l.limits.hungAfter {
 		l.hung = true
 		l.down.Store(&reason{notSent("%s: connected, but silent for %v while calls wait",
@@ -227,9 +152,9 @@ func (l *link) sweep() {
 	}
 	probe := l.hung && !l.probing
 	l.probing = l.probing || probe
-	l.sweeping = !l.closed && (l.hung || l.unanswered > 0 || len(l.unused) < len(l.slots))
-	if l.sweeping {
-		l.timer.Reset(sweepInterval)
+	l.expiring = !l.closed && (l.hung || l.unanswered > 0 || l.table.Len() > 0)
+	if l.expiring {
+		l.timer.Reset(expiryInterval)
 	}
 	l.mu.Unlock()
 
@@ -248,18 +173,6 @@ var (
 	errLate    = unanswered("no response before the deadline")
 	errTooLate = notSent("the deadline passed before the call was sent")
 )
-
-// compact removes finished calls from the queue, which would otherwise grow
-// while the node reads nothing. The lock is held.
-func (l *link) compact() {
-	kept := l.queue[:0]
-	for _, t := range l.queue {
-		if l.find(t) != nil {
-			kept = append(kept, t)
-		}
-	}
-	l.queue = kept
-}
 
 // prober is the link as the owner of its probes.
 type prober link

@@ -128,20 +128,15 @@ var errEnded = errors.New("the node ended the stream")
 // disconnected rejects new calls and finishes all others.
 func (l *link) disconnected(cause error) {
 	l.mu.Lock()
-	var without, lost []*coord.Call // without any effect
-	for at := range l.slots {
-		s := &l.slots[at]
-		if s.call == nil {
-			continue
-		}
-		changes := s.call.Kind == coord.CallApply || s.call.Kind == coord.CallDrop
-		if s.sent && changes && cause != errEnded {
-			lost = append(lost, l.take(uint32(at)))
+	sent, without := l.table.TakeAll() // without any effect
+	var lost []*coord.Call
+	for _, call := range sent {
+		if (call.Kind == coord.CallApply || call.Kind == coord.CallDrop) && cause != errEnded {
+			lost = append(lost, call)
 		} else {
-			without = append(without, l.take(uint32(at)))
+			without = append(without, call)
 		}
 	}
-	l.queue = l.queue[:0]
 	l.unanswered = 0
 	l.hung, l.sending = false, false
 	down := notSent("%s: not connected: %v", l.opts.name(), cause)
@@ -199,25 +194,13 @@ func (l *link) send(s operations) error {
 func (l *link) gather(b *batch) bool {
 	now := time.Now()
 	l.mu.Lock()
-	bytes, used := 0, 0
-	for _, t := range l.queue {
-		if s := l.find(t); s != nil {
-			// Calls past their deadline stay in their slots for the sweep.
-			if left := s.deadline.Sub(now); left > 0 {
-				if b.len() > 0 && (bytes+s.bytes > stream.BatchBytes || b.len() == stream.BatchOperations) {
-					break
-				}
-				if l.unanswered+b.len() >= l.limits.inFlight && s.call.Caller != (*prober)(l) {
-					break
-				}
-				b.add(t.id(), s.call, left, l.limits.large)
-				s.sent = true
-				bytes += s.bytes
-			}
+	l.table.Gather(now, func(id uint64, call *coord.Call, left time.Duration) bool {
+		if l.unanswered+b.len() >= l.limits.inFlight && call.Caller != (*prober)(l) {
+			return false
 		}
-		used++
-	}
-	l.queue = append(l.queue[:0], l.queue[used:]...)
+		b.add(id, call, left, l.limits.large)
+		return true
+	})
 	if l.unanswered == 0 {
 		l.waiting = now
 	}
@@ -260,12 +243,7 @@ func (l *link) answered(replies []*storagepb.Reply, calls []*coord.Call) []*coor
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range replies {
-		var call *coord.Call
-		t := ticketOf(r.Id)
-		if s := l.find(t); s != nil && s.sent {
-			call = l.take(t.at)
-		}
-		calls = append(calls, call)
+		calls = append(calls, l.table.TakeSent(r.Id))
 	}
 	l.unanswered = max(l.unanswered-len(replies), 0)
 	l.waiting = time.Now()
@@ -273,7 +251,7 @@ func (l *link) answered(replies []*storagepb.Reply, calls []*coord.Call) []*coor
 		l.hung = false
 		l.down.Store(nil)
 	}
-	if len(l.queue) > 0 && !l.sending { // send waits for responses
+	if l.table.Queued() && !l.sending { // send waits for responses
 		l.sending = true
 		l.signal()
 	}

@@ -1,0 +1,142 @@
+package stream
+
+import (
+	"slices"
+	"time"
+)
+
+// Table holds the calls of one stream that wait to be sent or for their response. Its owner
+// guards it with a lock. The zero value is empty.
+//
+// A call occupies a slot from Add until a Take method returns it, which happens exactly once.
+// Its id is the slot's index and generation, so a late response never reaches the next call in
+// the same slot. Slots are reused, so that a call allocates nothing.
+type Table[C any] struct {
+	slots  []slot[C]
+	unused []uint32 // indexes of slots without a call
+	queue  []uint64 // ids to send, oldest first; those of taken calls are skipped
+	bytes  int
+}
+
+type slot[C any] struct {
+	call       *C
+	deadline   time.Time
+	bytes      int
+	generation uint32 // how many calls the slot has held
+	sent       bool
+}
+
+// Len returns the number of calls.
+func (t *Table[C]) Len() int { return len(t.slots) - len(t.unused) }
+
+// Bytes returns the size of all calls.
+func (t *Table[C]) Bytes() int { return t.bytes }
+
+// Queued reports whether Gather may find something to send.
+func (t *Table[C]) Queued() bool { return len(t.queue) > 0 }
+
+// Add queues a call and returns its id. An urgent call is sent before all others.
+func (t *Table[C]) Add(call *C, deadline time.Time, bytes int, urgent bool) (id uint64) {
+	var at uint32
+	if n := len(t.unused); n > 0 {
+		at, t.unused = t.unused[n-1], t.unused[:n-1]
+	} else {
+		at = uint32(len(t.slots))
+		t.slots = append(t.slots, slot[C]{})
+	}
+	s := &t.slots[at]
+	*s = slot[C]{call: call, deadline: deadline, bytes: bytes, generation: s.generation + 1}
+	t.bytes += bytes
+	id = uint64(s.generation)<<32 | uint64(at)
+	if urgent {
+		t.queue = slices.Insert(t.queue, 0, id)
+	} else {
+		t.queue = append(t.queue, id)
+	}
+	return id
+}
+
+// Gather passes the oldest queued calls to add, as many as fit into one message, and marks them
+// as sent. Left is the time until the deadline. If add returns false, that call and all later
+// ones stay queued. Calls past their deadline are never sent, and wait for TakeExpired.
+func (t *Table[C]) Gather(now time.Time, add func(id uint64, call *C, left time.Duration) bool) {
+	calls, bytes, used := 0, 0, 0
+	for _, id := range t.queue {
+		if s := t.find(id); s != nil {
+			if left := s.deadline.Sub(now); left > 0 {
+				full := calls > 0 && (bytes+s.bytes > BatchBytes || calls == BatchOperations)
+				if full || !add(id, s.call, left) {
+					break
+				}
+				s.sent = true
+				calls, bytes = calls+1, bytes+s.bytes
+			}
+		}
+		used++
+	}
+	t.queue = append(t.queue[:0], t.queue[used:]...)
+}
+
+// Take removes a call. It returns nil if the call was taken before.
+func (t *Table[C]) Take(id uint64) (call *C, sent bool) {
+	s := t.find(id)
+	if s == nil {
+		return nil, false
+	}
+	return t.take(uint32(id)), s.sent
+}
+
+// TakeSent removes the call of a response. It returns nil if no sent call has this id.
+func (t *Table[C]) TakeSent(id uint64) *C {
+	if s := t.find(id); s == nil || !s.sent {
+		return nil
+	}
+	return t.take(uint32(id))
+}
+
+// TakeExpired removes the calls whose deadline has passed. Calling it periodically is cheaper
+// than a timer for each call.
+func (t *Table[C]) TakeExpired(now time.Time) (sent, unsent []*C) {
+	return t.takeIf(func(deadline time.Time) bool { return !now.Before(deadline) })
+}
+
+// TakeAll removes all calls.
+func (t *Table[C]) TakeAll() (sent, unsent []*C) {
+	return t.takeIf(func(time.Time) bool { return true })
+}
+
+func (t *Table[C]) takeIf(match func(deadline time.Time) bool) (sent, unsent []*C) {
+	for at := range t.slots {
+		switch s := &t.slots[at]; {
+		case s.call == nil || !match(s.deadline):
+		case s.sent:
+			sent = append(sent, t.take(uint32(at)))
+		default:
+			unsent = append(unsent, t.take(uint32(at)))
+		}
+	}
+	// The queue would otherwise grow while nothing is sent.
+	t.queue = slices.DeleteFunc(t.queue, func(id uint64) bool { return t.find(id) == nil })
+	return sent, unsent
+}
+
+// find returns the slot of a call, or nil if the call was taken.
+func (t *Table[C]) find(id uint64) *slot[C] {
+	at := uint32(id)
+	if uint64(at) >= uint64(len(t.slots)) {
+		return nil
+	}
+	if s := &t.slots[at]; s.call != nil && s.generation == uint32(id>>32) {
+		return s
+	}
+	return nil
+}
+
+func (t *Table[C]) take(at uint32) *C {
+	s := &t.slots[at]
+	call := s.call
+	s.call = nil
+	t.bytes -= s.bytes
+	t.unused = append(t.unused, at)
+	return call
+}
