@@ -20,6 +20,7 @@ import (
 // Options describe a workload. The caller validates them.
 type Options struct {
 	Tenant       string
+	Tenants      int           // if not 0, the keys are divided among so many tenants: see TenantOf
 	Consistency  string        // empty: the coordinator's default
 	Workers      int           // requests in flight
 	Duration     time.Duration // of the measurement, unless Count is set
@@ -28,6 +29,9 @@ type Options struct {
 	Distribution string // of requests over keys: "uniform" or "zipfian"
 	Sizes        Sizes  // of values
 	ReadPercent  int
+	IfPresent    bool   // measured writes are conditional on the key's existence
+	Permanent    bool   // values do not expire
+	Seed         uint64 // equal seeds choose equal keys
 	// Rate is in requests per second; 0 means a closed loop. Latency counts from the time
 	// at which a request was due, which avoids coordinated omission.
 	Rate     float64
@@ -37,16 +41,28 @@ type Options struct {
 	OnInterval func(Interval) // called at the end of each interval, one call at a time; may be nil
 }
 
-// Run measures a workload on one or more connections. It overwrites the keys bench-0,
-// bench-1, ... with values that expire. Failed requests are counted in the report.
+// TenantOf returns the tenant of the key with this index: Tenant, or one of Tenant-0, Tenant-1, ...
+func (o *Options) TenantOf(key int) string {
+	if o.Tenants == 0 {
+		return o.Tenant
+	}
+	return o.Tenant + "-" + strconv.Itoa(key%o.Tenants)
+}
+
+// Run measures a workload on one or more connections, after Fill if there are reads.
 func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (*Report, error) {
-	g := newGenerator(conns, opts, reporter)
 	if opts.ReadPercent > 0 {
-		if err := g.prepare(ctx); err != nil {
+		if _, err := Fill(ctx, conns, opts, reporter); err != nil {
 			return nil, fmt.Errorf("write the keys to read: %w", err)
 		}
 	}
-	report := g.measure(ctx)
+	return Measure(ctx, conns, opts, reporter)
+}
+
+// Measure sends requests for the keys bench-0, bench-1, ... Failed requests are counted in the
+// report.
+func Measure(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (*Report, error) {
+	report := newGenerator(conns, opts, reporter).measure(ctx)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -58,21 +74,20 @@ type generator struct {
 	Options
 	reporter progress.Reporter
 	conns    []*remote.Conn
-	value    []byte // the longest value; the others are prefixes of it
-	chooser  keys
-	keep     time.Duration // until the keys expire
+	value    []byte        // the longest value; the others are prefixes of it
+	keep     time.Duration // until the keys expire; 0: never
 }
 
 func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *generator {
 	g := &generator{
 		Options: o, reporter: reporter, conns: conns,
-		value: make([]byte, o.Sizes.Max), chooser: uniformKeys(o.Keys), keep: time.Hour + 2*o.Duration.Round(time.Second),
+		value: make([]byte, o.Sizes.Max), keep: time.Hour + 2*o.Duration.Round(time.Second),
 	}
 	if g.Count > 0 { // nobody knows how long it takes
 		g.keep = 24 * time.Hour
 	}
-	if g.Distribution == "zipfian" {
-		g.chooser = newZipfKeys(g.Keys)
+	if g.Permanent {
+		g.keep = 0
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range g.value {
@@ -81,59 +96,72 @@ func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *
 	return g
 }
 
-func (g *generator) write(ctx context.Context, conn *remote.Conn, key string, value []byte) error {
+func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value []byte, ifPresent bool) error {
 	if g.Pipeline {
-		_, err := conn.Pipelined.Write(ctx, client.WriteRequest{Tenant: g.Tenant, Level: client.Level(g.Consistency), Key: key, Value: value, TTL: g.keep})
+		_, err := conn.Pipelined.Write(ctx, client.WriteRequest{
+			Tenant: g.TenantOf(key), Key: benchKey(key), Value: value, Level: client.Level(g.Consistency), TTL: g.keep, IfPresent: ifPresent,
+		})
 		return err
+	}
+	request := &pb.WriteKeyValueRequest{
+		TenantId: g.TenantOf(key), Key: benchKey(key), Value: value, Consistency: g.Consistency, TtlSeconds: int64(g.keep / time.Second),
+	}
+	if ifPresent {
+		request.Condition = &pb.Condition{Test: &pb.Condition_Present{Present: true}}
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
-		TenantId: g.Tenant, Key: key, Value: value, Consistency: g.Consistency, TtlSeconds: int64(g.keep / time.Second),
-	})
+	_, err := conn.WriteKeyValue(ctx, request)
 	return err
 }
 
-func (g *generator) read(ctx context.Context, conn *remote.Conn, key string) error {
+func (g *generator) read(ctx context.Context, conn *remote.Conn, key int) error {
 	if g.Pipeline {
-		_, err := conn.Pipelined.Read(ctx, client.ReadRequest{Tenant: g.Tenant, Level: client.Level(g.Consistency), Key: key})
+		_, err := conn.Pipelined.Read(ctx, client.ReadRequest{Tenant: g.TenantOf(key), Key: benchKey(key), Level: client.Level(g.Consistency)})
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: g.Tenant, Key: key, Consistency: g.Consistency})
+	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: g.TenantOf(key), Key: benchKey(key), Consistency: g.Consistency})
 	return err
 }
 
 func benchKey(i int) string { return "bench-" + strconv.Itoa(i) }
 
-// prepare writes every key once.
-func (g *generator) prepare(ctx context.Context) error {
+// Fill writes every key once, with the largest value. It retries writes after temporary errors,
+// and returns how many attempts have failed.
+func Fill(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (failed int64, err error) {
+	g := newGenerator(conns, opts, reporter)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var next atomic.Int64
-	defer g.reporter.Show(progress.Func(func() string { return fmt.Sprintf("writing key %d of %d", next.Load(), g.Keys) }))()
+	var next, failures atomic.Int64
+	defer reporter.Show(progress.Func(func() string { return fmt.Sprintf("writing key %d of %d", next.Load(), g.Keys) }))()
 	var workers sync.WaitGroup
 	for w := range g.Workers {
-		conn := g.conns[w%len(g.conns)]
+		conn := conns[w%len(conns)]
 		workers.Go(func() {
-			for ctx.Err() == nil {
-				i := int(next.Add(1)) - 1
-				if i >= g.Keys {
-					return
-				}
-				err := conn.Retry(ctx, func(ctx context.Context) error { return g.write(ctx, conn, benchKey(i), g.value) })
-				if err != nil {
+			for key := int(next.Add(1)) - 1; key < g.Keys && ctx.Err() == nil; key = int(next.Add(1)) - 1 {
+				if err := conn.Retry(ctx, func(ctx context.Context) error {
+					err := g.write(ctx, conn, key, g.value, false)
+					if err != nil {
+						failures.Add(1)
+					}
+					return err
+				}); err != nil {
 					cancel(err)
 				}
 			}
 		})
 	}
 	workers.Wait()
-	return context.Cause(ctx)
+	return failures.Load(), context.Cause(ctx)
 }
 
 func (g *generator) measure(ctx context.Context) *Report {
+	var chooser keys = uniformKeys(g.Keys)
+	if g.Distribution == "zipfian" {
+		chooser = newZipfKeys(g.Keys)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	start := time.Now()
@@ -158,7 +186,7 @@ func (g *generator) measure(ctx context.Context) *Report {
 	for w := range g.Workers {
 		workers.Go(func() {
 			conn := g.conns[w%len(g.conns)]
-			random := rand.New(rand.NewPCG(uint64(w), 7))
+			random := rand.New(rand.NewPCG(uint64(w), 7+g.Seed))
 			writes, reads := newMeasured(), newMeasured()
 			for ctx.Err() == nil {
 				begin := time.Now()
@@ -174,13 +202,13 @@ func (g *generator) measure(ctx context.Context) *Report {
 				if !begin.Before(end) || !waitUntil(ctx, begin) {
 					break
 				}
-				key := benchKey(g.chooser.next(random))
+				key := chooser.next(random)
 				to, err := &writes, error(nil)
 				if random.IntN(100) < g.ReadPercent {
 					to = &reads
 					err = g.read(ctx, conn, key)
 				} else {
-					err = g.write(ctx, conn, key, g.value[:g.Sizes.pick(random)])
+					err = g.write(ctx, conn, key, g.value[:g.Sizes.pick(random)], g.IfPresent)
 				}
 				if ctx.Err() != nil {
 					break // an interrupted request has not failed

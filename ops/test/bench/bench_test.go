@@ -36,23 +36,23 @@ func TestParseStat(t *testing.T) {
 }
 
 func TestLoadOnEcho(t *testing.T) {
-	l := &load{workers: 4, connections: 2, value: make([]byte, 100)}
-	echo, err := startEcho(t.Context(), t.TempDir(), l)
+	o := &options{load: workload(4, 100), connections: 2}
+	echo, err := startEcho(t.Context(), t.TempDir(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer echo.close()
-	if refused, err := l.fill(t.Context(), echo, 1000); err != nil || refused != 0 {
+	if refused, err := echo.fill(t.Context(), o.load, 1000); err != nil || refused != 0 {
 		t.Errorf("writing all keys: %d refused, %v", refused, err)
 	}
 	for _, op := range operations {
-		got, err := l.run(t.Context(), echo, op.do, 10, 100*time.Millisecond)
+		got, err := echo.sample(t.Context(), o.load, op, 10, 100*time.Millisecond)
 		if err != nil || got.perSecond <= 0 || got.failed != 0 {
 			t.Errorf("%s: %+v, %v", op.name, got, err)
 		}
 	}
 	echo.coordinator.kill()
-	if got, err := l.run(t.Context(), echo, (*load).read, 10, time.Millisecond); err == nil {
+	if got, err := echo.sample(t.Context(), o.load, operations[1], 10, time.Millisecond); err == nil {
 		t.Errorf("a server that has ended was measured: %+v", got)
 	}
 }

@@ -10,9 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -26,8 +24,7 @@ type cluster struct {
 	name        string
 	coordinator *process
 	storage     []*process
-	clients     []pb.CoordinatorServiceClient // one per connection
-	conns       []*grpc.ClientConn
+	clients     []*remote.Conn
 }
 
 // compile builds the coordinator from the current source.
@@ -43,7 +40,7 @@ func compile(ctx context.Context, dir string) (string, error) {
 
 // startEcho starts the gRPC server that does nothing. If it fails, the caller closes
 // the cluster.
-func startEcho(ctx context.Context, dir string, l *load) (*cluster, error) {
+func startEcho(ctx context.Context, dir string, o *options) (*cluster, error) {
 	c := &cluster{name: "gRPC echo"}
 	self, err := os.Executable()
 	if err != nil {
@@ -52,11 +49,11 @@ func startEcho(ctx context.Context, dir string, l *load) (*cluster, error) {
 	c.coordinator, err = start(ctx, dir, "echo", func(line string) string {
 		address, _ := strings.CutPrefix(strings.TrimSpace(line), "grpc ")
 		return address
-	}, self, echoCommand, fmt.Sprint(len(l.value)))
+	}, self, echoCommand, fmt.Sprint(o.load.Sizes.Max))
 	if err != nil {
 		return c, err
 	}
-	return c, c.dial(l.connections)
+	return c, c.dial(o.connections)
 }
 
 // startCluster starts a coordinator and three storage nodes, and makes a tenant.
@@ -83,7 +80,7 @@ func startCluster(ctx context.Context, b build, o *options) (*cluster, error) {
 		}
 		c.storage = append(c.storage, node)
 	}
-	if err := c.dial(o.load.connections); err != nil {
+	if err := c.dial(o.connections); err != nil {
 		return c, err
 	}
 	return c, c.createTenant(ctx)
@@ -115,13 +112,14 @@ func servingAddress(line string) string {
 }
 
 func (c *cluster) dial(connections int) error {
+	// The attempts outlast a write stall of the storage nodes while they are filled.
+	endpoint := &remote.Endpoint{Addr: c.coordinator.address, Timeout: time.Minute, Attempts: 100, Version: "bench", Warnings: os.Stderr}
 	for range connections {
-		conn, err := grpc.NewClient("passthrough:///"+c.coordinator.address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := endpoint.Dial()
 		if err != nil {
 			return fmt.Errorf("dial %s: %w", c.name, err)
 		}
-		c.conns = append(c.conns, conn)
-		c.clients = append(c.clients, pb.NewCoordinatorServiceClient(conn))
+		c.clients = append(c.clients, conn)
 	}
 	return nil
 }
@@ -178,7 +176,7 @@ func (c *cluster) peakStorageMemory() (int64, error) {
 
 // close kills the processes. Their files are removed with the directory of the run.
 func (c *cluster) close() {
-	for _, conn := range c.conns {
+	for _, conn := range c.clients {
 		_ = conn.Close() // it fails only if it was closed before
 	}
 	for _, p := range append(c.storage, c.coordinator) {

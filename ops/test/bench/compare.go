@@ -10,16 +10,6 @@ import (
 	"time"
 )
 
-// operations are measured in this order.
-var operations = []struct {
-	name string
-	do   request
-}{
-	{"write", (*load).write},
-	{"read", (*load).read},
-	{"conditional write", (*load).change},
-}
-
 // results are the measurements of one case. The first system is the build under
 // test, the last one the echo.
 type results struct {
@@ -51,7 +41,7 @@ func measure(ctx context.Context, o *options, keys int) (*results, error) {
 		}
 		fmt.Fprintf(os.Stderr, "bench: writing %d keys with %s\n", keys, b.name)
 		s := system{name: b.name, samples: map[string][]sample{}}
-		if s.refused, err = o.load.fill(ctx, c, keys); err != nil {
+		if s.refused, err = c.fill(ctx, o.load, keys); err != nil {
 			return nil, err
 		}
 		if s.peakMemory, err = c.peakStorageMemory(); err != nil {
@@ -59,7 +49,7 @@ func measure(ctx context.Context, o *options, keys int) (*results, error) {
 		}
 		r.systems = append(r.systems, s)
 	}
-	echo, err := startEcho(ctx, o.dir, &o.load)
+	echo, err := startEcho(ctx, o.dir, o)
 	clusters = append(clusters, echo)
 	if err != nil {
 		return nil, err
@@ -71,7 +61,7 @@ func measure(ctx context.Context, o *options, keys int) (*results, error) {
 		for _, op := range operations {
 			for i := range clusters {
 				i = (i + round) % len(clusters) // nobody is always the first one
-				got, err := o.load.run(ctx, clusters[i], op.do, keys, o.length)
+				got, err := clusters[i].sample(ctx, o.load, op, keys, o.length)
 				if err != nil {
 					return nil, err
 				}

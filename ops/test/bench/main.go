@@ -17,6 +17,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/loadgen"
 )
 
 func main() {
@@ -48,13 +50,14 @@ func main() {
 
 // options are set by flags.
 type options struct {
-	keys     []int   // the size of the data set in each case
-	binaries []build // the first one is the build under test
-	sync     bool
-	rounds   int
-	length   time.Duration // of one measurement
-	dir      string        // for the data, while bench runs
-	load     load
+	keys        []int   // the size of the data set in each case
+	binaries    []build // the first one is the build under test
+	sync        bool
+	rounds      int
+	length      time.Duration // of one measurement
+	dir         string        // for the data, while bench runs
+	load        loadgen.Options
+	connections int
 }
 
 // build is a coordinator binary that is measured.
@@ -75,7 +78,7 @@ func run(ctx context.Context, args []string) error {
 		}
 	}
 	fmt.Printf("3 storage nodes (sync=%t), quorum, %d workers, %d connections, %d-byte values, %d rounds of %v\n",
-		o.sync, o.load.workers, o.load.connections, len(o.load.value), o.rounds, o.length)
+		o.sync, o.load.Workers, o.connections, o.load.Sizes.Max, o.rounds, o.length)
 	for _, keys := range o.keys {
 		results, err := measure(ctx, o, keys)
 		if err != nil {
@@ -118,8 +121,8 @@ func parse(args []string) (*options, error) {
 	fs.IntVar(&o.rounds, "rounds", 4, "number of rounds; each measures every build once")
 	fs.DurationVar(&o.length, "length", 5*time.Second, "length of one measurement")
 	fs.StringVar(&o.dir, "dir", "", "`DIRECTORY` for the data; default: the system's temporary directory")
-	fs.IntVar(&o.load.workers, "workers", 64, "requests in flight")
-	fs.IntVar(&o.load.connections, "connections", 4, "client connections")
+	workers := fs.Int("workers", 64, "requests in flight")
+	fs.IntVar(&o.connections, "connections", 4, "client connections")
 	value := fs.Int("value", 100, "size of a value in bytes")
 	if err := fs.Parse(args); err != nil {
 		return nil, err
@@ -127,9 +130,9 @@ func parse(args []string) (*options, error) {
 	if fs.NArg() > 0 {
 		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
-	if o.rounds < 1 || o.length <= 0 || o.load.workers < 1 || o.load.connections < 1 || *value < 0 {
+	if o.rounds < 1 || o.length <= 0 || *workers < 1 || o.connections < 1 || *value < 0 {
 		return nil, errors.New("all numbers must be positive")
 	}
-	o.load.value = make([]byte, *value)
+	o.load = workload(*workers, *value)
 	return o, nil
 }

@@ -55,7 +55,7 @@ func runMany(ctx context.Context, args []string) error {
 			return err
 		}
 	}
-	fmt.Printf("replicas in memory, %d tenants, %d keys, %d workers\n\n", o.load.tenants, o.count, o.load.workers)
+	fmt.Printf("replicas in memory, %d tenants, %d keys, %d workers\n\n", o.load.Tenants, o.count, o.load.Workers)
 	var all [][]figure
 	for _, nodes := range o.nodes {
 		figures, err := o.measure(ctx, nodes)
@@ -70,7 +70,7 @@ func runMany(ctx context.Context, args []string) error {
 func parseMany(args []string) (*manyOptions, error) {
 	o := &manyOptions{nodes: []int{3, 200}}
 	o.binaries = []build{{name: "this build"}}
-	o.load = load{workers: 64, connections: 4, value: make([]byte, 100)}
+	o.load, o.connections = workload(64, 100), 4
 	fs := flag.NewFlagSet("bench many", flag.ContinueOnError)
 	fs.StringVar(&o.binaries[0].path, "binary", "", "coordinator `PROGRAM` to measure; default: build this source")
 	fs.Func("nodes", "comma-separated `NUMBERS` of storage nodes, at least 3 (default 3,200)", func(text string) error {
@@ -84,14 +84,14 @@ func parseMany(args []string) (*manyOptions, error) {
 		}
 		return nil
 	})
-	fs.IntVar(&o.load.tenants, "tenants", 10_000, "number of tenants")
+	fs.IntVar(&o.load.Tenants, "tenants", 10_000, "number of tenants")
 	fs.IntVar(&o.count, "keys", 200_000, "number of keys of all tenants together")
 	fs.DurationVar(&o.length, "length", 10*time.Second, "length of one measurement")
 	fs.DurationVar(&o.idle, "idle", 20*time.Second, "how long the cluster is watched while it is idle")
 	if err := fs.Parse(args); err != nil {
 		return nil, err
 	}
-	if fs.NArg() > 0 || o.load.tenants < 1 || o.count < 1 || o.length <= 0 || o.idle <= 0 {
+	if fs.NArg() > 0 || o.load.Tenants < 1 || o.count < 1 || o.length <= 0 || o.idle <= 0 {
 		return nil, errors.New("want no arguments, and positive numbers")
 	}
 	return o, nil
@@ -113,23 +113,23 @@ func (o *manyOptions) measure(ctx context.Context, nodes int) (figures []figure,
 		return nil, err
 	}
 	add := func(name, unit string, value float64) { figures = append(figures, figure{name, unit, value}) }
-	fmt.Fprintf(os.Stderr, "bench: creating %d tenants and writing %d keys\n", o.load.tenants, o.count)
+	fmt.Fprintf(os.Stderr, "bench: creating %d tenants and writing %d keys\n", o.load.Tenants, o.count)
 	if err := o.createTenants(ctx, c.cluster); err != nil {
 		return nil, err
 	}
-	if _, err := o.load.fill(ctx, c.cluster, o.count); err != nil {
+	if _, err := c.fill(ctx, o.load, o.count); err != nil {
 		return nil, err
 	}
 	fmt.Fprintln(os.Stderr, "bench: measuring")
 	for _, perNode := range []bool{false, true} {
 		l, name := o.load, "equal load"
 		if perNode {
-			l.workers, name = l.workers*nodes/storageNodes, "equal load per node"
+			l.Workers, name = l.Workers*nodes/storageNodes, "equal load per node"
 		}
 		for _, op := range operations[:2] {
 			var s sample
 			loaded, err := c.spend(func() (err error) {
-				s, err = l.run(ctx, c.cluster, op.do, o.count, o.length)
+				s, err = c.sample(ctx, l, op, o.count, o.length)
 				return err
 			})
 			if err != nil {
@@ -223,7 +223,7 @@ func (o *manyOptions) start(ctx context.Context, nodes int) (*manyCluster, error
 	}
 	_, rest, _ := strings.Cut(string(log), `"ops":"`)
 	c.ops, _, _ = strings.Cut(rest, `"`)
-	if err := c.dial(o.load.connections); err != nil {
+	if err := c.dial(o.connections); err != nil {
 		return c, err
 	}
 	for i := range nodes {
@@ -255,10 +255,10 @@ func (o *manyOptions) createTenants(ctx context.Context, c *cluster) error {
 	defer cancel(nil)
 	var next atomic.Int64
 	var workers sync.WaitGroup
-	for w := range o.load.workers {
+	for w := range o.load.Workers {
 		workers.Go(func() {
-			for i := int(next.Add(1)) - 1; i < o.load.tenants && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				if _, err := c.clients[w%len(c.clients)].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenantName(i), ReplicationFactor: storageNodes}); err != nil {
+			for i := int(next.Add(1)) - 1; i < o.load.Tenants && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
+				if _, err := c.clients[w%len(c.clients)].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: o.load.TenantOf(i), ReplicationFactor: storageNodes}); err != nil {
 					cancel(fmt.Errorf("create tenant: %w", err))
 				}
 			}

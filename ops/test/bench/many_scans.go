@@ -18,8 +18,8 @@ func (o *manyOptions) measureScans(ctx context.Context, c *manyCluster) (figures
 		return nil, fmt.Errorf("create tenant: %w", err)
 	}
 	large := o.load
-	large.tenants = 0
-	if _, err := large.fill(ctx, c.cluster, o.count); err != nil {
+	large.Tenants = 0
+	if _, err := c.fill(ctx, large, o.count); err != nil {
 		return nil, err
 	}
 	for _, scan := range []struct {
@@ -31,7 +31,7 @@ func (o *manyOptions) measureScans(ctx context.Context, c *manyCluster) (figures
 		{"back up a large tenant: CPU time per key", o.count, func() error { return c.export(ctx, tenant) }},
 		{"back up small tenants: CPU time per tenant", exportedTenants, func() (err error) {
 			for i := 0; i < exportedTenants && err == nil; i++ {
-				err = c.export(ctx, o.load.tenant(i))
+				err = c.export(ctx, o.load.TenantOf(i))
 			}
 			return err
 		}},
