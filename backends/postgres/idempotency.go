@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// Each coordinator removes expired records about once every sweepEvery, in
-	// statements of at most sweepBatch.
-	sweepEvery = time.Minute
-	sweepBatch = 1000
+	// Each coordinator removes expired records about once per cleanupInterval, in
+	// statements of at most cleanupBatch.
+	cleanupInterval = time.Minute
+	cleanupBatch    = 1000
 )
 
 // IdempotencyOptions are the options of Idempotency. Zero values take the defaults.
@@ -43,7 +43,7 @@ type Idempotency struct {
 	warn func(string)
 
 	stop      context.CancelFunc
-	sweeping  sync.WaitGroup
+	cleanup   sync.WaitGroup
 	closeOnce sync.Once
 }
 
@@ -107,7 +107,7 @@ func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempoten
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	c := &Idempotency{db: db, own: own, ttl: opts.TTL, warn: opts.Warn, stop: stop}
-	c.sweeping.Go(func() { c.sweep(ctx) })
+	c.cleanup.Go(func() { c.cleanUp(ctx) })
 	return c, nil
 }
 
@@ -238,11 +238,11 @@ func (c *Idempotency) Ping(ctx context.Context) error {
 // PoolStats says how the pool of connections is used, which may be the store's.
 func (c *Idempotency) PoolStats() PoolStats { return c.db.stats() }
 
-// sweep removes expired records until ctx ends. Coordinators that do so at the same
+// cleanUp removes expired records until ctx ends. Coordinators that do so at the same
 // time skip each other's rows.
-func (c *Idempotency) sweep(ctx context.Context) {
+func (c *Idempotency) cleanUp(ctx context.Context) {
 	for {
-		again := time.NewTimer(sweepEvery/2 + rand.N(sweepEvery))
+		again := time.NewTimer(cleanupInterval/2 + rand.N(cleanupInterval))
 		select {
 		case <-ctx.Done():
 			again.Stop()
@@ -250,19 +250,19 @@ func (c *Idempotency) sweep(ctx context.Context) {
 		case <-again.C:
 		}
 		for more := true; more; {
-			removed, err := c.sweepBatch(ctx)
+			removed, err := c.cleanUpBatch(ctx)
 			if err != nil && ctx.Err() == nil {
 				c.warn(fmt.Sprintf("remove expired idempotency records: %v", err))
 			}
-			more = removed == sweepBatch
+			more = removed == cleanupBatch
 		}
 	}
 }
 
-func (c *Idempotency) sweepBatch(ctx context.Context) (removed int, err error) {
+func (c *Idempotency) cleanUpBatch(ctx context.Context) (removed int, err error) {
 	err = c.db.retrying(ctx, func(ctx context.Context) error {
 		gone, err := c.db.pool.Exec(ctx, `DELETE FROM idempotency_records WHERE id IN (
-			SELECT id FROM idempotency_records WHERE ends <= clock_timestamp() ORDER BY ends LIMIT $1 FOR UPDATE SKIP LOCKED)`, sweepBatch)
+			SELECT id FROM idempotency_records WHERE ends <= clock_timestamp() ORDER BY ends LIMIT $1 FOR UPDATE SKIP LOCKED)`, cleanupBatch)
 		removed = int(gone.RowsAffected())
 		return err
 	})
@@ -273,7 +273,7 @@ func (c *Idempotency) sweepBatch(ctx context.Context) (removed int, err error) {
 func (c *Idempotency) Close() error {
 	c.closeOnce.Do(func() {
 		c.stop()
-		c.sweeping.Wait()
+		c.cleanup.Wait()
 		if c.own {
 			c.db.pool.Close()
 		}

@@ -106,7 +106,7 @@ func TestRecordsAreSwept(t *testing.T) {
 	}
 	must(s.db.pool.Exec(t.Context(), "UPDATE idempotency_records SET ends = ends - interval '2 hours' WHERE id IN (SELECT id FROM idempotency_records LIMIT 3)"))(t)
 	for _, want := range []int{3, 0} {
-		if got := must(c.sweepBatch(t.Context()))(t); got != want {
+		if got := must(c.cleanUpBatch(t.Context()))(t); got != want {
 			t.Errorf("swept %d records, want %d", got, want)
 		}
 	}

@@ -95,9 +95,9 @@ CREATE TABLE hints (
 
 CREATE INDEX hints_by_age ON hints (node, since);
 
--- What nodes are owed: the number and size of their hints, changed in the same
+-- The hint backlog of each node: the number and size of its hints, changed in the same
 -- transactions, and a bit for each range of which hints were lost. A node that
--- is owed nothing has no row.
+-- has no backlog has no row.
 CREATE TABLE debts (
     node   TEXT COLLATE "C" PRIMARY KEY,
     hints  BIGINT NOT NULL CHECK (hints >= 0),
@@ -108,12 +108,12 @@ CREATE TABLE debts (
 -- Idempotency records. A record whose end has passed is treated as absent.
 CREATE TABLE idempotency_records (
     id          BYTEA       PRIMARY KEY, -- hash of tenant, key and idempotency key
-    state       SMALLINT    NOT NULL,    -- 1 reserved, 2 minted, 3 done
+    state       SMALLINT    NOT NULL,    -- 1 reserved, 2 assigned, 3 done
     level       SMALLINT    NOT NULL,    -- of done: 1 one, 2 quorum, 3 all; otherwise 0
     fingerprint BYTEA       NOT NULL,
     attempt     BYTEA       NOT NULL,
-    version     BYTEA,                   -- timestamp and writer of the minted version
-    minted      BYTEA,                   -- the version's head, in coord's binary form, and the answer
+    version     BYTEA,                   -- timestamp and writer of the assigned version
+    minted      BYTEA,                   -- the version's head, in coord's binary form, and the response
     ends        TIMESTAMPTZ NOT NULL
 );
 

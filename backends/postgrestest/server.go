@@ -221,7 +221,7 @@ func (s *Server) launch(deadline time.Time) error {
 	}
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		err := s.answers(ctx)
+		err := s.responds(ctx)
 		cancel()
 		if err == nil {
 			return nil
@@ -272,7 +272,7 @@ func (p *process) end(signal syscall.Signal) error {
 	return errors.Join(err, lineErr, p.watcher.Wait())
 }
 
-func (s *Server) answers(ctx context.Context) error {
+func (s *Server) responds(ctx context.Context) error {
 	conn, err := pgx.Connect(ctx, s.url(admin, admin))
 	if err != nil {
 		return err

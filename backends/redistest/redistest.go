@@ -291,11 +291,11 @@ func (s *Server) Do(ctx context.Context, args ...any) (any, error) {
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	})
 	defer client.Close()
-	answer, err := client.Do(ctx, args...).Result()
+	response, err := client.Do(ctx, args...).Result()
 	if err != nil {
 		return fail(err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // Stop shuts the server down (SIGTERM) and waits until it has ended. It also stops a

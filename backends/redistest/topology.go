@@ -77,8 +77,8 @@ func awaitCluster(ctx context.Context, servers []*Server) error {
 	want := fmt.Sprintf("cluster_known_nodes:%d\r\n", len(servers))
 	for _, s := range servers {
 		for {
-			answer, err := s.Do(ctx, "CLUSTER", "INFO")
-			info, _ := answer.(string)
+			response, err := s.Do(ctx, "CLUSTER", "INFO")
+			info, _ := response.(string)
 			if err == nil && strings.Contains(info, "cluster_state:ok") && strings.Contains(info, want) {
 				break
 			}

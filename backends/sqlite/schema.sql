@@ -78,9 +78,9 @@ CREATE TABLE hints (
 
 CREATE INDEX hints_by_age ON hints (node, since);
 
--- What nodes are owed: the number and size of their hints, changed in the same
+-- The hint backlog of each node: the number and size of its hints, changed in the same
 -- transactions, and a bit for each range of which hints were lost. A node that
--- is owed nothing has no row.
+-- has no backlog has no row.
 CREATE TABLE debts (
     node   TEXT    PRIMARY KEY,
     hints  INTEGER NOT NULL CHECK (hints >= 0),

@@ -58,7 +58,7 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 		}
 		notes = append(notes, nodeNotes(&pb.NodeStatus{
 			Node: &pb.StorageNodeInfo{NodeId: r.GetNodeId()}, Reachable: r.GetUnavailableReason() == "",
-			UnavailableReason: r.GetUnavailableReason(), Hints: r.GetHints(), OwedRanges: r.GetOwedRanges(),
+			UnavailableReason: r.GetUnavailableReason(), Hints: r.GetHints(), DirtyRanges: r.GetDirtyRanges(),
 		})...)
 	}
 	if err := table(w, rows); err != nil {

@@ -144,7 +144,7 @@ var nodeHeader = []string{"NODE", "ADDRESS", "STATUS", "VNODES", "KEYS", "DISK"}
 
 func nodeRow(n *pb.StorageNodeInfo) []string {
 	keys, disk := strconv.FormatInt(n.GetKeysCount(), 10), percent(n.GetDiskUsagePercent())
-	if n.GetKeysCount() == 0 && n.GetDiskUsagePercent() == 0 { // the coordinator has not heard it yet
+	if n.GetKeysCount() == 0 && n.GetDiskUsagePercent() == 0 { // the coordinator has no heartbeat of it yet
 		keys, disk = "-", "-"
 	}
 	return []string{

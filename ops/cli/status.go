@@ -79,8 +79,8 @@ func nodeNotes(n *pb.NodeStatus) (notes []string) {
 	} else if n.GetHints() > 0 {
 		add("has missed %d writes. It gets them when it is up.", n.GetHints())
 	}
-	if n.GetOwedRanges() > 0 {
-		add("has missed writes that were not kept. %d ranges will be compared with other replicas.", n.GetOwedRanges())
+	if n.GetDirtyRanges() > 0 {
+		add("has missed writes that were not kept. %d ranges will be compared with other replicas.", n.GetDirtyRanges())
 	}
 	if ahead := milliseconds(n.GetClockOffsetMs()); ahead >= time.Second {
 		add("has a clock that is %v ahead.", ahead.Round(time.Second))

@@ -32,7 +32,7 @@ func troubled() *server {
 				Address: "storage-1.storage.pairdb.svc.cluster.local:50052", Standing: "preferred", LatencyUs: 12_345, P95Us: 123_456, UnavailableReason: reason}}}, nil
 		}
 		return &pb.GetStatusResponse{NodeId: "coordinator-1", Nodes: []*pb.NodeStatus{
-			{Node: node, LatencyUs: 12_345, UnavailableReason: reason, Hints: 1996, OldestHintAt: 1767225600, OwedRanges: 7, ClockOffsetMs: new(int64(90_000))},
+			{Node: node, LatencyUs: 12_345, UnavailableReason: reason, Hints: 1996, OldestHintAt: 1767225600, DirtyRanges: 7, ClockOffsetMs: new(int64(90_000))},
 			{Node: &pb.StorageNodeInfo{NodeId: "n2", Host: "10.0.0.2", Port: 7000, Status: "active", KeysCount: 42}, Reachable: true, LatencyUs: 100},
 		}}, nil
 	}}

@@ -62,7 +62,7 @@ func sampleNames() map[string]bool {
 
 // processMetrics are metrics that package process registers.
 var processMetrics = []string{
-	"coordinator_connections", "coordinator_connections_refused_total", "coordinator_idempotency_queued", "storage_connections",
+	"coordinator_connections", "coordinator_connections_rejected_total", "coordinator_idempotency_queued", "storage_connections",
 }
 
 func TestProcessMetricsExist(t *testing.T) {

@@ -62,7 +62,7 @@ func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteR
 	for i, item := range req.Items {
 		o, result := &b.operations[i], new(coordinatorpb.BatchWriteResult)
 		if result.Status = operationStatus(o.Failure); result.Status == nil {
-			result.Response = writeAnswer(item.Key, item.IdempotencyKey, &o.Write)
+			result.Response = writeResponse(item.Key, item.IdempotencyKey, &o.Write)
 		} else if c := result.Status.Current; c != nil {
 			if current += len(c.Value); current > maxBatchCurrent {
 				c.Value, c.ValueOmitted = nil, true
@@ -107,7 +107,7 @@ func (s *service) BatchRead(ctx context.Context, req *coordinatorpb.BatchReadReq
 		}
 		o, result := &b.operations[i], new(coordinatorpb.BatchReadResult)
 		if result.Status = operationStatus(o.Failure); result.Status == nil {
-			result.Response = readAnswer(key, &o.Read)
+			result.Response = readResponse(key, &o.Read)
 		}
 		if more := sizeInBatch(result) - sizeInBatch(full); more <= room {
 			resp.Results[i] = result

@@ -111,9 +111,9 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 			Reachable: n.Unavailable == nil,
 			LatencyUs: n.Latency.Microseconds(),
 
-			Hints:      n.Backlog.Hints,
-			HintBytes:  n.Backlog.Bytes,
-			OwedRanges: int32(n.Backlog.DirtyRanges),
+			Hints:       n.Backlog.Hints,
+			HintBytes:   n.Backlog.Bytes,
+			DirtyRanges: int32(n.Backlog.DirtyRanges),
 		}
 		if n.ClockKnown {
 			ms := n.ClockOffset.Milliseconds()

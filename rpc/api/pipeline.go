@@ -33,11 +33,11 @@ const maxPipelineTraces = 64
 // operations and starts them, and another one sends their responses, in the order in
 // which the operations end.
 type pipeline struct {
-	flow    stream.Flow[*pipelined]
-	service *service
-	stream  grpc.ServerStream
-	caller  *entry.Caller
-	answers answers
+	flow      stream.Flow[*pipelined]
+	service   *service
+	stream    grpc.ServerStream
+	caller    *entry.Caller
+	responses responses
 
 	// meanValue is the approximate size in bytes of the values that this stream
 	// has read recently. Reads in flight are counted with it.
@@ -153,10 +153,10 @@ func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 
 // send sends the responses to operations, and releases the operations.
 func (p *pipeline) send(operations []*pipelined) error {
-	p.answers.fill(operations)
-	err := p.stream.SendMsg(&p.answers.message)
+	p.responses.fill(operations)
+	err := p.stream.SendMsg(&p.responses.message)
 	for i, o := range operations {
-		p.answers.made[i].clear()
+		p.responses.made[i].clear()
 		p.release(o)
 	}
 	p.service.gate.Leave(len(operations))
@@ -288,23 +288,23 @@ func (o *pipelined) Ended() {
 // reject replaces the response, because too many bytes wait already.
 func (o *pipelined) reject() { o.Read, o.Failure = coord.ReadResult{}, noRoom }
 
-// answers is a message that is used for one batch of responses after another.
-type answers struct {
+// responses is a message that is used for one batch of responses after another.
+type responses struct {
 	message coordinatorpb.PipelineResponse
-	made    []*answer
+	made    []*response
 	filled  []*coordinatorpb.PipelineAnswer
 }
 
-// answer is a response with space for its clock and version.
-type answer struct {
+// response is a response with space for its clock and version.
+type response struct {
 	coordinatorpb.PipelineAnswer
 	clock   clock
 	version version
 }
 
-func (m *answers) fill(operations []*pipelined) {
+func (m *responses) fill(operations []*pipelined) {
 	for len(m.made) < len(operations) {
-		a := new(answer)
+		a := new(response)
 		m.made = append(m.made, a)
 		m.filled = append(m.filled, &a.PipelineAnswer)
 	}
@@ -314,7 +314,7 @@ func (m *answers) fill(operations []*pipelined) {
 	m.message.Answers = m.filled[:len(operations)]
 }
 
-func (a *answer) fill(o *pipelined) {
+func (a *response) fill(o *pipelined) {
 	a.Id = o.id
 	a.Status = operationStatus(o.Failure)
 	if o.traced && o.Trace != nil {
@@ -345,4 +345,4 @@ func (a *answer) fill(o *pipelined) {
 }
 
 // clear drops what would otherwise stay in memory.
-func (a *answer) clear() { a.Value, a.Status, a.Trace = nil, nil, nil }
+func (a *response) clear() { a.Value, a.Status, a.Trace = nil, nil, nil }

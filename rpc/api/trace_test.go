@@ -100,7 +100,7 @@ func TestExplain(t *testing.T) {
 		TenantId: "shop", Key: "cart", Epoch: 7, Token: 1 << 63, ReplicationFactor: 3, Consistency: "all", HedgeAfterUs: 2000,
 		Replicas: []*pb.ExplainedReplica{
 			{NodeId: "storage-2", Address: "[::1]:7000", Place: 2, Standing: "preferred", LatencyUs: 1000, P95Us: 3000, Outstanding: 4},
-			{NodeId: "storage-1", Address: ":0", Place: 1, Standing: "down", UnavailableReason: "refused\uFFFD", Hints: 5, OwedRanges: 6},
+			{NodeId: "storage-1", Address: ":0", Place: 1, Standing: "down", UnavailableReason: "refused\uFFFD", Hints: 5, DirtyRanges: 6},
 		},
 		Levels: []*pb.ExplainedLevel{{Consistency: "one", Need: 1, Met: true}, {Consistency: "all", Need: 3}},
 	}

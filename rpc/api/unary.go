@@ -14,17 +14,17 @@ import (
 // unary returns a handler for the requests for m. It passes them to the generated handler
 // handle.
 func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodHandler {
-	return func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (answer any, err error) {
+	return func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (response any, err error) {
 		r := &unaryRequest{source: source{ctx}, decode: decode}
 		r.Method, r.Source = m, &r.source
 		failure := s.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) (err error) {
-			answer, err = handle(srv, ctx, r.receive, nil)
+			response, err = handle(srv, ctx, r.receive, nil)
 			return err
 		})
 		if failure != nil {
 			return nil, fail(ctx, failure)
 		}
-		return answer, nil
+		return response, nil
 	}
 }
 

@@ -475,7 +475,7 @@ type WriteKeyValueResponse struct {
 	VectorClock    *VectorClock           `protobuf:"bytes,4,opt,name=vector_clock,json=vectorClock,proto3" json:"vector_clock,omitempty"`
 	ReplicaCount   int32                  `protobuf:"varint,5,opt,name=replica_count,json=replicaCount,proto3" json:"replica_count,omitempty"` // how many replicas have acknowledged the write, as the level requires
 	Consistency    string                 `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	IsDuplicate    bool                   `protobuf:"varint,7,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"` // the answer is that of an earlier request with the same idempotency key
+	IsDuplicate    bool                   `protobuf:"varint,7,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"` // the response is that of an earlier request with the same idempotency key
 	ErrorMessage   string                 `protobuf:"bytes,8,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
 	Version        string                 `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"` // of the value, for conditions; at most 64 printable ASCII characters without quotes
 	unknownFields  protoimpl.UnknownFields
@@ -1171,8 +1171,8 @@ type AcquireLeaseResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Success bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
 	// Greater than that of every earlier holder. A renewal in time does not change it.
-	// Send it along with everything that the lease protects, and let the receiver refuse
-	// tokens that are lower than the greatest it has seen.
+	// Send it along with everything that the lease protects, and let the receiver reject
+	// tokens that are lower than the highest it has seen.
 	FencingToken  int64 `protobuf:"varint,2,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
 	TtlMs         int64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // how long the holder has the lease, from the time before it sent the request
 	unknownFields protoimpl.UnknownFields
@@ -1349,7 +1349,7 @@ type OperationStatus struct {
 	Code          int32                  `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`    // google.rpc.Code
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // as in ErrorInfo
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	Outcome       string                 `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"`                                  // of a write or delete, or of any operation refused because of load: not_applied or in_doubt
+	Outcome       string                 `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"`                                  // of a write or delete, or of any operation rejected because of load: not_applied or in_doubt
 	RetryDelayMs  int64                  `protobuf:"varint,5,opt,name=retry_delay_ms,json=retryDelayMs,proto3" json:"retry_delay_ms,omitempty"` // how long to wait before the next attempt; 0: not specified
 	RequestId     string                 `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`             // of an internal error; the coordinator's log has the details under this id
 	Current       *CurrentValue          `protobuf:"bytes,7,opt,name=current,proto3" json:"current,omitempty"`                                  // of CONDITION_NOT_MET, OUT_OF_BOUNDS and NOT_A_NUMBER
@@ -1486,20 +1486,20 @@ func (x *PipelineRequest) GetOperations() []*PipelineOperation {
 // have the same meaning as in the requests of the single RPCs.
 type PipelineOperation struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
-	Id             uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // chosen by the client, and repeated in the answer
+	Id             uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // chosen by the client, and repeated in the response
 	Kind           PipelineOperation_Kind `protobuf:"varint,2,opt,name=kind,proto3,enum=pairdb.coordinator.v1.PipelineOperation_Kind" json:"kind,omitempty"`
 	TenantId       string                 `protobuf:"bytes,3,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	Key            string                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
 	Value          []byte                 `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"` // of a write
 	Consistency    string                 `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	IdempotencyKey string                 `protobuf:"bytes,7,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // of a write or delete
-	TimeoutMs      uint32                 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`               // time limit from receipt to answer; 0: the coordinator's own limit
-	// Of a read: the answer omits a larger value. 0: a value that does not fit into a
+	TimeoutMs      uint32                 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`               // time limit from receipt to response; 0: the coordinator's own limit
+	// Of a read: the response omits a larger value. 0: a value that does not fit into a
 	// message of 4 MiB is an error.
 	MaxValueBytes uint32 `protobuf:"varint,9,opt,name=max_value_bytes,json=maxValueBytes,proto3" json:"max_value_bytes,omitempty"`
 	TtlSeconds    int64  `protobuf:"varint,10,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"` // of a write or increment
-	// Include a trace in the answer. At most 64 operations of a stream may be in flight
-	// with a trace; the answers to others have none.
+	// Include a trace in the response. At most 64 operations of a stream may be in flight
+	// with a trace; the responses to others have none.
 	Trace       bool       `protobuf:"varint,11,opt,name=trace,proto3" json:"trace,omitempty"`
 	Traceparent string     `protobuf:"bytes,12,opt,name=traceparent,proto3" json:"traceparent,omitempty"`         // W3C trace context of the parent span; empty: none
 	Condition   *Condition `protobuf:"bytes,13,opt,name=condition,proto3" json:"condition,omitempty"`             // of a write or delete
@@ -1677,7 +1677,7 @@ func (x *PipelineOperation) GetExpiresAtMs() int64 {
 	return 0
 }
 
-// PipelineResponse contains answers that are sent together.
+// PipelineResponse contains the responses that are sent together.
 type PipelineResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Answers       []*PipelineAnswer      `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
@@ -1722,7 +1722,7 @@ func (x *PipelineResponse) GetAnswers() []*PipelineAnswer {
 	return nil
 }
 
-// PipelineAnswer is the answer to one operation. It repeats only the id of the
+// PipelineAnswer is the response to one operation. It repeats only the id of the
 // request. Its fields have the same meaning as in the responses of the single RPCs.
 type PipelineAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3462,9 +3462,9 @@ type GetTenantLimitsResponse struct {
 	Success  bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
 	TenantId string                 `protobuf:"bytes,2,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	Set      *TenantLimits          `protobuf:"bytes,3,opt,name=set,proto3" json:"set,omitempty"`                        // the tenant's own; 0: as in the configuration of the coordinator
-	InForce  *TenantLimits          `protobuf:"bytes,4,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"` // on the coordinator that answers
+	InForce  *TenantLimits          `protobuf:"bytes,4,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"` // on the coordinator that responds
 	// The size of its keys and values, counted once whatever the replication factor.
-	// Absent if too few storage nodes answer.
+	// Absent if too few storage nodes respond.
 	StoredBytes   *int64 `protobuf:"varint,5,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4598,8 +4598,8 @@ type StorageNodeInfo struct {
 	Port             int32                  `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
 	Status           string                 `protobuf:"bytes,4,opt,name=status,proto3" json:"status,omitempty"` // membership, not reachability: active, draining or inactive
 	VirtualNodes     int32                  `protobuf:"varint,5,opt,name=virtual_nodes,json=virtualNodes,proto3" json:"virtual_nodes,omitempty"`
-	KeysCount        int64                  `protobuf:"varint,6,opt,name=keys_count,json=keysCount,proto3" json:"keys_count,omitempty"`                         // estimate; 0 if the node did not answer
-	DiskUsagePercent float32                `protobuf:"fixed32,7,opt,name=disk_usage_percent,json=diskUsagePercent,proto3" json:"disk_usage_percent,omitempty"` // 0 if the node did not answer
+	KeysCount        int64                  `protobuf:"varint,6,opt,name=keys_count,json=keysCount,proto3" json:"keys_count,omitempty"`                         // estimate; 0 if the node did not respond
+	DiskUsagePercent float32                `protobuf:"fixed32,7,opt,name=disk_usage_percent,json=diskUsagePercent,proto3" json:"disk_usage_percent,omitempty"` // 0 if the node did not respond
 	Zone             string                 `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
 	PlacedZone       string                 `protobuf:"bytes,9,opt,name=placed_zone,json=placedZone,proto3" json:"placed_zone,omitempty"` // the zone that the choice of replicas uses; ApplyZones makes it equal to zone
 	unknownFields    protoimpl.UnknownFields
@@ -5134,7 +5134,7 @@ type RepairReplicasResponse struct {
 	Spans         int64                  `protobuf:"varint,1,opt,name=spans,proto3" json:"spans,omitempty"` // token ranges to compare
 	Compared      int64                  `protobuf:"varint,2,opt,name=compared,proto3" json:"compared,omitempty"`
 	Differed      int64                  `protobuf:"varint,3,opt,name=differed,proto3" json:"differed,omitempty"`
-	Skipped       int64                  `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"` // not compared completely, because a replica did not answer
+	Skipped       int64                  `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"` // not compared completely, because a replica did not respond
 	KeysRepaired  int64                  `protobuf:"varint,5,opt,name=keys_repaired,json=keysRepaired,proto3" json:"keys_repaired,omitempty"`
 	BytesRepaired int64                  `protobuf:"varint,6,opt,name=bytes_repaired,json=bytesRepaired,proto3" json:"bytes_repaired,omitempty"`
 	Done          bool                   `protobuf:"varint,7,opt,name=done,proto3" json:"done,omitempty"` // this message is the result
@@ -5259,7 +5259,7 @@ func (*GetStatusRequest) Descriptor() ([]byte, []int) {
 
 type GetStatusResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	NodeId      string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // of the coordinator that answers
+	NodeId      string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // of the coordinator that responds
 	Version     string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`             // of its software
 	Incarnation uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`    // increases with each start of the coordinator
 	Epoch       uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`                // of the ring in use
@@ -5269,7 +5269,7 @@ type GetStatusResponse struct {
 	// What the coordinator adds to its wall clock, in milliseconds, because the clocks
 	// of most storage nodes differ from it.
 	ClockCorrectionMs int64          `protobuf:"varint,8,opt,name=clock_correction_ms,json=clockCorrectionMs,proto3" json:"clock_correction_ms,omitempty"`
-	Stores            []*StoreStatus `protobuf:"bytes,9,rep,name=stores,proto3" json:"stores,omitempty"` // of the coordinator that answers
+	Stores            []*StoreStatus `protobuf:"bytes,9,rep,name=stores,proto3" json:"stores,omitempty"` // of the coordinator that responds
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -5436,7 +5436,7 @@ func (x *StoreStatus) GetUnavailableReason() string {
 	return ""
 }
 
-// NodeStatus is a storage node as the coordinator that answers sees it.
+// NodeStatus is a storage node as the coordinator that responds sees it.
 type NodeStatus struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Node              *StorageNodeInfo       `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -5446,7 +5446,7 @@ type NodeStatus struct {
 	Hints             int64                  `protobuf:"varint,5,opt,name=hints,proto3" json:"hints,omitempty"`                                                 // versions that the node missed, and that will be sent to it
 	HintBytes         int64                  `protobuf:"varint,6,opt,name=hint_bytes,json=hintBytes,proto3" json:"hint_bytes,omitempty"`
 	OldestHintAt      int64                  `protobuf:"varint,7,opt,name=oldest_hint_at,json=oldestHintAt,proto3" json:"oldest_hint_at,omitempty"` // when the oldest of those writes began; 0: there are none
-	OwedRanges        int32                  `protobuf:"varint,8,opt,name=owed_ranges,json=owedRanges,proto3" json:"owed_ranges,omitempty"`         // token ranges with lost hints, whose replicas must be compared
+	DirtyRanges       int32                  `protobuf:"varint,8,opt,name=dirty_ranges,json=dirtyRanges,proto3" json:"dirty_ranges,omitempty"`      // token ranges with lost hints, whose replicas must be compared
 	// How far the wall clock of the node is ahead of the time that the coordinator uses,
 	// in milliseconds. Absent if it is unknown.
 	ClockOffsetMs *int64 `protobuf:"varint,9,opt,name=clock_offset_ms,json=clockOffsetMs,proto3,oneof" json:"clock_offset_ms,omitempty"`
@@ -5533,9 +5533,9 @@ func (x *NodeStatus) GetOldestHintAt() int64 {
 	return 0
 }
 
-func (x *NodeStatus) GetOwedRanges() int32 {
+func (x *NodeStatus) GetDirtyRanges() int32 {
 	if x != nil {
-		return x.OwedRanges
+		return x.DirtyRanges
 	}
 	return 0
 }
@@ -5880,9 +5880,9 @@ type ExplainedReplica struct {
 	UnavailableReason string                 `protobuf:"bytes,5,opt,name=unavailable_reason,json=unavailableReason,proto3" json:"unavailable_reason,omitempty"` // why the node is down
 	LatencyUs         int64                  `protobuf:"varint,6,opt,name=latency_us,json=latencyUs,proto3" json:"latency_us,omitempty"`                        // recent mean latency in microseconds; 0: unknown
 	P95Us             int64                  `protobuf:"varint,7,opt,name=p95_us,json=p95Us,proto3" json:"p95_us,omitempty"`                                    // recent 95th percentile in microseconds; 0: unknown
-	Outstanding       int32                  `protobuf:"varint,8,opt,name=outstanding,proto3" json:"outstanding,omitempty"`                                     // calls without an answer
+	Outstanding       int32                  `protobuf:"varint,8,opt,name=outstanding,proto3" json:"outstanding,omitempty"`                                     // calls without a response
 	Hints             int64                  `protobuf:"varint,9,opt,name=hints,proto3" json:"hints,omitempty"`                                                 // as in NodeStatus
-	OwedRanges        int32                  `protobuf:"varint,10,opt,name=owed_ranges,json=owedRanges,proto3" json:"owed_ranges,omitempty"`                    // as in NodeStatus
+	DirtyRanges       int32                  `protobuf:"varint,10,opt,name=dirty_ranges,json=dirtyRanges,proto3" json:"dirty_ranges,omitempty"`                 // as in NodeStatus
 	Zone              string                 `protobuf:"bytes,11,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -5981,9 +5981,9 @@ func (x *ExplainedReplica) GetHints() int64 {
 	return 0
 }
 
-func (x *ExplainedReplica) GetOwedRanges() int32 {
+func (x *ExplainedReplica) GetDirtyRanges() int32 {
 	if x != nil {
-		return x.OwedRanges
+		return x.DirtyRanges
 	}
 	return 0
 }
@@ -5998,7 +5998,7 @@ func (x *ExplainedReplica) GetZone() string {
 type ExplainedLevel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Consistency   string                 `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	Need          int32                  `protobuf:"varint,2,opt,name=need,proto3" json:"need,omitempty"` // how many replicas must answer
+	Need          int32                  `protobuf:"varint,2,opt,name=need,proto3" json:"need,omitempty"` // how many replicas must respond
 	Met           bool                   `protobuf:"varint,3,opt,name=met,proto3" json:"met,omitempty"`   // enough replicas are available now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6055,7 +6055,7 @@ func (x *ExplainedLevel) GetMet() bool {
 	return false
 }
 
-// Trace records the steps of one write, delete or read until its answer. An RPC with
+// Trace records the steps of one write, delete or read until its response. An RPC with
 // the metadata "pairdb-trace: 1" returns it in the trailer pairdb-trace-bin.
 type Trace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7122,7 +7122,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aproduct\x18\x02 \x01(\tR\aproduct\x12\x1c\n" +
 	"\treachable\x18\x03 \x01(\bR\treachable\x12-\n" +
-	"\x12unavailable_reason\x18\x04 \x01(\tR\x11unavailableReason\"\xf1\x02\n" +
+	"\x12unavailable_reason\x18\x04 \x01(\tR\x11unavailableReason\"\xf3\x02\n" +
 	"\n" +
 	"NodeStatus\x12:\n" +
 	"\x04node\x18\x01 \x01(\v2&.pairdb.coordinator.v1.StorageNodeInfoR\x04node\x12\x1c\n" +
@@ -7133,9 +7133,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05hints\x18\x05 \x01(\x03R\x05hints\x12\x1d\n" +
 	"\n" +
 	"hint_bytes\x18\x06 \x01(\x03R\thintBytes\x12$\n" +
-	"\x0eoldest_hint_at\x18\a \x01(\x03R\foldestHintAt\x12\x1f\n" +
-	"\vowed_ranges\x18\b \x01(\x05R\n" +
-	"owedRanges\x12+\n" +
+	"\x0eoldest_hint_at\x18\a \x01(\x03R\foldestHintAt\x12!\n" +
+	"\fdirty_ranges\x18\b \x01(\x05R\vdirtyRanges\x12+\n" +
 	"\x0fclock_offset_ms\x18\t \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01B\x12\n" +
 	"\x10_clock_offset_ms\"\x19\n" +
 	"\x17ListCoordinatorsRequest\"f\n" +
@@ -7162,7 +7161,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\vconsistency\x18\x06 \x01(\tR\vconsistency\x12C\n" +
 	"\breplicas\x18\a \x03(\v2'.pairdb.coordinator.v1.ExplainedReplicaR\breplicas\x12=\n" +
 	"\x06levels\x18\b \x03(\v2%.pairdb.coordinator.v1.ExplainedLevelR\x06levels\x12$\n" +
-	"\x0ehedge_after_us\x18\t \x01(\x03R\fhedgeAfterUs\"\xc9\x02\n" +
+	"\x0ehedge_after_us\x18\t \x01(\x03R\fhedgeAfterUs\"\xcb\x02\n" +
 	"\x10ExplainedReplica\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -7173,10 +7172,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"latency_us\x18\x06 \x01(\x03R\tlatencyUs\x12\x15\n" +
 	"\x06p95_us\x18\a \x01(\x03R\x05p95Us\x12 \n" +
 	"\voutstanding\x18\b \x01(\x05R\voutstanding\x12\x14\n" +
-	"\x05hints\x18\t \x01(\x03R\x05hints\x12\x1f\n" +
-	"\vowed_ranges\x18\n" +
-	" \x01(\x05R\n" +
-	"owedRanges\x12\x12\n" +
+	"\x05hints\x18\t \x01(\x03R\x05hints\x12!\n" +
+	"\fdirty_ranges\x18\n" +
+	" \x01(\x05R\vdirtyRanges\x12\x12\n" +
 	"\x04zone\x18\v \x01(\tR\x04zone\"X\n" +
 	"\x0eExplainedLevel\x12 \n" +
 	"\vconsistency\x18\x01 \x01(\tR\vconsistency\x12\x12\n" +

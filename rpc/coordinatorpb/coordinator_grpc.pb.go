@@ -85,15 +85,15 @@ type CoordinatorServiceClient interface {
 	AcquireLease(ctx context.Context, in *AcquireLeaseRequest, opts ...grpc.CallOption) (*AcquireLeaseResponse, error)
 	// ReleaseLease ends a lease early. It succeeds if nobody holds the lease.
 	ReleaseLease(ctx context.Context, in *ReleaseLeaseRequest, opts ...grpc.CallOption) (*ReleaseLeaseResponse, error)
-	// Pipeline carries many requests and answers on one stream. Each request gets
-	// one answer with a status of its own. Answers are sent in the order in which
+	// Pipeline carries many requests and responses on one stream. Each request gets
+	// one response with a status of its own. Responses are sent in the order in which
 	// the requests end. Requests for the same key that are in flight together take
 	// effect in any order. To end the stream, close its sending side: the
-	// coordinator answers the requests in flight first.
+	// coordinator responds to the requests in flight first.
 	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
-	// with SHUTTING_DOWN or STARTING. Requests without an answer have then had no effect.
-	// After any other end, the outcome of a write without an answer is unknown.
+	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.
+	// After any other end, the outcome of a write without a response is unknown.
 	Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PipelineRequest, PipelineResponse], error)
 	// BatchWrite writes and deletes up to 1000 keys of a tenant. Each write succeeds
 	// or fails on its own: a batch is not a transaction, and has no order.
@@ -148,7 +148,7 @@ type CoordinatorServiceClient interface {
 	// RepairReplicas compares the replicas of keys and repairs those that differ. It
 	// reports its progress from time to time. The last message is the result.
 	RepairReplicas(ctx context.Context, in *RepairReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RepairReplicasResponse], error)
-	// GetStatus returns the state of the coordinator that answers, and of the storage nodes
+	// GetStatus returns the state of the coordinator that responds, and of the storage nodes
 	// as it sees them.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 	// ListCoordinators lists the running coordinators of the cluster. One that has died is
@@ -586,15 +586,15 @@ type CoordinatorServiceServer interface {
 	AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseResponse, error)
 	// ReleaseLease ends a lease early. It succeeds if nobody holds the lease.
 	ReleaseLease(context.Context, *ReleaseLeaseRequest) (*ReleaseLeaseResponse, error)
-	// Pipeline carries many requests and answers on one stream. Each request gets
-	// one answer with a status of its own. Answers are sent in the order in which
+	// Pipeline carries many requests and responses on one stream. Each request gets
+	// one response with a status of its own. Responses are sent in the order in which
 	// the requests end. Requests for the same key that are in flight together take
 	// effect in any order. To end the stream, close its sending side: the
-	// coordinator answers the requests in flight first.
+	// coordinator responds to the requests in flight first.
 	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
-	// with SHUTTING_DOWN or STARTING. Requests without an answer have then had no effect.
-	// After any other end, the outcome of a write without an answer is unknown.
+	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.
+	// After any other end, the outcome of a write without a response is unknown.
 	Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error
 	// BatchWrite writes and deletes up to 1000 keys of a tenant. Each write succeeds
 	// or fails on its own: a batch is not a transaction, and has no order.
@@ -649,7 +649,7 @@ type CoordinatorServiceServer interface {
 	// RepairReplicas compares the replicas of keys and repairs those that differ. It
 	// reports its progress from time to time. The last message is the result.
 	RepairReplicas(*RepairReplicasRequest, grpc.ServerStreamingServer[RepairReplicasResponse]) error
-	// GetStatus returns the state of the coordinator that answers, and of the storage nodes
+	// GetStatus returns the state of the coordinator that responds, and of the storage nodes
 	// as it sees them.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	// ListCoordinators lists the running coordinators of the cluster. One that has died is

@@ -4890,8 +4890,8 @@ func (m *NodeStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x48
 	}
-	if m.OwedRanges != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.OwedRanges))
+	if m.DirtyRanges != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.DirtyRanges))
 		i--
 		dAtA[i] = 0x40
 	}
@@ -5279,8 +5279,8 @@ func (m *ExplainedReplica) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x5a
 	}
-	if m.OwedRanges != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.OwedRanges))
+	if m.DirtyRanges != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.DirtyRanges))
 		i--
 		dAtA[i] = 0x50
 	}
@@ -8061,8 +8061,8 @@ func (m *NodeStatus) SizeVT() (n int) {
 	if m.OldestHintAt != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.OldestHintAt))
 	}
-	if m.OwedRanges != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.OwedRanges))
+	if m.DirtyRanges != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.DirtyRanges))
 	}
 	if m.ClockOffsetMs != nil {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.ClockOffsetMs))
@@ -8231,8 +8231,8 @@ func (m *ExplainedReplica) SizeVT() (n int) {
 	if m.Hints != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Hints))
 	}
-	if m.OwedRanges != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.OwedRanges))
+	if m.DirtyRanges != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.DirtyRanges))
 	}
 	l = len(m.Zone)
 	if l > 0 {
@@ -21428,9 +21428,9 @@ func (m *NodeStatus) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 		case 8:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field OwedRanges", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field DirtyRanges", wireType)
 			}
-			m.OwedRanges = 0
+			m.DirtyRanges = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -21440,7 +21440,7 @@ func (m *NodeStatus) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.OwedRanges |= int32(b&0x7F) << shift
+				m.DirtyRanges |= int32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -22560,9 +22560,9 @@ func (m *ExplainedReplica) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 		case 10:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field OwedRanges", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field DirtyRanges", wireType)
 			}
-			m.OwedRanges = 0
+			m.DirtyRanges = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -22572,7 +22572,7 @@ func (m *ExplainedReplica) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.OwedRanges |= int32(b&0x7F) << shift
+				m.DirtyRanges |= int32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -12,13 +12,13 @@ import (
 
 // storedResponse is the response of an UpdateFunc as an idempotency record contains it.
 type storedResponse struct {
-	Number  *int64   `json:"number,omitempty"` // of an increment
-	Refused int      `json:"refused,omitempty"`
-	Text    string   `json:"text,omitempty"`
-	Current *Current `json:"current,omitempty"`
+	Number   *int64   `json:"number,omitempty"`  // of an increment
+	Rejected int      `json:"refused,omitempty"` // the name is in stored records
+	Text     string   `json:"text,omitempty"`
+	Current  *Current `json:"current,omitempty"`
 }
 
-// rejections are the kinds of errors in stored responses, by storedResponse.Refused.
+// rejections are the kinds of errors in stored responses, by storedResponse.Rejected.
 var rejections = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds}
 
 // makeIdempotent makes a conditional operation take effect at most once. The arguments of its
@@ -43,7 +43,7 @@ func encodeResponse(response any) []byte {
 	case int64:
 		stored.Number = &a
 	case *rejectedError:
-		stored = storedResponse{Refused: slices.Index(rejections, a.kind), Text: a.text, Current: a.current}
+		stored = storedResponse{Rejected: slices.Index(rejections, a.kind), Text: a.text, Current: a.current}
 	}
 	b, err := json.Marshal(&stored)
 	if err != nil {
@@ -60,10 +60,10 @@ func decodeResponse(b []byte) (any, error) {
 	switch {
 	case stored.Number != nil:
 		return *stored.Number, nil
-	case stored.Refused == 0:
+	case stored.Rejected == 0:
 		return nil, nil
-	case stored.Refused < 0 || stored.Refused >= len(rejections):
-		return nil, fmt.Errorf("%w: unknown stored response %d", coord.ErrCorrupt, stored.Refused)
+	case stored.Rejected < 0 || stored.Rejected >= len(rejections):
+		return nil, fmt.Errorf("%w: unknown stored response %d", coord.ErrCorrupt, stored.Rejected)
 	}
-	return &rejectedError{kind: rejections[stored.Refused], text: stored.Text, current: stored.Current}, nil
+	return &rejectedError{kind: rejections[stored.Rejected], text: stored.Text, current: stored.Current}, nil
 }

@@ -76,7 +76,7 @@ type Limiter struct {
 
 	tenants sync.Map // string -> *tenant
 	count   atomic.Int64
-	swept   atomic.Int64 // the time of the last sweep
+	evicted atomic.Int64 // the time of the last eviction
 	others  *tenant      // all tenants beyond MaxTenants
 
 	inFlight atomic.Int64
@@ -107,7 +107,7 @@ func New(o Options) *Limiter {
 	}
 	l := &Limiter{opts: o, origin: time.Now(), others: newTenant()}
 	l.window.open(int64(o.MaxInFlight))
-	l.swept.Store(-sweepInterval)
+	l.evicted.Store(-evictionInterval)
 	l.measured.Store(-int64(quotaInterval))
 	return l
 }
@@ -269,7 +269,7 @@ func (l *Limiter) tenant(id string, now int64) *tenant {
 		return t.(*tenant)
 	}
 	if l.count.Load() >= int64(l.opts.MaxTenants) {
-		l.sweep(now)
+		l.evictIdle(now)
 		if l.count.Load() >= int64(l.opts.MaxTenants) {
 			return l.others
 		}
@@ -286,13 +286,13 @@ func (l *Limiter) tenant(id string, now int64) *tenant {
 // the tenant has its full rates again, except for its deficit.
 const idle = 2 * time.Second
 
-// sweepInterval is the minimum time between two sweeps, in nanoseconds. Otherwise
-// requests with invented tenants would cause one sweep each.
-const sweepInterval = int64(idle / 10)
+// evictionInterval is the minimum time between two evictions, in nanoseconds. Otherwise
+// requests with invented tenants would cause one eviction each.
+const evictionInterval = int64(idle / 10)
 
-// sweep drops the state of idle tenants.
-func (l *Limiter) sweep(now int64) {
-	if last := l.swept.Load(); now-last < sweepInterval || !l.swept.CompareAndSwap(last, now) {
+// evictIdle drops the state of idle tenants.
+func (l *Limiter) evictIdle(now int64) {
+	if last := l.evicted.Load(); now-last < evictionInterval || !l.evicted.CompareAndSwap(last, now) {
 		return
 	}
 	l.tenants.Range(func(id, value any) bool {

@@ -239,10 +239,10 @@ func TestTenantsAreBounded(t *testing.T) {
 	for i := range int64(1000) {
 		l.tenant("made-up", now+i)
 	}
-	if at := l.swept.Load(); at != now {
+	if at := l.evicted.Load(); at != now {
 		t.Errorf("a thousand new tenants had the idle ones looked for again after %v", time.Duration(at-now))
 	}
-	l.sweep(int64(time.Since(l.origin) + idle + 2*time.Second))
+	l.evictIdle(int64(time.Since(l.origin) + idle + 2*time.Second))
 	if n := l.Tenants(); n != 0 {
 		t.Errorf("%d idle tenants are left", n)
 	}

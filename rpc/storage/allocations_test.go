@@ -56,7 +56,7 @@ func TestStorageAllocationBudget(t *testing.T) {
 			if err := received.UnmarshalVTUnsafe(in); err != nil {
 				t.Fatal(err)
 			}
-			found = l.answered(received.Replies, found[:0])
+			found = l.takeCalls(received.Replies, found[:0])
 			for i, call := range found {
 				l.finish(call, received.Replies[i], shared)
 			}

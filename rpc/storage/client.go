@@ -43,7 +43,7 @@ type Options struct {
 	MaxLargeBytes    int
 	MaxLargeInFlight int
 
-	// HungAfter is how long a node may leave calls unanswered without any response. After that,
+	// HungAfter is how long a node may stay silent while calls are outstanding. After that,
 	// calls are rejected until it responds again [1 s].
 	HungAfter time.Duration
 
@@ -181,11 +181,11 @@ func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 // waits returns the option of unary calls. A call waits for its connection, which
 // may be in backoff, only if the node responds to operations.
 func (c *Client) waits() grpc.CallOption {
-	answers := c.small.unavailable() == nil
-	if answers {
+	responds := c.small.unavailable() == nil
+	if responds {
 		stream.EndBackoff(c.conn)
 	}
-	return grpc.WaitForReady(answers)
+	return grpc.WaitForReady(responds)
 }
 
 // Describe returns the identity of the node and how full it is.
@@ -255,7 +255,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 	shared := new(stream.Strings)
 	for i, m := range resp.Items {
 		if m.Position == nil || m.Head == nil {
-			return coord.ScanPage{}, unanswered("scan %s: item %d has no position or version", c.opts.name(), i)
+			return coord.ScanPage{}, inDoubt("scan %s: item %d has no position or version", c.opts.name(), i)
 		}
 		var v coord.Version
 		if _, err := readVersion(&v, m.Head, shared); err != nil {
@@ -281,11 +281,11 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, notSent("checksums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
-	m := &storagepb.SumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: make([]*storagepb.Span, len(req.Spans))}
+	m := &storagepb.ChecksumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: make([]*storagepb.Span, len(req.Spans))}
 	for i, span := range req.Spans {
 		m.Spans[i] = spanMessage(span)
 	}
-	resp, err := c.stub.Sums(ctx, m, c.waits())
+	resp, err := c.stub.Checksums(ctx, m, c.waits())
 	if err != nil {
 		return nil, unaryError(ctx, "checksums of "+c.opts.name(), err)
 	}
@@ -310,7 +310,7 @@ func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, ra
 	if err := staleRing(c.opts.name(), resp.StaleEpoch); err != nil {
 		return nil, err
 	}
-	marks, err := readLowWaterMarks(resp.Floors)
+	marks, err := readLowWaterMarks(resp.LowWaterMarks)
 	if err != nil {
 		return nil, malformed("low-water marks of %s: %v", c.opts.name(), err)
 	}

@@ -335,7 +335,7 @@ func TestMalformedOperationsAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, r := range m.Replies {
-			if r.Code != storagepb.Code_CODE_REFUSED || r.Text == "" {
+			if r.Code != storagepb.Code_CODE_REJECTED || r.Text == "" {
 				t.Errorf("operation %d: answered %v", r.Id, r)
 			}
 			seen++

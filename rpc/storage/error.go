@@ -33,8 +33,8 @@ func notSent(format string, args ...any) error {
 	}
 }
 
-// unanswered returns the error of a call that was sent and may have taken effect.
-func unanswered(format string, args ...any) error {
+// inDoubt returns the error of a call that was sent and may have taken effect.
+func inDoubt(format string, args ...any) error {
 	return &callError{text: fmt.Sprintf(format, args...), kinds: []error{coord.ErrReplicaUnavailable}}
 }
 
@@ -83,7 +83,7 @@ func epochOf(err error) uint64 {
 	return 0
 }
 
-// preemptionOf returns the *coord.OutbidError in an error, or nil.
+// preemptionOf returns the *coord.PreemptedError in an error, or nil.
 func preemptionOf(err error) *coord.PreemptedError {
 	var preempted *coord.PreemptedError
 	if errors.As(err, &preempted) {
@@ -108,7 +108,7 @@ func codeOf(err error) (storagepb.Code, string) {
 	case errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable):
 		code = storagepb.Code_CODE_NOT_READY
 	case errors.Is(err, coord.ErrReplicaRejected):
-		code = storagepb.Code_CODE_REFUSED
+		code = storagepb.Code_CODE_REJECTED
 	case errors.Is(err, coord.ErrCorrupt):
 		code = storagepb.Code_CODE_CORRUPT
 	}
@@ -127,7 +127,7 @@ func errorOf(r *storagepb.Reply) error {
 		return nil
 	case storagepb.Code_CODE_DISK_FULL:
 		kinds = []error{coord.ErrDiskFull}
-	case storagepb.Code_CODE_REFUSED:
+	case storagepb.Code_CODE_REJECTED:
 		kinds = []error{coord.ErrReplicaRejected}
 	case storagepb.Code_CODE_NOT_READY:
 		kinds = []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable}

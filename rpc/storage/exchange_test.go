@@ -119,7 +119,7 @@ func TestReadsBeyondTheLimitOfBytesAreRefused(t *testing.T) {
 		if err := <-over; err != nil {
 			t.Errorf("the stream ended with %v", err)
 		}
-		if ok, no := stream.answered[storagepb.Code_CODE_OK], stream.answered[storagepb.Code_CODE_REFUSED]; ok == 0 || no == 0 || ok+no != count {
+		if ok, no := stream.answered[storagepb.Code_CODE_OK], stream.answered[storagepb.Code_CODE_REJECTED]; ok == 0 || no == 0 || ok+no != count {
 			t.Errorf("answered %v, want some of each kind, %d in all", stream.answered, count)
 		}
 		server.Stop(t.Context())

@@ -43,16 +43,16 @@ type link struct {
 	full error                  // of calls beyond the limits
 	down atomic.Pointer[reason] // why calls are rejected; nil while they are accepted
 
-	mu         sync.Mutex
-	table      stream.Table[coord.Call]
-	sending    bool // send is working and will look at the queue again
-	expiring   bool // the timer is armed
-	closed     bool
-	timer      *time.Timer
-	unanswered int       // operations that were sent on this stream and not answered, including those past their deadline
-	waiting    time.Time // since when the node has left operations unanswered without any response
-	hung       bool
-	probing    bool // a probe is in flight
+	mu          sync.Mutex
+	table       stream.Table[coord.Call]
+	sending     bool // send is working and will look at the queue again
+	expiring    bool // the timer is armed
+	closed      bool
+	timer       *time.Timer
+	outstanding int       // operations that were sent on this stream without a response, including those past their deadline
+	waiting     time.Time // since when the node has been silent while operations are outstanding
+	hung        bool
+	probing     bool // a probe is in flight
 }
 
 type reason struct{ err error }
@@ -145,14 +145,14 @@ func (l *link) expire() {
 	now := time.Now()
 	l.mu.Lock()
 	late, unsent := l.table.TakeExpired(now)
-	if l.unanswered > 0 && !l.hung && now.Sub(l.waiting) >= l.limits.hungAfter {
+	if l.outstanding > 0 && !l.hung && now.Sub(l.waiting) >= l.limits.hungAfter {
 		l.hung = true
 		l.down.Store(&reason{notSent("%s: connected, but silent for %v while calls wait",
 			l.opts.name(), now.Sub(l.waiting).Round(time.Millisecond))})
 	}
 	probe := l.hung && !l.probing
 	l.probing = l.probing || probe
-	l.expiring = !l.closed && (l.hung || l.unanswered > 0 || l.table.Len() > 0)
+	l.expiring = !l.closed && (l.hung || l.outstanding > 0 || l.table.Len() > 0)
 	if l.expiring {
 		l.timer.Reset(expiryInterval)
 	}
@@ -170,7 +170,7 @@ func (l *link) expire() {
 }
 
 var (
-	errLate    = unanswered("no response before the deadline")
+	errLate    = inDoubt("no response before the deadline")
 	errTooLate = notSent("the deadline passed before the call was sent")
 )
 
@@ -187,7 +187,7 @@ func (p *prober) Done(*coord.Call) {
 // ping probes the node if no call is in flight.
 func (l *link) ping() {
 	l.mu.Lock()
-	idle := l.unanswered == 0 && !l.probing
+	idle := l.outstanding == 0 && !l.probing
 	l.probing = l.probing || idle
 	l.mu.Unlock()
 	if idle {

@@ -137,7 +137,7 @@ func (l *link) disconnected(cause error) {
 			without = append(without, call)
 		}
 	}
-	l.unanswered = 0
+	l.outstanding = 0
 	l.hung, l.sending = false, false
 	down := notSent("%s: not connected: %v", l.opts.name(), cause)
 	if l.closed {
@@ -150,7 +150,7 @@ func (l *link) disconnected(cause error) {
 		call.Finish(down)
 	}
 	if len(lost) > 0 {
-		err := unanswered("%s: the connection ended before the response: %v", l.opts.name(), cause)
+		err := inDoubt("%s: the connection ended before the response: %v", l.opts.name(), cause)
 		for _, call := range lost {
 			call.Finish(err)
 		}
@@ -195,16 +195,16 @@ func (l *link) gather(b *batch) bool {
 	now := time.Now()
 	l.mu.Lock()
 	l.table.Gather(now, func(id uint64, call *coord.Call, left time.Duration) bool {
-		if l.unanswered+b.len() >= l.limits.inFlight && call.Caller != (*prober)(l) {
+		if l.outstanding+b.len() >= l.limits.inFlight && call.Caller != (*prober)(l) {
 			return false
 		}
 		b.add(id, call, left, l.limits.large)
 		return true
 	})
-	if l.unanswered == 0 {
+	if l.outstanding == 0 {
 		l.waiting = now
 	}
-	l.unanswered += b.len()
+	l.outstanding += b.len()
 	l.sending = b.len() > 0
 	l.mu.Unlock()
 	return b.len() > 0
@@ -226,7 +226,7 @@ func (l *link) receive(s operations) error {
 			return errors.New(status.Convert(err).Message())
 		}
 		l.clock.report(message, time.Now())
-		calls = l.answered(message.Replies, calls[:0])
+		calls = l.takeCalls(message.Replies, calls[:0])
 		for i, call := range calls {
 			if call != nil && l.finish(call, message.Replies[i], shared) {
 				in.Detach()
@@ -238,14 +238,14 @@ func (l *link) receive(s operations) error {
 	}
 }
 
-// answered appends the call of each reply to calls, and nil for a reply that is late.
-func (l *link) answered(replies []*storagepb.Reply, calls []*coord.Call) []*coord.Call {
+// takeCalls appends the call of each reply to calls, and nil for a reply that is late.
+func (l *link) takeCalls(replies []*storagepb.Reply, calls []*coord.Call) []*coord.Call {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range replies {
 		calls = append(calls, l.table.TakeSent(r.Id))
 	}
-	l.unanswered = max(l.unanswered-len(replies), 0)
+	l.outstanding = max(l.outstanding-len(replies), 0)
 	l.waiting = time.Now()
 	if l.hung {
 		l.hung = false
@@ -265,7 +265,7 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 		if l.onLargeValue != nil {
 			l.onLargeValue(call)
 		} else {
-			call.Finish(unanswered("%s: the node did not send a large value", l.opts.name()))
+			call.Finish(inDoubt("%s: the node did not send a large value", l.opts.name()))
 		}
 		return false
 	}

@@ -131,15 +131,15 @@ func readSpan(m *storagepb.Span) ring.Span {
 	return ring.Span{First: ring.Token(m.First), Last: ring.Token(m.Last)}
 }
 
-func lowWaterMarkMessages(marks []coord.LowWaterMark) []*storagepb.RangeFloor {
-	messages := make([]*storagepb.RangeFloor, len(marks))
+func lowWaterMarkMessages(marks []coord.LowWaterMark) []*storagepb.LowWaterMark {
+	messages := make([]*storagepb.LowWaterMark, len(marks))
 	for i, f := range marks {
-		messages[i] = &storagepb.RangeFloor{Range: uint32(f.Range), Timestamp: f.Timestamp}
+		messages[i] = &storagepb.LowWaterMark{Range: uint32(f.Range), Timestamp: f.Timestamp}
 	}
 	return messages
 }
 
-func readLowWaterMarks(messages []*storagepb.RangeFloor) ([]coord.LowWaterMark, error) {
+func readLowWaterMarks(messages []*storagepb.LowWaterMark) ([]coord.LowWaterMark, error) {
 	const ranges = 1 << coord.RangeBits
 	if len(messages) > ranges {
 		return nil, fmt.Errorf("%w: low-water marks of %d ranges, there are %d", coord.ErrCorrupt, len(messages), ranges)
@@ -155,12 +155,12 @@ func readLowWaterMarks(messages []*storagepb.RangeFloor) ([]coord.LowWaterMark, 
 }
 
 // checksumsMessage names each keyspace once.
-func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.SumsResponse {
-	resp := &storagepb.SumsResponse{Sums: make([]*storagepb.SpanSums, len(checksums))}
+func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsResponse {
+	resp := &storagepb.ChecksumsResponse{Checksums: make([]*storagepb.SpanChecksums, len(checksums))}
 	index := make(map[string]uint32)
 	for i, span := range checksums {
-		m := &storagepb.SpanSums{
-			Keyspace: make([]uint32, len(span)), Keys: make([]int64, len(span)), Sum: make([]uint64, len(span)),
+		m := &storagepb.SpanChecksums{
+			Keyspace: make([]uint32, len(span)), Keys: make([]int64, len(span)), Checksum: make([]uint64, len(span)),
 		}
 		for j, s := range span {
 			at, ok := index[s.Keyspace]
@@ -169,33 +169,33 @@ func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.SumsResponse {
 				index[s.Keyspace] = at
 				resp.Keyspaces = append(resp.Keyspaces, s.Keyspace)
 			}
-			m.Keyspace[j], m.Keys[j], m.Sum[j] = at, s.Keys, s.Checksum
+			m.Keyspace[j], m.Keys[j], m.Checksum[j] = at, s.Keys, s.Checksum
 		}
-		resp.Sums[i] = m
+		resp.Checksums[i] = m
 	}
 	return resp
 }
 
 // readChecksums decodes the response to a request for the given number of spans.
-func readChecksums(resp *storagepb.SumsResponse, spans int) ([]coord.SpanChecksums, error) {
-	if n := len(resp.Sums); n > spans || n < min(spans, 1) {
+func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanChecksums, error) {
+	if n := len(resp.Checksums); n > spans || n < min(spans, 1) {
 		return nil, fmt.Errorf("%w: checksums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)
 	}
 	names := make([]string, len(resp.Keyspaces))
 	for i, name := range resp.Keyspaces {
 		names[i] = strings.Clone(name) // must not keep the message in memory
 	}
-	checksums := make([]coord.SpanChecksums, len(resp.Sums))
-	for i, m := range resp.Sums {
-		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Sum) {
-			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d checksums", coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Sum))
+	checksums := make([]coord.SpanChecksums, len(resp.Checksums))
+	for i, m := range resp.Checksums {
+		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Checksum) {
+			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d checksums", coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Checksum))
 		}
 		checksums[i] = make(coord.SpanChecksums, len(m.Keyspace))
 		for j, at := range m.Keyspace {
 			if uint64(at) >= uint64(len(names)) {
 				return nil, fmt.Errorf("%w: span %d has keyspace %d of %d", coord.ErrCorrupt, i, at, len(names))
 			}
-			checksums[i][j] = coord.KeyspaceChecksum{Keyspace: names[at], Keys: m.Keys[j], Checksum: m.Sum[j]}
+			checksums[i][j] = coord.KeyspaceChecksum{Keyspace: names[at], Keys: m.Keys[j], Checksum: m.Checksum[j]}
 		}
 	}
 	return checksums, nil

@@ -23,7 +23,7 @@ func FuzzReadChecksums(f *testing.F) {
 	f.Add([]byte{}, 0)
 	f.Add(raw[:len(raw)-2], 3)
 	f.Fuzz(func(t *testing.T, raw []byte, spans int) {
-		resp := new(storagepb.SumsResponse)
+		resp := new(storagepb.ChecksumsResponse)
 		if spans < 0 || spans > coord.MaxChecksumSpans || resp.UnmarshalVTUnsafe(raw) != nil {
 			return
 		}
@@ -49,8 +49,8 @@ func FuzzReadChecksums(f *testing.F) {
 // FuzzReadLowWaterMarks reads whatever a node, or a coordinator, may say of low-water marks.
 func FuzzReadLowWaterMarks(f *testing.F) {
 	for _, m := range []*storagepb.FloorsResponse{
-		{}, {Floors: lowWaterMarkMessages([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}})},
-		{Floors: []*storagepb.RangeFloor{{Range: 4096, Timestamp: 1}}}, {Floors: []*storagepb.RangeFloor{{Range: 1, Timestamp: -1}}},
+		{}, {LowWaterMarks: lowWaterMarkMessages([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}})},
+		{LowWaterMarks: []*storagepb.LowWaterMark{{Range: 4096, Timestamp: 1}}}, {LowWaterMarks: []*storagepb.LowWaterMark{{Range: 1, Timestamp: -1}}},
 	} {
 		raw, err := m.MarshalVT()
 		if err != nil {
@@ -63,7 +63,7 @@ func FuzzReadLowWaterMarks(f *testing.F) {
 		if resp.UnmarshalVTUnsafe(raw) != nil {
 			return
 		}
-		marks, err := readLowWaterMarks(resp.Floors)
+		marks, err := readLowWaterMarks(resp.LowWaterMarks)
 		if err != nil {
 			return
 		}

@@ -228,7 +228,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 		}
 		return nil, unaryStatus(err)
 	}
-	return &storagepb.FloorsResponse{Floors: lowWaterMarkMessages(marks)}, nil
+	return &storagepb.FloorsResponse{LowWaterMarks: lowWaterMarkMessages(marks)}, nil
 }
 
 // Advance raises the generation of the disk.
@@ -329,7 +329,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 }
 
 // Checksums returns checksums of spans. It counts as a scan.
-func (s *service) Sums(ctx context.Context, req *storagepb.SumsRequest) (*storagepb.SumsResponse, error) {
+func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest) (*storagepb.ChecksumsResponse, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxChecksumSpans)
 	}
@@ -347,7 +347,7 @@ func (s *service) Sums(ctx context.Context, req *storagepb.SumsRequest) (*storag
 	checksums, err := s.server.opts.Replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: spans, Keyspace: req.Keyspace})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
-			return &storagepb.SumsResponse{StaleEpoch: epoch}, nil
+			return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil
 		}
 		return nil, unaryStatus(err)
 	}

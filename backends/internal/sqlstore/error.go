@@ -38,10 +38,10 @@ func Unavailable(ctx context.Context, kind error, doing string, err error) error
 // IsResponse reports whether an error is a response to the caller, and no failure
 // of the database.
 func IsResponse(err error) bool {
-	for _, answer := range []error{
+	for _, known := range []error{
 		coord.ErrTenantNotFound, coord.ErrTenantExists, coord.ErrMigrationConflict, coord.ErrNodeIDTaken, coord.ErrMetadataUnavailable,
 	} {
-		if errors.Is(err, answer) {
+		if errors.Is(err, known) {
 			return true
 		}
 	}

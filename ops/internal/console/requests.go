@@ -62,7 +62,7 @@ func (q *Request) outcome() (name string, failed bool) {
 	case q.Code == "Canceled" || errors.Is(q.Err, context.Canceled):
 		return "client left", false
 	case q.Code == "ResourceExhausted":
-		return "refused", false
+		return "rejected", false
 	}
 	return q.Code, true
 }

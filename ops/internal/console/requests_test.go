@@ -45,7 +45,7 @@ func TestOutcomesOfRequests(t *testing.T) {
 		{"Canceled", nil, "client left", false},
 		{"DeadlineExceeded", left, "client left", false},
 		{"DeadlineExceeded", coord.ErrDeadlineExceeded, "DeadlineExceeded", true},
-		{"ResourceExhausted", coord.ErrOverloaded, "refused", false},
+		{"ResourceExhausted", coord.ErrOverloaded, "rejected", false},
 		{"Unavailable", coord.ErrNoQuorum, "Unavailable", true},
 	} {
 		if name, failed := (&Request{Code: c.code, Err: c.err}).outcome(); name != c.name || failed != c.failed {

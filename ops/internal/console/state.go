@@ -70,10 +70,10 @@ type shownTenant struct {
 }
 
 type tenantRate struct {
-	Reads   float64 `json:"reads"`
-	Writes  float64 `json:"writes"`
-	Failed  float64 `json:"failed"`
-	Refused float64 `json:"refused"`
+	Reads    float64 `json:"reads"`
+	Writes   float64 `json:"writes"`
+	Failed   float64 `json:"failed"`
+	Rejected float64 `json:"rejected"`
 }
 
 // shownLimits are the limits in force; 0 means that there is none.

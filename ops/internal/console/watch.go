@@ -191,7 +191,7 @@ func (s span) tenantRates() map[string]tenantRate {
 	rates := map[string]tenantRate{}
 	for _, t := range s.to.tenants {
 		b := before[t.ID]
-		rates[t.ID] = tenantRate{s.rate(b.Reads, t.Reads), s.rate(b.Writes, t.Writes), s.rate(b.Failed, t.Failed), s.rate(b.Refused, t.Refused)}
+		rates[t.ID] = tenantRate{s.rate(b.Reads, t.Reads), s.rate(b.Writes, t.Writes), s.rate(b.Failed, t.Failed), s.rate(b.Rejected, t.Rejected)}
 	}
 	return rates
 }

@@ -42,8 +42,8 @@ func TestLoadOnEcho(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer echo.close()
-	if refused, err := echo.fill(t.Context(), o.load, 1000); err != nil || refused != 0 {
-		t.Errorf("writing all keys: %d refused, %v", refused, err)
+	if rejected, err := echo.fill(t.Context(), o.load, 1000); err != nil || rejected != 0 {
+		t.Errorf("writing all keys: %d rejected, %v", rejected, err)
 	}
 	for _, op := range operations {
 		got, err := echo.sample(t.Context(), o.load, op, 10, 100*time.Millisecond)
@@ -67,7 +67,7 @@ func TestReport(t *testing.T) {
 	}
 	r := results{keys: 10, systems: []system{
 		{name: "this build", samples: samples(50, 90, 60), peakMemory: 100 << 20},
-		{name: "old", samples: samples(100, 100, 100), peakMemory: 200 << 20, refused: 7},
+		{name: "old", samples: samples(100, 100, 100), peakMemory: 200 << 20, rejected: 7},
 		{name: "gRPC echo", samples: samples(10, 10, 10)},
 	}}
 	var out strings.Builder

@@ -19,7 +19,7 @@ type results struct {
 
 type system struct {
 	name       string
-	refused    int64               // writes refused while it was filled
+	rejected   int64               // writes rejected while it was filled
 	peakMemory int64               // of a storage node while it was filled, in bytes
 	samples    map[string][]sample // of each operation, one per round
 }
@@ -41,7 +41,7 @@ func measure(ctx context.Context, o *options, keys int) (*results, error) {
 		}
 		fmt.Fprintf(os.Stderr, "bench: writing %d keys with %s\n", keys, b.name)
 		s := system{name: b.name, samples: map[string][]sample{}}
-		if s.refused, err = c.fill(ctx, o.load, keys); err != nil {
+		if s.rejected, err = c.fill(ctx, o.load, keys); err != nil {
 			return nil, err
 		}
 		if s.peakMemory, err = c.peakStorageMemory(); err != nil {
@@ -97,9 +97,9 @@ func (r *results) print(out io.Writer) error {
 				ratio(tested.samples[op.name], samples, func(s sample) time.Duration { return s.storageCPU }))
 		}
 	}
-	fmt.Fprintln(w, "\nWHILE WRITING ALL KEYS\tSYSTEM\tPEAK MEMORY OF A STORAGE NODE\tREFUSED")
+	fmt.Fprintln(w, "\nWHILE WRITING ALL KEYS\tSYSTEM\tPEAK MEMORY OF A STORAGE NODE\tREJECTED")
 	for _, s := range r.systems[:len(r.systems)-1] {
-		fmt.Fprintf(w, "\t%s\t%d MiB\t%d\n", s.name, s.peakMemory>>20, s.refused)
+		fmt.Fprintf(w, "\t%s\t%d MiB\t%d\n", s.name, s.peakMemory>>20, s.rejected)
 	}
 	return w.Flush()
 }

@@ -162,7 +162,7 @@ func awaitHealthy(p *harness.Pair) {
 				return err
 			}
 			for _, n := range status.GetNodes() {
-				if !n.GetReachable() || n.GetHints() > 0 || n.GetOwedRanges() > 0 {
+				if !n.GetReachable() || n.GetHints() > 0 || n.GetDirtyRanges() > 0 {
 					return fmt.Errorf("%s: %v", status.GetNodeId(), n)
 				}
 			}

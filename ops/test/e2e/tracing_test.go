@@ -180,7 +180,7 @@ tracing {
 			}
 			clocks, records := children(spans, rpc.SpanId, named("replica clocks")), children(spans, rpc.SpanId, named("record assign"))
 			if len(nodes) != 3 || len(clocks) < 2 || len(records) != 1 {
-				return fmt.Errorf("%d nodes have applied it below the coordinator's calls, %d were asked for clocks, %d mints", len(nodes), len(clocks), len(records))
+				return fmt.Errorf("%d nodes have applied it below the coordinator's calls, %d were asked for clocks, %d versions were assigned", len(nodes), len(clocks), len(records))
 			}
 			if text := fmt.Sprint(spans); strings.Contains(text, "secret-cart") {
 				return fmt.Errorf("the key is in a span")

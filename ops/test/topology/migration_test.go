@@ -38,7 +38,7 @@ func startWithSlowLeader(t *testing.T, keys int, start func(id, listen, extra st
 func awaitLead(t *testing.T, coordinator *harness.Process) {
 	t.Helper()
 	harness.Eventually(t, 20*time.Second, func() error {
-		if harness.Metric(t, coordinator, "coordinator_housekeeping_leader") != 1 {
+		if harness.Metric(t, coordinator, "coordinator_maintenance_lease_held") != 1 {
 			return errors.New("the coordinator does not lead")
 		}
 		return nil

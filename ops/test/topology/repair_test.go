@@ -71,8 +71,8 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if n := s.GetNodes()[2]; n.GetHints() > 0 || n.GetOwedRanges() == 0 {
-			return fmt.Errorf("storage-3 is owed %d hints and %d ranges", n.GetHints(), n.GetOwedRanges())
+		if n := s.GetNodes()[2]; n.GetHints() > 0 || n.GetDirtyRanges() == 0 {
+			return fmt.Errorf("storage-3 is owed %d hints and %d ranges", n.GetHints(), n.GetDirtyRanges())
 		}
 		return nil
 	})
@@ -91,8 +91,8 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 	t.Logf("%d keys were repaired %v after the node was back", keys, time.Since(began).Round(time.Millisecond))
 	harness.Eventually(t, 30*time.Second, func() error {
 		s, err := client.GetStatus(t.Context(), &pb.GetStatusRequest{})
-		if err == nil && s.GetNodes()[2].GetOwedRanges() > 0 {
-			err = fmt.Errorf("storage-3 is still owed %d ranges", s.GetNodes()[2].GetOwedRanges())
+		if err == nil && s.GetNodes()[2].GetDirtyRanges() > 0 {
+			err = fmt.Errorf("storage-3 is still owed %d ranges", s.GetNodes()[2].GetDirtyRanges())
 		}
 		return err
 	})

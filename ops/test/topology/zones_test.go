@@ -106,7 +106,7 @@ func TestZoneIsCutOff(t *testing.T) {
 	harness.Eventually(t, 30*time.Second, func() error {
 		s, err := client.GetStatus(t.Context(), &pb.GetStatusRequest{})
 		for _, n := range s.GetNodes() {
-			if !n.GetReachable() || n.GetHints() > 0 || n.GetOwedRanges() > 0 {
+			if !n.GetReachable() || n.GetHints() > 0 || n.GetDirtyRanges() > 0 {
 				err = fmt.Errorf("%v", n)
 			}
 		}

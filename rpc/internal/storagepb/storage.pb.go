@@ -4,7 +4,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: storagepb/storage.proto
+// source: internal/storagepb/storage.proto
 
 package storagepb
 
@@ -29,9 +29,9 @@ const (
 	Kind_KIND_UNSPECIFIED Kind = 0
 	Kind_KIND_HEAD        Kind = 1 // returns the version that the node holds, without its value
 	Kind_KIND_READ        Kind = 2 // returns the whole version
-	Kind_KIND_APPLY       Kind = 3 // keeps the version if it is greater than the one that the node holds
+	Kind_KIND_APPLY       Kind = 3 // keeps the version if it is higher than the one that the node holds
 	Kind_KIND_DROP        Kind = 4 // forgets the key if the version is the one that the node holds
-	// Promises to refuse every version below the ballot: the timestamp and writer of
+	// Promises to reject every version below the ballot: the timestamp and writer of
 	// the version. Returns what the node holds, with a short value.
 	Kind_KIND_PREPARE Kind = 5
 	Kind_KIND_RELEASE Kind = 6 // lets others prepare the key; the version is the ballot
@@ -70,11 +70,11 @@ func (x Kind) String() string {
 }
 
 func (Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_storagepb_storage_proto_enumTypes[0].Descriptor()
+	return file_internal_storagepb_storage_proto_enumTypes[0].Descriptor()
 }
 
 func (Kind) Type() protoreflect.EnumType {
-	return &file_storagepb_storage_proto_enumTypes[0]
+	return &file_internal_storagepb_storage_proto_enumTypes[0]
 }
 
 func (x Kind) Number() protoreflect.EnumNumber {
@@ -83,7 +83,7 @@ func (x Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Kind.Descriptor instead.
 func (Kind) EnumDescriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{0}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{0}
 }
 
 type Intent int32
@@ -92,7 +92,7 @@ const (
 	Intent_INTENT_UNSPECIFIED Intent = 0
 	Intent_INTENT_WRITE       Intent = 1 // a new version is sent for the first time
 	Intent_INTENT_REPAIR      Intent = 2 // a quorum has accepted the version
-	Intent_INTENT_PROPOSE     Intent = 3 // any other version: the node refuses it if it has promised a greater ballot
+	Intent_INTENT_PROPOSE     Intent = 3 // any other version: the node rejects it if it has promised a higher ballot
 )
 
 // Enum value maps for Intent.
@@ -122,11 +122,11 @@ func (x Intent) String() string {
 }
 
 func (Intent) Descriptor() protoreflect.EnumDescriptor {
-	return file_storagepb_storage_proto_enumTypes[1].Descriptor()
+	return file_internal_storagepb_storage_proto_enumTypes[1].Descriptor()
 }
 
 func (Intent) Type() protoreflect.EnumType {
-	return &file_storagepb_storage_proto_enumTypes[1]
+	return &file_internal_storagepb_storage_proto_enumTypes[1]
 }
 
 func (x Intent) Number() protoreflect.EnumNumber {
@@ -135,7 +135,7 @@ func (x Intent) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Intent.Descriptor instead.
 func (Intent) EnumDescriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{1}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{1}
 }
 
 type Code int32
@@ -143,13 +143,13 @@ type Code int32
 const (
 	Code_CODE_OK          Code = 0
 	Code_CODE_UNAVAILABLE Code = 1 // the result is unknown: the operation may have taken effect
-	Code_CODE_REFUSED     Code = 2 // the operation has had no effect and will have none
-	Code_CODE_DISK_FULL   Code = 3 // refused, because the disk is full
+	Code_CODE_REJECTED    Code = 2 // the operation has had no effect and will have none
+	Code_CODE_DISK_FULL   Code = 3 // rejected, because the disk is full
 	Code_CODE_CORRUPT     Code = 4 // the stored data cannot be decoded
 	Code_CODE_LARGE_VALUE Code = 5 // the value is large: repeat the read on the stream for large values, with accept_large
-	Code_CODE_STALE_RING  Code = 6 // refused, because the epoch of the operation is below that of the node
-	Code_CODE_NOT_READY   Code = 7 // refused, because the node stops or has just started; it may be sent again
-	Code_CODE_OUTBID      Code = 8 // refused, because the ballot or version is below one that the node has promised
+	Code_CODE_STALE_RING  Code = 6 // rejected, because the epoch of the operation is below that of the node
+	Code_CODE_NOT_READY   Code = 7 // rejected, because the node stops or has just started; it may be sent again
+	Code_CODE_OUTBID      Code = 8 // rejected, because the ballot or version is below one that the node has promised
 )
 
 // Enum value maps for Code.
@@ -157,7 +157,7 @@ var (
 	Code_name = map[int32]string{
 		0: "CODE_OK",
 		1: "CODE_UNAVAILABLE",
-		2: "CODE_REFUSED",
+		2: "CODE_REJECTED",
 		3: "CODE_DISK_FULL",
 		4: "CODE_CORRUPT",
 		5: "CODE_LARGE_VALUE",
@@ -168,7 +168,7 @@ var (
 	Code_value = map[string]int32{
 		"CODE_OK":          0,
 		"CODE_UNAVAILABLE": 1,
-		"CODE_REFUSED":     2,
+		"CODE_REJECTED":    2,
 		"CODE_DISK_FULL":   3,
 		"CODE_CORRUPT":     4,
 		"CODE_LARGE_VALUE": 5,
@@ -189,11 +189,11 @@ func (x Code) String() string {
 }
 
 func (Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_storagepb_storage_proto_enumTypes[2].Descriptor()
+	return file_internal_storagepb_storage_proto_enumTypes[2].Descriptor()
 }
 
 func (Code) Type() protoreflect.EnumType {
-	return &file_storagepb_storage_proto_enumTypes[2]
+	return &file_internal_storagepb_storage_proto_enumTypes[2]
 }
 
 func (x Code) Number() protoreflect.EnumNumber {
@@ -202,7 +202,7 @@ func (x Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{2}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{2}
 }
 
 type ExchangeRequest struct {
@@ -215,7 +215,7 @@ type ExchangeRequest struct {
 
 func (x *ExchangeRequest) Reset() {
 	*x = ExchangeRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[0]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -227,7 +227,7 @@ func (x *ExchangeRequest) String() string {
 func (*ExchangeRequest) ProtoMessage() {}
 
 func (x *ExchangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[0]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -240,7 +240,7 @@ func (x *ExchangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{0}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *ExchangeRequest) GetHello() *CoordinatorHello {
@@ -270,7 +270,7 @@ type ExchangeResponse struct {
 
 func (x *ExchangeResponse) Reset() {
 	*x = ExchangeResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[1]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -282,7 +282,7 @@ func (x *ExchangeResponse) String() string {
 func (*ExchangeResponse) ProtoMessage() {}
 
 func (x *ExchangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[1]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -295,7 +295,7 @@ func (x *ExchangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{1}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ExchangeResponse) GetHello() *NodeHello {
@@ -344,7 +344,7 @@ type CoordinatorHello struct {
 
 func (x *CoordinatorHello) Reset() {
 	*x = CoordinatorHello{}
-	mi := &file_storagepb_storage_proto_msgTypes[2]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -356,7 +356,7 @@ func (x *CoordinatorHello) String() string {
 func (*CoordinatorHello) ProtoMessage() {}
 
 func (x *CoordinatorHello) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[2]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -369,7 +369,7 @@ func (x *CoordinatorHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorHello.ProtoReflect.Descriptor instead.
 func (*CoordinatorHello) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{2}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CoordinatorHello) GetLowestVersion() uint32 {
@@ -402,7 +402,7 @@ type NodeHello struct {
 
 func (x *NodeHello) Reset() {
 	*x = NodeHello{}
-	mi := &file_storagepb_storage_proto_msgTypes[3]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -414,7 +414,7 @@ func (x *NodeHello) String() string {
 func (*NodeHello) ProtoMessage() {}
 
 func (x *NodeHello) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[3]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +427,7 @@ func (x *NodeHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHello.ProtoReflect.Descriptor instead.
 func (*NodeHello) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{3}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NodeHello) GetLowestVersion() uint32 {
@@ -487,17 +487,17 @@ type Operation struct {
 	TraceHigh uint64 `protobuf:"fixed64,13,opt,name=trace_high,json=traceHigh,proto3" json:"trace_high,omitempty"`
 	TraceLow  uint64 `protobuf:"fixed64,14,opt,name=trace_low,json=traceLow,proto3" json:"trace_low,omitempty"`
 	TraceSpan uint64 `protobuf:"fixed64,15,opt,name=trace_span,json=traceSpan,proto3" json:"trace_span,omitempty"`
-	// The greatest generation that is known of the node's disk. A node with a lower
-	// one refuses the operation: its disk is an older copy.
+	// The highest generation that is known of the node's disk. A node with a lower
+	// one rejects the operation: its disk is an older copy.
 	Generation    uint64 `protobuf:"varint,16,opt,name=generation,proto3" json:"generation,omitempty"`
-	HoldUs        uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node refuses other ballots as busy
+	HoldUs        uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node rejects other ballots as busy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_storagepb_storage_proto_msgTypes[4]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -509,7 +509,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[4]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -522,7 +522,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{4}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Operation) GetId() uint64 {
@@ -651,7 +651,7 @@ type Reply struct {
 	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`      // describes the error, if there is one
 	Held          *Version               `protobuf:"bytes,4,opt,name=held,proto3" json:"held,omitempty"`      // what the node holds now; absent if it holds nothing for the key
 	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`   // with STALE_RING: that of the node
-	Floor         int64                  `protobuf:"fixed64,6,opt,name=floor,proto3" json:"floor,omitempty"`  // of a head, read or prepare: the timestamp of a new version must be above it
+	Floor         int64                  `protobuf:"fixed64,6,opt,name=floor,proto3" json:"floor,omitempty"`  // of a head, read or prepare: the low-water mark; the timestamp of a new version must be above it
 	Valued        bool                   `protobuf:"varint,7,opt,name=valued,proto3" json:"valued,omitempty"` // of a prepare: held has its value
 	Age           int64                  `protobuf:"varint,8,opt,name=age,proto3" json:"age,omitempty"`       // of a prepare: nanoseconds for which the node has held the change, since it started
 	Above         int64                  `protobuf:"fixed64,9,opt,name=above,proto3" json:"above,omitempty"`  // with OUTBID: the next ballot must be above this timestamp
@@ -662,7 +662,7 @@ type Reply struct {
 
 func (x *Reply) Reset() {
 	*x = Reply{}
-	mi := &file_storagepb_storage_proto_msgTypes[5]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +674,7 @@ func (x *Reply) String() string {
 func (*Reply) ProtoMessage() {}
 
 func (x *Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[5]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +687,7 @@ func (x *Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reply.ProtoReflect.Descriptor instead.
 func (*Reply) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{5}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Reply) GetId() uint64 {
@@ -776,7 +776,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_storagepb_storage_proto_msgTypes[6]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -788,7 +788,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[6]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -801,7 +801,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{6}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Version) GetTimestamp() int64 {
@@ -871,7 +871,7 @@ type ClockEntry struct {
 
 func (x *ClockEntry) Reset() {
 	*x = ClockEntry{}
-	mi := &file_storagepb_storage_proto_msgTypes[7]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +883,7 @@ func (x *ClockEntry) String() string {
 func (*ClockEntry) ProtoMessage() {}
 
 func (x *ClockEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[7]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +896,7 @@ func (x *ClockEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockEntry.ProtoReflect.Descriptor instead.
 func (*ClockEntry) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{7}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClockEntry) GetId() string {
@@ -928,7 +928,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[8]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +940,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[8]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +953,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{8}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{8}
 }
 
 type DescribeResponse struct {
@@ -972,7 +972,7 @@ type DescribeResponse struct {
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[9]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -984,7 +984,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[9]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -997,7 +997,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{9}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DescribeResponse) GetId() string {
@@ -1065,7 +1065,7 @@ type SizesRequest struct {
 
 func (x *SizesRequest) Reset() {
 	*x = SizesRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1077,7 +1077,7 @@ func (x *SizesRequest) String() string {
 func (*SizesRequest) ProtoMessage() {}
 
 func (x *SizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1090,7 +1090,7 @@ func (x *SizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesRequest.ProtoReflect.Descriptor instead.
 func (*SizesRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{10}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SizesRequest) GetKeyspaces() []string {
@@ -1109,7 +1109,7 @@ type SizesResponse struct {
 
 func (x *SizesResponse) Reset() {
 	*x = SizesResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1121,7 @@ func (x *SizesResponse) String() string {
 func (*SizesResponse) ProtoMessage() {}
 
 func (x *SizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1134,7 @@ func (x *SizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesResponse.ProtoReflect.Descriptor instead.
 func (*SizesResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{11}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SizesResponse) GetBytes() []int64 {
@@ -1155,7 +1155,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1167,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1180,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{12}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Position) GetToken() uint64 {
@@ -1209,7 +1209,7 @@ type ScanRequest struct {
 	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`               // empty: all
 	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                   // of the keys
 	After         *Position              `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`                     // absent: from the start
-	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                    // greatest number of keys in the response, 1 to 10000
+	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                    // maximum number of keys in the response, 1 to 10000
 	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`                    // as in Operation
 	Span          *Span                  `protobuf:"bytes,6,opt,name=span,proto3" json:"span,omitempty"`                       // absent: all tokens
 	DeadFor       int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"` // nanoseconds; if not 0, only versions that have been dead for that long
@@ -1222,7 +1222,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1234,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1247,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{13}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -1331,7 +1331,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1343,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1356,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{14}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Moment) GetIncarnation() uint64 {
@@ -1384,7 +1384,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1396,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1409,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{15}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -1430,7 +1430,7 @@ type ScanResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Items         []*ScanItem            `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`                              // may be empty before the end
 	Next          *Position              `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`                                // where the next page starts; absent at the end
-	StaleEpoch    uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // not 0: refused, because the epoch of the request is below this one, that of the node
+	StaleEpoch    uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // not 0: rejected, because the epoch of the request is below this one, that of the node
 	At            *Moment                `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`                                    // when the node had last stored something as the scan began
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1438,7 +1438,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1450,7 +1450,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1463,7 +1463,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{16}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ScanResponse) GetItems() []*ScanItem {
@@ -1505,7 +1505,7 @@ type ScanItem struct {
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1517,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1530,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{17}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -1554,7 +1554,7 @@ func (x *ScanItem) GetUnchanged() bool {
 	return false
 }
 
-type SumsRequest struct {
+type ChecksumsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`      // as in Operation
 	Spans         []*Span                `protobuf:"bytes,2,rep,name=spans,proto3" json:"spans,omitempty"`       // at most 4096
@@ -1563,21 +1563,21 @@ type SumsRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *SumsRequest) Reset() {
-	*x = SumsRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[18]
+func (x *ChecksumsRequest) Reset() {
+	*x = ChecksumsRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *SumsRequest) String() string {
+func (x *ChecksumsRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*SumsRequest) ProtoMessage() {}
+func (*ChecksumsRequest) ProtoMessage() {}
 
-func (x *SumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[18]
+func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,56 +1588,56 @@ func (x *SumsRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use SumsRequest.ProtoReflect.Descriptor instead.
-func (*SumsRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{18}
+// Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
+func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
 }
 
-func (x *SumsRequest) GetEpoch() uint64 {
+func (x *ChecksumsRequest) GetEpoch() uint64 {
 	if x != nil {
 		return x.Epoch
 	}
 	return 0
 }
 
-func (x *SumsRequest) GetSpans() []*Span {
+func (x *ChecksumsRequest) GetSpans() []*Span {
 	if x != nil {
 		return x.Spans
 	}
 	return nil
 }
 
-func (x *SumsRequest) GetKeyspace() string {
+func (x *ChecksumsRequest) GetKeyspace() string {
 	if x != nil {
 		return x.Keyspace
 	}
 	return ""
 }
 
-type SumsResponse struct {
+type ChecksumsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keyspaces     []string               `protobuf:"bytes,1,rep,name=keyspaces,proto3" json:"keyspaces,omitempty"`                      // sums refer to them by index
-	Sums          []*SpanSums            `protobuf:"bytes,2,rep,name=sums,proto3" json:"sums,omitempty"`                                // of the first spans, in the same order; at least one
+	Keyspaces     []string               `protobuf:"bytes,1,rep,name=keyspaces,proto3" json:"keyspaces,omitempty"`                      // checksums refer to them by index
+	Checksums     []*SpanChecksums       `protobuf:"bytes,2,rep,name=checksums,proto3" json:"checksums,omitempty"`                      // of the first spans, in the same order; at least one
 	StaleEpoch    uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // as in ScanResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *SumsResponse) Reset() {
-	*x = SumsResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[19]
+func (x *ChecksumsResponse) Reset() {
+	*x = ChecksumsResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *SumsResponse) String() string {
+func (x *ChecksumsResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*SumsResponse) ProtoMessage() {}
+func (*ChecksumsResponse) ProtoMessage() {}
 
-func (x *SumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[19]
+func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,57 +1648,57 @@ func (x *SumsResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use SumsResponse.ProtoReflect.Descriptor instead.
-func (*SumsResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{19}
+// Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
+func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
 }
 
-func (x *SumsResponse) GetKeyspaces() []string {
+func (x *ChecksumsResponse) GetKeyspaces() []string {
 	if x != nil {
 		return x.Keyspaces
 	}
 	return nil
 }
 
-func (x *SumsResponse) GetSums() []*SpanSums {
+func (x *ChecksumsResponse) GetChecksums() []*SpanChecksums {
 	if x != nil {
-		return x.Sums
+		return x.Checksums
 	}
 	return nil
 }
 
-func (x *SumsResponse) GetStaleEpoch() uint64 {
+func (x *ChecksumsResponse) GetStaleEpoch() uint64 {
 	if x != nil {
 		return x.StaleEpoch
 	}
 	return 0
 }
 
-// SpanSums contains one element per list for each keyspace that has keys in the span.
-type SpanSums struct {
+// SpanChecksums contains one element per list for each keyspace that has keys in the span.
+type SpanChecksums struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace      []uint32               `protobuf:"varint,1,rep,packed,name=keyspace,proto3" json:"keyspace,omitempty"`
-	Keys          []int64                `protobuf:"varint,2,rep,packed,name=keys,proto3" json:"keys,omitempty"` // their number
-	Sum           []uint64               `protobuf:"fixed64,3,rep,packed,name=sum,proto3" json:"sum,omitempty"`  // exclusive or of a hash of each key and the identity of its version
+	Keys          []int64                `protobuf:"varint,2,rep,packed,name=keys,proto3" json:"keys,omitempty"`          // their number
+	Checksum      []uint64               `protobuf:"fixed64,3,rep,packed,name=checksum,proto3" json:"checksum,omitempty"` // exclusive or of a hash of each key and the identity of its version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *SpanSums) Reset() {
-	*x = SpanSums{}
-	mi := &file_storagepb_storage_proto_msgTypes[20]
+func (x *SpanChecksums) Reset() {
+	*x = SpanChecksums{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *SpanSums) String() string {
+func (x *SpanChecksums) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*SpanSums) ProtoMessage() {}
+func (*SpanChecksums) ProtoMessage() {}
 
-func (x *SpanSums) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[20]
+func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1709,28 +1709,28 @@ func (x *SpanSums) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use SpanSums.ProtoReflect.Descriptor instead.
-func (*SpanSums) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{20}
+// Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
+func (*SpanChecksums) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
 }
 
-func (x *SpanSums) GetKeyspace() []uint32 {
+func (x *SpanChecksums) GetKeyspace() []uint32 {
 	if x != nil {
 		return x.Keyspace
 	}
 	return nil
 }
 
-func (x *SpanSums) GetKeys() []int64 {
+func (x *SpanChecksums) GetKeys() []int64 {
 	if x != nil {
 		return x.Keys
 	}
 	return nil
 }
 
-func (x *SpanSums) GetSum() []uint64 {
+func (x *SpanChecksums) GetChecksum() []uint64 {
 	if x != nil {
-		return x.Sum
+		return x.Checksum
 	}
 	return nil
 }
@@ -1745,7 +1745,7 @@ type AdoptRequest struct {
 
 func (x *AdoptRequest) Reset() {
 	*x = AdoptRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +1757,7 @@ func (x *AdoptRequest) String() string {
 func (*AdoptRequest) ProtoMessage() {}
 
 func (x *AdoptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +1770,7 @@ func (x *AdoptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptRequest.ProtoReflect.Descriptor instead.
 func (*AdoptRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{21}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AdoptRequest) GetEpoch() uint64 {
@@ -1796,7 +1796,7 @@ type AdoptResponse struct {
 
 func (x *AdoptResponse) Reset() {
 	*x = AdoptResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1808,7 +1808,7 @@ func (x *AdoptResponse) String() string {
 func (*AdoptResponse) ProtoMessage() {}
 
 func (x *AdoptResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1821,7 +1821,7 @@ func (x *AdoptResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptResponse.ProtoReflect.Descriptor instead.
 func (*AdoptResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{22}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AdoptResponse) GetStaleEpoch() uint64 {
@@ -1831,10 +1831,10 @@ func (x *AdoptResponse) GetStaleEpoch() uint64 {
 	return 0
 }
 
-// RangeFloor is the greatest timestamp of all tombstones that the node has
+// LowWaterMark is the highest timestamp of all tombstones that the node has
 // collected in a range. There are 4096 ranges; the tokens in a range share their
 // first 12 bits.
-type RangeFloor struct {
+type LowWaterMark struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Range         uint32                 `protobuf:"varint,1,opt,name=range,proto3" json:"range,omitempty"`
 	Timestamp     int64                  `protobuf:"fixed64,2,opt,name=timestamp,proto3" json:"timestamp,omitempty"`
@@ -1842,21 +1842,21 @@ type RangeFloor struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RangeFloor) Reset() {
-	*x = RangeFloor{}
-	mi := &file_storagepb_storage_proto_msgTypes[23]
+func (x *LowWaterMark) Reset() {
+	*x = LowWaterMark{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RangeFloor) String() string {
+func (x *LowWaterMark) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RangeFloor) ProtoMessage() {}
+func (*LowWaterMark) ProtoMessage() {}
 
-func (x *RangeFloor) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[23]
+func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1867,19 +1867,19 @@ func (x *RangeFloor) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RangeFloor.ProtoReflect.Descriptor instead.
-func (*RangeFloor) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{23}
+// Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
+func (*LowWaterMark) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
 }
 
-func (x *RangeFloor) GetRange() uint32 {
+func (x *LowWaterMark) GetRange() uint32 {
 	if x != nil {
 		return x.Range
 	}
 	return 0
 }
 
-func (x *RangeFloor) GetTimestamp() int64 {
+func (x *LowWaterMark) GetTimestamp() int64 {
 	if x != nil {
 		return x.Timestamp
 	}
@@ -1889,7 +1889,7 @@ func (x *RangeFloor) GetTimestamp() int64 {
 type FloorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`           // as in Operation
-	Raise         []*RangeFloor          `protobuf:"bytes,2,rep,name=raise,proto3" json:"raise,omitempty"`            // new minimums
+	Raise         []*LowWaterMark        `protobuf:"bytes,2,rep,name=raise,proto3" json:"raise,omitempty"`            // new minimums
 	Generation    uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"` // as in Operation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1897,7 +1897,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +1909,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +1922,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -1932,7 +1932,7 @@ func (x *FloorsRequest) GetEpoch() uint64 {
 	return 0
 }
 
-func (x *FloorsRequest) GetRaise() []*RangeFloor {
+func (x *FloorsRequest) GetRaise() []*LowWaterMark {
 	if x != nil {
 		return x.Raise
 	}
@@ -1948,15 +1948,15 @@ func (x *FloorsRequest) GetGeneration() uint64 {
 
 type FloorsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Floors        []*RangeFloor          `protobuf:"bytes,1,rep,name=floors,proto3" json:"floors,omitempty"`                            // of all ranges that have one
-	StaleEpoch    uint64                 `protobuf:"varint,2,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // as in ScanResponse
+	LowWaterMarks []*LowWaterMark        `protobuf:"bytes,1,rep,name=low_water_marks,json=lowWaterMarks,proto3" json:"low_water_marks,omitempty"` // of all ranges that have one
+	StaleEpoch    uint64                 `protobuf:"varint,2,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"`           // as in ScanResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1968,7 +1968,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1981,12 +1981,12 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
-func (x *FloorsResponse) GetFloors() []*RangeFloor {
+func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
 	if x != nil {
-		return x.Floors
+		return x.LowWaterMarks
 	}
 	return nil
 }
@@ -2008,7 +2008,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2020,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2033,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -2059,7 +2059,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2071,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2084,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -2099,7 +2099,7 @@ type ChangesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
 	After         uint64                 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`                 // a position in the change log; 0: return its end only
-	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                 // greatest number of changes in the response, 1 to 10000
+	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                 // maximum number of changes in the response, 1 to 10000
 	WaitMs        uint32                 `protobuf:"varint,4,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // how long to wait for the first change
 	Generation    uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`       // as in Operation
 	unknownFields protoimpl.UnknownFields
@@ -2108,7 +2108,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +2120,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +2133,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -2177,14 +2177,14 @@ type ChangesResponse struct {
 	Next          uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`           // the position after these changes
 	More          bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`           // there are more now
 	Forgotten     bool                   `protobuf:"varint,4,opt,name=forgotten,proto3" json:"forgotten,omitempty"` // the node does not remember all changes after the position
-	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`         // the highest that the node knew when it answered
+	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`         // the highest that the node knew when it responded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2196,7 +2196,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2209,7 +2209,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -2261,7 +2261,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2273,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2286,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -2334,7 +2334,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2346,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2359,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -2385,7 +2385,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2397,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2410,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -2420,11 +2420,11 @@ func (x *ClearResponse) GetCleared() bool {
 	return false
 }
 
-var File_storagepb_storage_proto protoreflect.FileDescriptor
+var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
 
-const file_storagepb_storage_proto_rawDesc = "" +
+const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\n" +
-	"\x17storagepb/storage.proto\x12\x11pairdb.storage.v1\"\x8a\x01\n" +
+	" internal/storagepb/storage.proto\x12\x11pairdb.storage.v1\"\x8a\x01\n" +
 	"\x0fExchangeRequest\x129\n" +
 	"\x05hello\x18\x01 \x01(\v2#.pairdb.storage.v1.CoordinatorHelloR\x05hello\x12<\n" +
 	"\n" +
@@ -2545,38 +2545,37 @@ const file_storagepb_storage_proto_rawDesc = "" +
 	"\bScanItem\x127\n" +
 	"\bposition\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.PositionR\bposition\x12.\n" +
 	"\x04head\x18\x02 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04head\x12\x1c\n" +
-	"\tunchanged\x18\x03 \x01(\bR\tunchanged\"n\n" +
-	"\vSumsRequest\x12\x14\n" +
+	"\tunchanged\x18\x03 \x01(\bR\tunchanged\"s\n" +
+	"\x10ChecksumsRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
 	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\x12\x1a\n" +
-	"\bkeyspace\x18\x03 \x01(\tR\bkeyspace\"~\n" +
-	"\fSumsResponse\x12\x1c\n" +
-	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\x12/\n" +
-	"\x04sums\x18\x02 \x03(\v2\x1b.pairdb.storage.v1.SpanSumsR\x04sums\x12\x1f\n" +
+	"\bkeyspace\x18\x03 \x01(\tR\bkeyspace\"\x92\x01\n" +
+	"\x11ChecksumsResponse\x12\x1c\n" +
+	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\x12>\n" +
+	"\tchecksums\x18\x02 \x03(\v2 .pairdb.storage.v1.SpanChecksumsR\tchecksums\x12\x1f\n" +
 	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
-	"staleEpoch\"L\n" +
-	"\bSpanSums\x12\x1a\n" +
+	"staleEpoch\"[\n" +
+	"\rSpanChecksums\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x03(\rR\bkeyspace\x12\x12\n" +
-	"\x04keys\x18\x02 \x03(\x03R\x04keys\x12\x10\n" +
-	"\x03sum\x18\x03 \x03(\x06R\x03sum\"@\n" +
+	"\x04keys\x18\x02 \x03(\x03R\x04keys\x12\x1a\n" +
+	"\bchecksum\x18\x03 \x03(\x06R\bchecksum\"@\n" +
 	"\fAdoptRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
 	"\btopology\x18\x02 \x01(\fR\btopology\"0\n" +
 	"\rAdoptResponse\x12\x1f\n" +
 	"\vstale_epoch\x18\x01 \x01(\x04R\n" +
-	"staleEpoch\"@\n" +
-	"\n" +
-	"RangeFloor\x12\x14\n" +
+	"staleEpoch\"B\n" +
+	"\fLowWaterMark\x12\x14\n" +
 	"\x05range\x18\x01 \x01(\rR\x05range\x12\x1c\n" +
-	"\ttimestamp\x18\x02 \x01(\x10R\ttimestamp\"z\n" +
+	"\ttimestamp\x18\x02 \x01(\x10R\ttimestamp\"|\n" +
 	"\rFloorsRequest\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x123\n" +
-	"\x05raise\x18\x02 \x03(\v2\x1d.pairdb.storage.v1.RangeFloorR\x05raise\x12\x1e\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x125\n" +
+	"\x05raise\x18\x02 \x03(\v2\x1f.pairdb.storage.v1.LowWaterMarkR\x05raise\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x03 \x01(\x04R\n" +
-	"generation\"h\n" +
-	"\x0eFloorsResponse\x125\n" +
-	"\x06floors\x18\x01 \x03(\v2\x1d.pairdb.storage.v1.RangeFloorR\x06floors\x12\x1f\n" +
+	"generation\"z\n" +
+	"\x0eFloorsResponse\x12G\n" +
+	"\x0flow_water_marks\x18\x01 \x03(\v2\x1f.pairdb.storage.v1.LowWaterMarkR\rlowWaterMarks\x12\x1f\n" +
 	"\vstale_epoch\x18\x02 \x01(\x04R\n" +
 	"staleEpoch\"<\n" +
 	"\x0eAdvanceRequest\x12\x14\n" +
@@ -2624,82 +2623,82 @@ const file_storagepb_storage_proto_rawDesc = "" +
 	"\x12INTENT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTENT_WRITE\x10\x01\x12\x11\n" +
 	"\rINTENT_REPAIR\x10\x02\x12\x12\n" +
-	"\x0eINTENT_PROPOSE\x10\x03*\xb1\x01\n" +
+	"\x0eINTENT_PROPOSE\x10\x03*\xb2\x01\n" +
 	"\x04Code\x12\v\n" +
 	"\aCODE_OK\x10\x00\x12\x14\n" +
-	"\x10CODE_UNAVAILABLE\x10\x01\x12\x10\n" +
-	"\fCODE_REFUSED\x10\x02\x12\x12\n" +
+	"\x10CODE_UNAVAILABLE\x10\x01\x12\x11\n" +
+	"\rCODE_REJECTED\x10\x02\x12\x12\n" +
 	"\x0eCODE_DISK_FULL\x10\x03\x12\x10\n" +
 	"\fCODE_CORRUPT\x10\x04\x12\x14\n" +
 	"\x10CODE_LARGE_VALUE\x10\x05\x12\x13\n" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
-	"\vCODE_OUTBID\x10\b2\xa7\x06\n" +
+	"\vCODE_OUTBID\x10\b2\xb6\x06\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12J\n" +
 	"\x05Sizes\x12\x1f.pairdb.storage.v1.SizesRequest\x1a .pairdb.storage.v1.SizesResponse\x12G\n" +
-	"\x04Scan\x12\x1e.pairdb.storage.v1.ScanRequest\x1a\x1f.pairdb.storage.v1.ScanResponse\x12G\n" +
-	"\x04Sums\x12\x1e.pairdb.storage.v1.SumsRequest\x1a\x1f.pairdb.storage.v1.SumsResponse\x12J\n" +
+	"\x04Scan\x12\x1e.pairdb.storage.v1.ScanRequest\x1a\x1f.pairdb.storage.v1.ScanResponse\x12V\n" +
+	"\tChecksums\x12#.pairdb.storage.v1.ChecksumsRequest\x1a$.pairdb.storage.v1.ChecksumsResponse\x12J\n" +
 	"\x05Adopt\x12\x1f.pairdb.storage.v1.AdoptRequest\x1a .pairdb.storage.v1.AdoptResponse\x12M\n" +
 	"\x06Floors\x12 .pairdb.storage.v1.FloorsRequest\x1a!.pairdb.storage.v1.FloorsResponse\x12P\n" +
 	"\aAdvance\x12!.pairdb.storage.v1.AdvanceRequest\x1a\".pairdb.storage.v1.AdvanceResponse\x12P\n" +
 	"\aChanges\x12!.pairdb.storage.v1.ChangesRequest\x1a\".pairdb.storage.v1.ChangesResponse\x12J\n" +
-	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponseB-Z+github.com/pairdb/coordinator/rpc/storagepbb\x06proto3"
+	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponseB6Z4github.com/pairdb/coordinator/rpc/internal/storagepbb\x06proto3"
 
 var (
-	file_storagepb_storage_proto_rawDescOnce sync.Once
-	file_storagepb_storage_proto_rawDescData []byte
+	file_internal_storagepb_storage_proto_rawDescOnce sync.Once
+	file_internal_storagepb_storage_proto_rawDescData []byte
 )
 
-func file_storagepb_storage_proto_rawDescGZIP() []byte {
-	file_storagepb_storage_proto_rawDescOnce.Do(func() {
-		file_storagepb_storage_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_storagepb_storage_proto_rawDesc), len(file_storagepb_storage_proto_rawDesc)))
+func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
+	file_internal_storagepb_storage_proto_rawDescOnce.Do(func() {
+		file_internal_storagepb_storage_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)))
 	})
-	return file_storagepb_storage_proto_rawDescData
+	return file_internal_storagepb_storage_proto_rawDescData
 }
 
-var file_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
-var file_storagepb_storage_proto_goTypes = []any{
-	(Kind)(0),                // 0: pairdb.storage.v1.Kind
-	(Intent)(0),              // 1: pairdb.storage.v1.Intent
-	(Code)(0),                // 2: pairdb.storage.v1.Code
-	(*ExchangeRequest)(nil),  // 3: pairdb.storage.v1.ExchangeRequest
-	(*ExchangeResponse)(nil), // 4: pairdb.storage.v1.ExchangeResponse
-	(*CoordinatorHello)(nil), // 5: pairdb.storage.v1.CoordinatorHello
-	(*NodeHello)(nil),        // 6: pairdb.storage.v1.NodeHello
-	(*Operation)(nil),        // 7: pairdb.storage.v1.Operation
-	(*Reply)(nil),            // 8: pairdb.storage.v1.Reply
-	(*Version)(nil),          // 9: pairdb.storage.v1.Version
-	(*ClockEntry)(nil),       // 10: pairdb.storage.v1.ClockEntry
-	(*DescribeRequest)(nil),  // 11: pairdb.storage.v1.DescribeRequest
-	(*DescribeResponse)(nil), // 12: pairdb.storage.v1.DescribeResponse
-	(*SizesRequest)(nil),     // 13: pairdb.storage.v1.SizesRequest
-	(*SizesResponse)(nil),    // 14: pairdb.storage.v1.SizesResponse
-	(*Position)(nil),         // 15: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),      // 16: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),           // 17: pairdb.storage.v1.Moment
-	(*Span)(nil),             // 18: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),     // 19: pairdb.storage.v1.ScanResponse
-	(*ScanItem)(nil),         // 20: pairdb.storage.v1.ScanItem
-	(*SumsRequest)(nil),      // 21: pairdb.storage.v1.SumsRequest
-	(*SumsResponse)(nil),     // 22: pairdb.storage.v1.SumsResponse
-	(*SpanSums)(nil),         // 23: pairdb.storage.v1.SpanSums
-	(*AdoptRequest)(nil),     // 24: pairdb.storage.v1.AdoptRequest
-	(*AdoptResponse)(nil),    // 25: pairdb.storage.v1.AdoptResponse
-	(*RangeFloor)(nil),       // 26: pairdb.storage.v1.RangeFloor
-	(*FloorsRequest)(nil),    // 27: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),   // 28: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),   // 29: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),  // 30: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),   // 31: pairdb.storage.v1.ChangesRequest
-	(*ChangesResponse)(nil),  // 32: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),        // 33: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),     // 34: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),    // 35: pairdb.storage.v1.ClearResponse
+var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_internal_storagepb_storage_proto_goTypes = []any{
+	(Kind)(0),                 // 0: pairdb.storage.v1.Kind
+	(Intent)(0),               // 1: pairdb.storage.v1.Intent
+	(Code)(0),                 // 2: pairdb.storage.v1.Code
+	(*ExchangeRequest)(nil),   // 3: pairdb.storage.v1.ExchangeRequest
+	(*ExchangeResponse)(nil),  // 4: pairdb.storage.v1.ExchangeResponse
+	(*CoordinatorHello)(nil),  // 5: pairdb.storage.v1.CoordinatorHello
+	(*NodeHello)(nil),         // 6: pairdb.storage.v1.NodeHello
+	(*Operation)(nil),         // 7: pairdb.storage.v1.Operation
+	(*Reply)(nil),             // 8: pairdb.storage.v1.Reply
+	(*Version)(nil),           // 9: pairdb.storage.v1.Version
+	(*ClockEntry)(nil),        // 10: pairdb.storage.v1.ClockEntry
+	(*DescribeRequest)(nil),   // 11: pairdb.storage.v1.DescribeRequest
+	(*DescribeResponse)(nil),  // 12: pairdb.storage.v1.DescribeResponse
+	(*SizesRequest)(nil),      // 13: pairdb.storage.v1.SizesRequest
+	(*SizesResponse)(nil),     // 14: pairdb.storage.v1.SizesResponse
+	(*Position)(nil),          // 15: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),       // 16: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),            // 17: pairdb.storage.v1.Moment
+	(*Span)(nil),              // 18: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),      // 19: pairdb.storage.v1.ScanResponse
+	(*ScanItem)(nil),          // 20: pairdb.storage.v1.ScanItem
+	(*ChecksumsRequest)(nil),  // 21: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil), // 22: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),     // 23: pairdb.storage.v1.SpanChecksums
+	(*AdoptRequest)(nil),      // 24: pairdb.storage.v1.AdoptRequest
+	(*AdoptResponse)(nil),     // 25: pairdb.storage.v1.AdoptResponse
+	(*LowWaterMark)(nil),      // 26: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),     // 27: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),    // 28: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),    // 29: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),   // 30: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),    // 31: pairdb.storage.v1.ChangesRequest
+	(*ChangesResponse)(nil),   // 32: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),         // 33: pairdb.storage.v1.KeyChange
+	(*ClearRequest)(nil),      // 34: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),     // 35: pairdb.storage.v1.ClearResponse
 }
-var file_storagepb_storage_proto_depIdxs = []int32{
+var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
 	7,  // 1: pairdb.storage.v1.ExchangeRequest.operations:type_name -> pairdb.storage.v1.Operation
 	6,  // 2: pairdb.storage.v1.ExchangeResponse.hello:type_name -> pairdb.storage.v1.NodeHello
@@ -2718,16 +2717,16 @@ var file_storagepb_storage_proto_depIdxs = []int32{
 	17, // 15: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
 	15, // 16: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
 	9,  // 17: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	18, // 18: pairdb.storage.v1.SumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	23, // 19: pairdb.storage.v1.SumsResponse.sums:type_name -> pairdb.storage.v1.SpanSums
-	26, // 20: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.RangeFloor
-	26, // 21: pairdb.storage.v1.FloorsResponse.floors:type_name -> pairdb.storage.v1.RangeFloor
+	18, // 18: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	23, // 19: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	26, // 20: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	26, // 21: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
 	33, // 22: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
 	3,  // 23: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
 	11, // 24: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
 	13, // 25: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
 	16, // 26: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	21, // 27: pairdb.storage.v1.StorageService.Sums:input_type -> pairdb.storage.v1.SumsRequest
+	21, // 27: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
 	24, // 28: pairdb.storage.v1.StorageService.Adopt:input_type -> pairdb.storage.v1.AdoptRequest
 	27, // 29: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
 	29, // 30: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
@@ -2737,7 +2736,7 @@ var file_storagepb_storage_proto_depIdxs = []int32{
 	12, // 34: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
 	14, // 35: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
 	19, // 36: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	22, // 37: pairdb.storage.v1.StorageService.Sums:output_type -> pairdb.storage.v1.SumsResponse
+	22, // 37: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
 	25, // 38: pairdb.storage.v1.StorageService.Adopt:output_type -> pairdb.storage.v1.AdoptResponse
 	28, // 39: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
 	30, // 40: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
@@ -2750,27 +2749,27 @@ var file_storagepb_storage_proto_depIdxs = []int32{
 	0,  // [0:23] is the sub-list for field type_name
 }
 
-func init() { file_storagepb_storage_proto_init() }
-func file_storagepb_storage_proto_init() {
-	if File_storagepb_storage_proto != nil {
+func init() { file_internal_storagepb_storage_proto_init() }
+func file_internal_storagepb_storage_proto_init() {
+	if File_internal_storagepb_storage_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storagepb_storage_proto_rawDesc), len(file_storagepb_storage_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
 			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_storagepb_storage_proto_goTypes,
-		DependencyIndexes: file_storagepb_storage_proto_depIdxs,
-		EnumInfos:         file_storagepb_storage_proto_enumTypes,
-		MessageInfos:      file_storagepb_storage_proto_msgTypes,
+		GoTypes:           file_internal_storagepb_storage_proto_goTypes,
+		DependencyIndexes: file_internal_storagepb_storage_proto_depIdxs,
+		EnumInfos:         file_internal_storagepb_storage_proto_enumTypes,
+		MessageInfos:      file_internal_storagepb_storage_proto_msgTypes,
 	}.Build()
-	File_storagepb_storage_proto = out.File
-	file_storagepb_storage_proto_goTypes = nil
-	file_storagepb_storage_proto_depIdxs = nil
+	File_internal_storagepb_storage_proto = out.File
+	file_internal_storagepb_storage_proto_goTypes = nil
+	file_internal_storagepb_storage_proto_depIdxs = nil
 }

@@ -4,7 +4,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: storagepb/storage.proto
+// source: internal/storagepb/storage.proto
 
 package storagepb
 
@@ -21,16 +21,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	StorageService_Exchange_FullMethodName = "/pairdb.storage.v1.StorageService/Exchange"
-	StorageService_Describe_FullMethodName = "/pairdb.storage.v1.StorageService/Describe"
-	StorageService_Sizes_FullMethodName    = "/pairdb.storage.v1.StorageService/Sizes"
-	StorageService_Scan_FullMethodName     = "/pairdb.storage.v1.StorageService/Scan"
-	StorageService_Sums_FullMethodName     = "/pairdb.storage.v1.StorageService/Sums"
-	StorageService_Adopt_FullMethodName    = "/pairdb.storage.v1.StorageService/Adopt"
-	StorageService_Floors_FullMethodName   = "/pairdb.storage.v1.StorageService/Floors"
-	StorageService_Advance_FullMethodName  = "/pairdb.storage.v1.StorageService/Advance"
-	StorageService_Changes_FullMethodName  = "/pairdb.storage.v1.StorageService/Changes"
-	StorageService_Clear_FullMethodName    = "/pairdb.storage.v1.StorageService/Clear"
+	StorageService_Exchange_FullMethodName  = "/pairdb.storage.v1.StorageService/Exchange"
+	StorageService_Describe_FullMethodName  = "/pairdb.storage.v1.StorageService/Describe"
+	StorageService_Sizes_FullMethodName     = "/pairdb.storage.v1.StorageService/Sizes"
+	StorageService_Scan_FullMethodName      = "/pairdb.storage.v1.StorageService/Scan"
+	StorageService_Checksums_FullMethodName = "/pairdb.storage.v1.StorageService/Checksums"
+	StorageService_Adopt_FullMethodName     = "/pairdb.storage.v1.StorageService/Adopt"
+	StorageService_Floors_FullMethodName    = "/pairdb.storage.v1.StorageService/Floors"
+	StorageService_Advance_FullMethodName   = "/pairdb.storage.v1.StorageService/Advance"
+	StorageService_Changes_FullMethodName   = "/pairdb.storage.v1.StorageService/Changes"
+	StorageService_Clear_FullMethodName     = "/pairdb.storage.v1.StorageService/Clear"
 )
 
 // StorageServiceClient is the client API for StorageService service.
@@ -53,11 +53,11 @@ type StorageServiceClient interface {
 	Sizes(ctx context.Context, in *SizesRequest, opts ...grpc.CallOption) (*SizesResponse, error)
 	// Scan lists keys in the order of their positions.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
-	// Sums returns checksums of the keys in ranges of tokens.
-	Sums(ctx context.Context, in *SumsRequest, opts ...grpc.CallOption) (*SumsResponse, error)
+	// Checksums returns checksums of the keys in ranges of tokens.
+	Checksums(ctx context.Context, in *ChecksumsRequest, opts ...grpc.CallOption) (*ChecksumsResponse, error)
 	// Adopt gives the node a topology and its epoch.
 	Adopt(ctx context.Context, in *AdoptRequest, opts ...grpc.CallOption) (*AdoptResponse, error)
-	// Floors raises the floors of ranges and returns all floors.
+	// Floors raises the low-water marks of ranges and returns all of them.
 	Floors(ctx context.Context, in *FloorsRequest, opts ...grpc.CallOption) (*FloorsResponse, error)
 	// Advance raises the generation of the disk if anything has changed on it.
 	Advance(ctx context.Context, in *AdvanceRequest, opts ...grpc.CallOption) (*AdvanceResponse, error)
@@ -118,10 +118,10 @@ func (c *storageServiceClient) Scan(ctx context.Context, in *ScanRequest, opts .
 	return out, nil
 }
 
-func (c *storageServiceClient) Sums(ctx context.Context, in *SumsRequest, opts ...grpc.CallOption) (*SumsResponse, error) {
+func (c *storageServiceClient) Checksums(ctx context.Context, in *ChecksumsRequest, opts ...grpc.CallOption) (*ChecksumsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(SumsResponse)
-	err := c.cc.Invoke(ctx, StorageService_Sums_FullMethodName, in, out, cOpts...)
+	out := new(ChecksumsResponse)
+	err := c.cc.Invoke(ctx, StorageService_Checksums_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -198,11 +198,11 @@ type StorageServiceServer interface {
 	Sizes(context.Context, *SizesRequest) (*SizesResponse, error)
 	// Scan lists keys in the order of their positions.
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
-	// Sums returns checksums of the keys in ranges of tokens.
-	Sums(context.Context, *SumsRequest) (*SumsResponse, error)
+	// Checksums returns checksums of the keys in ranges of tokens.
+	Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error)
 	// Adopt gives the node a topology and its epoch.
 	Adopt(context.Context, *AdoptRequest) (*AdoptResponse, error)
-	// Floors raises the floors of ranges and returns all floors.
+	// Floors raises the low-water marks of ranges and returns all of them.
 	Floors(context.Context, *FloorsRequest) (*FloorsResponse, error)
 	// Advance raises the generation of the disk if anything has changed on it.
 	Advance(context.Context, *AdvanceRequest) (*AdvanceResponse, error)
@@ -231,8 +231,8 @@ func (UnimplementedStorageServiceServer) Sizes(context.Context, *SizesRequest) (
 func (UnimplementedStorageServiceServer) Scan(context.Context, *ScanRequest) (*ScanResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Scan not implemented")
 }
-func (UnimplementedStorageServiceServer) Sums(context.Context, *SumsRequest) (*SumsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Sums not implemented")
+func (UnimplementedStorageServiceServer) Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Checksums not implemented")
 }
 func (UnimplementedStorageServiceServer) Adopt(context.Context, *AdoptRequest) (*AdoptResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Adopt not implemented")
@@ -330,20 +330,20 @@ func _StorageService_Scan_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
-func _StorageService_Sums_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(SumsRequest)
+func _StorageService_Checksums_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChecksumsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(StorageServiceServer).Sums(ctx, in)
+		return srv.(StorageServiceServer).Checksums(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: StorageService_Sums_FullMethodName,
+		FullMethod: StorageService_Checksums_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(StorageServiceServer).Sums(ctx, req.(*SumsRequest))
+		return srv.(StorageServiceServer).Checksums(ctx, req.(*ChecksumsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -458,8 +458,8 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _StorageService_Scan_Handler,
 		},
 		{
-			MethodName: "Sums",
-			Handler:    _StorageService_Sums_Handler,
+			MethodName: "Checksums",
+			Handler:    _StorageService_Checksums_Handler,
 		},
 		{
 			MethodName: "Adopt",
@@ -490,5 +490,5 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 			ClientStreams: true,
 		},
 	},
-	Metadata: "storagepb/storage.proto",
+	Metadata: "internal/storagepb/storage.proto",
 }

@@ -82,15 +82,15 @@ groups:
           summary: "Hit rate of cache {{ $labels.cache }} on {{ $labels.instance }} is {{ $value | humanizePercentage }}"
           description: "Each miss is a query to the metadata store."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorcachehitratelow
-      - alert: CoordinatorConnectionsRefused
-        expr: increase(coordinator_connections_refused_total[10m]) > 0
+      - alert: CoordinatorConnectionsRejected
+        expr: increase(coordinator_connections_rejected_total[10m]) > 0
         labels:
           severity: warning
         annotations:
           summary: "Coordinator {{ $labels.instance }} rejects connections"
           description: "The limit server.max_connections is reached."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorconnectionsrefused
-      - alert: CoordinatorRefusesLoad
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorconnectionsrejected
+      - alert: CoordinatorRejectsLoad
         expr: |
           sum by (instance) (rate(coordinator_requests_total{code="RESOURCE_EXHAUSTED"}[5m]))
             / sum by (instance) (rate(coordinator_requests_total[5m])) > 0.05
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "Coordinator {{ $labels.instance }} rejects {{ $value | humanizePercentage }} of its requests"
           description: "They exceed a limit of their tenant, or of the coordinator."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorrefusesload
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorrejectsload
       - alert: CoordinatorBackgroundErrors
         expr: sum by (instance, work) (increase(coordinator_background_errors_total[10m])) > 10
         labels:
@@ -200,7 +200,7 @@ groups:
           summary: "p95 of reads on {{ $labels.node }} is {{ $value | humanizeDuration }}"
           description: "Reads use other replicas if possible."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#replicaslow
-      - alert: HintsOwed
+      - alert: HintsPending
         expr: max by (node) (coordinator_hints_oldest_seconds) > 600 and max by (node) (coordinator_replica_up) == 1
         for: 5m
         labels:
@@ -208,7 +208,7 @@ groups:
         annotations:
           summary: "Storage node {{ $labels.node }} is available, but has had pending hints for {{ $value | humanizeDuration }}"
           description: "They are not delivered, or not fast enough."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#hintsowed
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#hintspending
       - alert: HintsAboutToExpire
         expr: max by (node) (coordinator_hints_oldest_seconds) > 64800
         labels:
@@ -225,15 +225,15 @@ groups:
           summary: "{{ $labels.instance }} has no space for hints"
           description: "Hints are dropped. Their ranges must be compared later."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#hintsgivenup
-      - alert: RangesOwed
-        expr: max by (node) (coordinator_owed_ranges) > 0
+      - alert: RangesDirty
+        expr: max by (node) (coordinator_dirty_ranges) > 0
         for: 30m
         labels:
           severity: warning
         annotations:
           summary: "Storage node {{ $labels.node }} has {{ $value }} ranges that must be compared"
           description: "It missed writes whose hints were dropped."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#rangesowed
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#rangesdirty
       - alert: ConflictsHigh
         expr: |
           sum(rate(coordinator_conflicts_detected_total[10m]))

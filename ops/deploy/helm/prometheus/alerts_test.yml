@@ -180,25 +180,25 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorCacheHitRateLow", alertstate="firing"}))
         eval_time: 30m
         exp_samples: []
-  - name: CoordinatorConnectionsRefused fires
+  - name: CoordinatorConnectionsRejected fires
     interval: 1m
     input_series:
-      - series: 'coordinator_connections_refused_total{instance="c1:9090", job="coordinator"}'
+      - series: 'coordinator_connections_rejected_total{instance="c1:9090", job="coordinator"}'
         values: '0x9 5x10'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorConnectionsRefused", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorConnectionsRejected", alertstate="firing"}))
         eval_time: 12m
         exp_samples: [{value: 1}]
-  - name: CoordinatorConnectionsRefused is quiet
+  - name: CoordinatorConnectionsRejected is quiet
     interval: 1m
     input_series:
-      - series: 'coordinator_connections_refused_total{instance="c1:9090", job="coordinator"}'
+      - series: 'coordinator_connections_rejected_total{instance="c1:9090", job="coordinator"}'
         values: '5x30'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorConnectionsRefused", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorConnectionsRejected", alertstate="firing"}))
         eval_time: 12m
         exp_samples: []
-  - name: CoordinatorRefusesLoad fires
+  - name: CoordinatorRejectsLoad fires
     interval: 1m
     input_series:
       - series: 'coordinator_requests_total{instance="c1:9090", job="coordinator", method="WriteKeyValue", code="OK"}'
@@ -206,10 +206,10 @@ tests:
       - series: 'coordinator_requests_total{instance="c1:9090", job="coordinator", method="WriteKeyValue", code="RESOURCE_EXHAUSTED"}'
         values: '0+10x30'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorRefusesLoad", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorRejectsLoad", alertstate="firing"}))
         eval_time: 15m
         exp_samples: [{value: 1}]
-  - name: CoordinatorRefusesLoad is quiet
+  - name: CoordinatorRejectsLoad is quiet
     interval: 1m
     input_series:
       - series: 'coordinator_requests_total{instance="c1:9090", job="coordinator", method="WriteKeyValue", code="OK"}'
@@ -217,7 +217,7 @@ tests:
       - series: 'coordinator_requests_total{instance="c1:9090", job="coordinator", method="WriteKeyValue", code="RESOURCE_EXHAUSTED"}'
         values: '0+1x30'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorRefusesLoad", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorRejectsLoad", alertstate="firing"}))
         eval_time: 15m
         exp_samples: []
   - name: CoordinatorBackgroundErrors fires
@@ -436,7 +436,7 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="ReplicaSlow", alertstate="firing"}))
         eval_time: 20m
         exp_samples: []
-  - name: HintsOwed fires
+  - name: HintsPending fires
     interval: 1m
     input_series:
       - series: 'coordinator_hints_oldest_seconds{instance="c1:9090", job="coordinator", node="storage-1"}'
@@ -444,10 +444,10 @@ tests:
       - series: 'coordinator_replica_up{instance="c1:9090", job="coordinator", node="storage-1"}'
         values: '1x30'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="HintsOwed", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="HintsPending", alertstate="firing"}))
         eval_time: 16m
         exp_samples: [{value: 1}]
-  - name: HintsOwed is quiet
+  - name: HintsPending is quiet
     interval: 1m
     input_series:
       - series: 'coordinator_hints_oldest_seconds{instance="c1:9090", job="coordinator", node="storage-1"}'
@@ -455,7 +455,7 @@ tests:
       - series: 'coordinator_replica_up{instance="c1:9090", job="coordinator", node="storage-1"}'
         values: '0x30'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="HintsOwed", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="HintsPending", alertstate="firing"}))
         eval_time: 16m
         exp_samples: []
   - name: HintsAboutToExpire fires
@@ -494,22 +494,22 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="HintsGivenUp", alertstate="firing"}))
         eval_time: 12m
         exp_samples: []
-  - name: RangesOwed fires
+  - name: RangesDirty fires
     interval: 1m
     input_series:
-      - series: 'coordinator_owed_ranges{instance="c1:9090", job="coordinator", node="storage-1"}'
+      - series: 'coordinator_dirty_ranges{instance="c1:9090", job="coordinator", node="storage-1"}'
         values: '12x50'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="RangesOwed", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="RangesDirty", alertstate="firing"}))
         eval_time: 40m
         exp_samples: [{value: 1}]
-  - name: RangesOwed is quiet
+  - name: RangesDirty is quiet
     interval: 1m
     input_series:
-      - series: 'coordinator_owed_ranges{instance="c1:9090", job="coordinator", node="storage-1"}'
+      - series: 'coordinator_dirty_ranges{instance="c1:9090", job="coordinator", node="storage-1"}'
         values: '12x20 0x30'
     promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="RangesOwed", alertstate="firing"}))
+      - expr: count(count by (alertname) (ALERTS{alertname="RangesDirty", alertstate="firing"}))
         eval_time: 40m
         exp_samples: []
   - name: ConflictsHigh fires

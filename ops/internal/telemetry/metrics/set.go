@@ -181,7 +181,7 @@ func (s *Set) addStatus() {
 		}
 		return max(time.Since(n.Backlog.Oldest).Seconds(), 0)
 	})
-	perNode("coordinator_owed_ranges", "Dirty ranges of a storage node: their hints were dropped, so they need anti-entropy repair.",
+	perNode("coordinator_dirty_ranges", "Dirty ranges of a storage node: their hints were dropped, so they need anti-entropy repair.",
 		func(n coord.NodeState) float64 { return float64(n.Backlog.DirtyRanges) })
 	perNode("coordinator_replica_keys", "Estimated number of keys on a storage node.", func(n coord.NodeState) float64 { return float64(n.Keys) })
 	perNode("coordinator_replica_disk_used_ratio", "Used share of a storage node's disk, 0 to 1.",
@@ -189,7 +189,7 @@ func (s *Set) addStatus() {
 }
 
 func (s *Set) addMaintenance() {
-	s.Gauge("coordinator_housekeeping_leader", "1 if this coordinator holds the maintenance lease of the cluster, else 0.", func() float64 {
+	s.Gauge("coordinator_maintenance_lease_held", "1 if this coordinator holds the maintenance lease of the cluster, else 0.", func() float64 {
 		if s.current().Maintenance.LeaseHolder {
 			return 1
 		}

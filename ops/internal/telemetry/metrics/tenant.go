@@ -34,7 +34,7 @@ const (
 type Tenant struct {
 	read, written metrics.Counter // requests
 	failed        metrics.Counter // for reasons that the client did not cause
-	refused       metrics.Counter // because of a limit
+	rejected      metrics.Counter // because of a limit
 	micros        metrics.Counter // total duration
 
 	counted uint64    // requests at the last rotation
@@ -51,15 +51,15 @@ type tenants struct {
 	other  Tenant
 	now    func() time.Time
 
-	mu         sync.Mutex // guards the fields below, and changes of places
-	candidates map[string]uint64
-	nextSweep  atomic.Int64 // Unix nanoseconds
+	mu           sync.Mutex // guards the fields below, and changes of places
+	candidates   map[string]uint64
+	nextRotation atomic.Int64 // Unix nanoseconds
 }
 
 func newTenants(now func() time.Time) *tenants {
 	t := &tenants{now: now, candidates: map[string]uint64{}}
 	t.places.Store(&map[string]*Tenant{})
-	t.nextSweep.Store(now().Add(tenantRotation).UnixNano())
+	t.nextRotation.Store(now().Add(tenantRotation).UnixNano())
 	return t
 }
 
@@ -105,8 +105,8 @@ func (t *tenants) place(id string) *Tenant {
 // rotate gives places to tenants that became busy, if a rotation is due.
 func (t *tenants) rotate() {
 	now := t.now()
-	due := t.nextSweep.Load()
-	if now.UnixNano() < due || !t.nextSweep.CompareAndSwap(due, now.Add(tenantRotation).UnixNano()) {
+	due := t.nextRotation.Load()
+	if now.UnixNano() < due || !t.nextRotation.CompareAndSwap(due, now.Add(tenantRotation).UnixNano()) {
 		return
 	}
 	t.mu.Lock()
@@ -168,7 +168,7 @@ func (s *Set) TenantRequest(id string, write bool, c codes.Code, took time.Durat
 	switch {
 	case c == codes.OK:
 	case c == codes.ResourceExhausted:
-		t.refused.Inc()
+		t.rejected.Inc()
 	case slices.Contains(faults, c):
 		t.failed.Inc()
 	}
@@ -190,8 +190,8 @@ func (s *Set) addTenants() {
 	}
 	each("coordinator_tenant_failures_total", "Reads and writes of a tenant that failed for reasons that the client did not cause.",
 		func(t *Tenant) uint64 { return t.failed.Get() })
-	each("coordinator_tenant_refusals_total", "Reads and writes of a tenant that were rejected because of a limit.",
-		func(t *Tenant) uint64 { return t.refused.Get() })
+	each("coordinator_tenant_rejections_total", "Reads and writes of a tenant that were rejected because of a limit.",
+		func(t *Tenant) uint64 { return t.rejected.Get() })
 	s.add(family{"coordinator_tenant_request_seconds_total", "counter", "Total duration of a tenant's reads and writes.", func(w *writer) {
 		s.tenants.each(func(id string, t *Tenant) {
 			w.sample("coordinator_tenant_request_seconds_total", label("tenant", id), float64(t.micros.Get())/1e6)
@@ -201,8 +201,8 @@ func (s *Set) addTenants() {
 
 // TenantTotals holds a tenant's counts since it got its place.
 type TenantTotals struct {
-	ID                             string
-	Reads, Writes, Failed, Refused uint64
+	ID                              string
+	Reads, Writes, Failed, Rejected uint64
 }
 
 // Tenants returns the tenants that are counted by name.
@@ -210,7 +210,7 @@ func (s *Set) Tenants() []TenantTotals {
 	var all []TenantTotals
 	s.tenants.each(func(id string, t *Tenant) {
 		if t != &s.tenants.other {
-			all = append(all, TenantTotals{id, t.read.Get(), t.written.Get(), t.failed.Get(), t.refused.Get()})
+			all = append(all, TenantTotals{id, t.read.Get(), t.written.Get(), t.failed.Get(), t.rejected.Get()})
 		}
 	})
 	return all

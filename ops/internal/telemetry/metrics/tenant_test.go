@@ -20,7 +20,7 @@ func TestTenantsAreCountedByName(t *testing.T) {
 		`coordinator_tenant_requests_total{tenant="shop",operation="read"}`:   3,
 		`coordinator_tenant_requests_total{tenant="shop",operation="write"}`:  1,
 		`coordinator_tenant_failures_total{tenant="shop"}`:                    1,
-		`coordinator_tenant_refusals_total{tenant="shop"}`:                    1,
+		`coordinator_tenant_rejections_total{tenant="shop"}`:                  1,
 		`coordinator_tenant_request_seconds_total{tenant="shop"}`:             1.003,
 		`coordinator_tenant_requests_total{tenant="other",operation="read"}`:  1,
 		`coordinator_tenant_requests_total{tenant="other",operation="write"}`: 0,

@@ -197,7 +197,7 @@ func errorType(err error) string {
 		err  error
 		name string
 	}{
-		{coord.ErrDiskFull, "disk_full"}, {coord.ErrReplicaRejected, "refused"}, {coord.ErrCorrupt, "corrupt"},
+		{coord.ErrDiskFull, "disk_full"}, {coord.ErrReplicaRejected, "rejected"}, {coord.ErrCorrupt, "corrupt"},
 		{coord.ErrReplicaUnavailable, "unavailable"}, {context.DeadlineExceeded, "timeout"},
 	} {
 		if errors.Is(err, kind.err) {
