@@ -107,6 +107,7 @@ func (s *sim) mustSucceed(k *simKey, c *simCoordinator, what string, describe fu
 		}
 		if tries == 3 {
 			s.violate(k, "liveness", "%s through %s fails %d times: %v", what, c.id, tries, r.err)
+			return
 		}
 	}
 }

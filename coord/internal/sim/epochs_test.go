@@ -227,6 +227,7 @@ func (s *sim) finishChange() {
 	for round := 0; s.violation == nil && s.metadata.topology.Current() != nil; round++ {
 		if round == 100 {
 			s.violate(nil, "liveness", "the joint epoch does not end: %s", describeTopology(&s.metadata.topology))
+			return
 		}
 		s.advanceChange()
 		s.settleAll()
