@@ -16,18 +16,17 @@ import (
 // cacheTest has a cache, an engine that counts reads, and another client that writes.
 type cacheTest struct {
 	*testing.T
-	*engine
+	*memory
 	cache  *client.Cache
 	reader *client.Client // of the cache
 	writer *client.Client
-	reads  int
 	// updates replaces the engine's watch if it is not nil.
 	updates chan coord.WatchUpdate
 }
 
 func (c *cacheTest) Watch(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 	if c.updates == nil {
-		return c.engine.Watch(ctx, r, send)
+		return c.memory.Watch(ctx, r, send)
 	}
 	for {
 		select {
@@ -44,13 +43,7 @@ func (c *cacheTest) Watch(ctx context.Context, r coord.WatchRequest, send func(c
 // testCache runs a test in a bubble: after each change and at each pause, the watch has reported everything.
 func testCache(t *testing.T, run func(c *cacheTest)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cacheTest{T: t, engine: newEngine()}
-		c.engine.before = func(_, read bool, _ string) error {
-			if read {
-				c.reads++
-			}
-			return nil
-		}
+		c := &cacheTest{T: t, memory: newMemory()}
 		c.reader, c.writer = inMemory(t, c), inMemory(t, c)
 		run(c)
 	})
@@ -159,7 +152,7 @@ func TestCacheBound(t *testing.T) {
 func TestCacheAfterOwnWrites(t *testing.T) {
 	testCache(t, func(c *cacheTest) {
 		c.updates = make(chan coord.WatchUpdate)
-		tell := func(u coord.WatchUpdate) {
+		report := func(u coord.WatchUpdate) {
 			c.updates <- u
 			synctest.Wait()
 		}
@@ -167,9 +160,9 @@ func TestCacheAfterOwnWrites(t *testing.T) {
 		defer c.cache.Close()
 		c.put("a", "1", "b", "1")
 		old := c.versions([]string{"a", "b"}, "")
-		tell(coord.WatchUpdate{Resync: true})
-		tell(coord.WatchUpdate{Resync: true, Keys: old})
-		tell(coord.WatchUpdate{Token: []byte("1")})
+		report(coord.WatchUpdate{Resync: true})
+		report(coord.WatchUpdate{Resync: true, Keys: old})
+		report(coord.WatchUpdate{Token: []byte("1")})
 		c.sees("a", "1", false)
 
 		if err := errors.Join(c.reader.Put(c.Context(), "a", []byte("2")), c.reader.Delete(c.Context(), "b")); err != nil {
@@ -177,15 +170,15 @@ func TestCacheAfterOwnWrites(t *testing.T) {
 		}
 		c.sees("a", "2", true)
 		c.sees("b", "", true)
-		tell(coord.WatchUpdate{Keys: old})
+		report(coord.WatchUpdate{Keys: old})
 		c.sees("a", "2", false)
 		c.sees("b", "", false)
-		tell(coord.WatchUpdate{Keys: []coord.KeyVersion{{Key: "a"}}}) // from before it was written
+		report(coord.WatchUpdate{Keys: []coord.KeyVersion{{Key: "a"}}}) // from before it was written
 		c.sees("a", "2", true)
-		tell(coord.WatchUpdate{Resync: true, Keys: old}) // changes were missed
+		report(coord.WatchUpdate{Resync: true, Keys: old}) // changes were missed
 		c.sees("a", "2", true)
 		c.sees("b", "", true)
-		tell(coord.WatchUpdate{Keys: c.versions([]string{"a", "b"}, "")})
+		report(coord.WatchUpdate{Keys: c.versions([]string{"a", "b"}, "")})
 		c.sees("a", "2", false)
 		c.sees("b", "", false)
 	})
@@ -195,23 +188,23 @@ func TestCacheAfterOwnWrites(t *testing.T) {
 func TestCacheResync(t *testing.T) {
 	testCache(t, func(c *cacheTest) {
 		c.updates = make(chan coord.WatchUpdate)
-		tell := func(u coord.WatchUpdate) {
+		report := func(u coord.WatchUpdate) {
 			c.updates <- u
 			synctest.Wait()
 		}
 		c.cache = c.reader.Cache(client.CacheOptions{})
 		defer c.cache.Close()
 		c.put("a", "1", "b", "1")
-		tell(coord.WatchUpdate{Resync: true, Keys: c.versions([]string{"a", "b"}, "")})
+		report(coord.WatchUpdate{Resync: true, Keys: c.versions([]string{"a", "b"}, "")})
 		c.sees("a", "1", true) // the list is not complete
-		tell(coord.WatchUpdate{Token: []byte("1")})
+		report(coord.WatchUpdate{Token: []byte("1")})
 		c.sees("b", "1", false)
 		c.drop("b")
-		tell(coord.WatchUpdate{Resync: true})
+		report(coord.WatchUpdate{Resync: true})
 		c.sees("a", "1", true)
 		c.sees("b", "", true)
-		tell(coord.WatchUpdate{Resync: true, Keys: c.versions([]string{"a"}, "")})
-		tell(coord.WatchUpdate{Token: []byte("2")})
+		report(coord.WatchUpdate{Resync: true, Keys: c.versions([]string{"a"}, "")})
+		report(coord.WatchUpdate{Token: []byte("2")})
 		c.sees("a", "1", false)
 		c.sees("b", "", false)
 	})

@@ -15,7 +15,7 @@ import (
 func TestConditionalWrites(t *testing.T) {
 	for name, value := range map[string][]byte{"small": []byte("one"), "large": bytes.Repeat([]byte("one"), 100<<10)} {
 		t.Run(name, func(t *testing.T) {
-			address, _ := serve(t, newEngine(), "", nil)
+			address, _ := serve(t, newEngine(t), "", nil)
 			c, ctx := dial(t, address, client.Options{IdempotentWrites: true}), testContext(t)
 			first, err := c.Create(ctx, "k", value)
 			if err != nil || first == "" {
@@ -51,7 +51,7 @@ func TestConditionalWrites(t *testing.T) {
 }
 
 func TestTTL(t *testing.T) {
-	address, _ := serve(t, newEngine(), "", nil)
+	address, _ := serve(t, newEngine(t), "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	expires := func() time.Time {
 		found, err := c.Read(ctx, client.ReadRequest{Key: "k"})
@@ -82,7 +82,7 @@ func TestTTL(t *testing.T) {
 }
 
 func TestExpiresAt(t *testing.T) {
-	address, _ := serve(t, newEngine(), "", nil)
+	address, _ := serve(t, newEngine(t), "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	want := time.UnixMilli(4102444800123)
 	for _, size := range []int{1, 300 << 10} { // in the stream, and as a unary RPC
@@ -96,11 +96,11 @@ func TestExpiresAt(t *testing.T) {
 }
 
 func TestUpdate(t *testing.T) {
-	e := newEngine()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
-	if err := c.Update(ctx, "k", func(old []byte) ([]byte, error) { return old, nil }); err != nil || e.edits != 0 {
-		t.Errorf("an absent key stays absent: %v after %d requests", err, e.edits)
+	if err := c.Update(ctx, "k", func(old []byte) ([]byte, error) { return old, nil }); err != nil || e.updates != 0 {
+		t.Errorf("an absent key stays absent: %v after %d requests", err, e.updates)
 	}
 	if err := c.Update(ctx, "k", func(old []byte) ([]byte, error) {
 		if old != nil {
@@ -110,13 +110,13 @@ func TestUpdate(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	refuse := errors.New("refused")
+	rejected := errors.New("rejected")
 	if err := c.Update(ctx, "k", func(old []byte) ([]byte, error) {
 		if old == nil || len(old) != 0 {
 			t.Errorf("an empty value is %q (nil: %v)", old, old == nil)
 		}
-		return nil, refuse
-	}); err != refuse {
+		return nil, rejected
+	}); err != rejected {
 		t.Errorf("got %v, want the error of the function", err)
 	}
 	if err := c.Update(ctx, "k", func([]byte) ([]byte, error) { return nil, nil }); err != nil {
@@ -131,8 +131,8 @@ func TestUpdate(t *testing.T) {
 func TestUpdateInDoubt(t *testing.T) {
 	for _, applied := range []bool{false, true} {
 		t.Run(fmt.Sprint("applied ", applied), func(t *testing.T) {
-			e := newEngine()
-			e.states["k"] = stored("1")
+			e := newEngine(t)
+			e.put(t, "k", "1")
 			fail := true
 			doubt := func() error {
 				if !fail {
@@ -166,22 +166,22 @@ func TestUpdateInDoubt(t *testing.T) {
 }
 
 func TestContentionIsRetried(t *testing.T) {
-	e := newEngine()
+	e := newEngine(t)
 	e.before = func(bool, bool, string) error {
-		if e.edits < 3 {
+		if e.updates < 3 {
 			return &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrContention}
 		}
 		return nil
 	}
 	address, _ := serve(t, e, "", nil)
 	c := dial(t, address, client.Options{})
-	if n, err := c.Increment(testContext(t), client.IncrementRequest{Key: "k", Delta: 4}); n != 4 || err != nil || e.edits != 3 {
-		t.Errorf("%d, %v after %d attempts", n, err, e.edits)
+	if n, err := c.Increment(testContext(t), client.IncrementRequest{Key: "k", Delta: 4}); n != 4 || err != nil || e.updates != 3 {
+		t.Errorf("%d, %v after %d attempts", n, err, e.updates)
 	}
 }
 
 func TestInvalidConditions(t *testing.T) {
-	address, _ := serve(t, newEngine(), "", nil)
+	address, _ := serve(t, newEngine(t), "", nil)
 	c := dial(t, address, client.Options{})
 	change := func(old []byte) ([]byte, error) { return old, nil }
 	for _, r := range []client.WriteRequest{
@@ -195,7 +195,7 @@ func TestInvalidConditions(t *testing.T) {
 }
 
 func TestLeaseWithoutTime(t *testing.T) {
-	address, _ := serve(t, newEngine(), "", nil)
+	address, _ := serve(t, newEngine(t), "", nil)
 	c := dial(t, address, client.Options{})
 	if _, err := c.Lease(testContext(t), client.LeaseRequest{Name: "n", TTL: time.Second, Margin: time.Second}); !errors.Is(err, client.ErrInvalidRequest) {
 		t.Error(err)
@@ -203,82 +203,91 @@ func TestLeaseWithoutTime(t *testing.T) {
 }
 
 func TestLeaseIsRenewed(t *testing.T) {
-	e := newEngine()
-	address, _ := serve(t, e, "", nil)
-	c, ctx := dial(t, address, client.Options{}), testContext(t)
-	lease, err := c.Lease(ctx, client.LeaseRequest{Name: "n", TTL: 300 * time.Millisecond})
+	inVirtualTime(t, func(t *testing.T, _ *engine, c *client.Client) {
+		const ttl = time.Second
+		ctx := testContext(t)
+		lease, err := c.Lease(ctx, client.LeaseRequest{Name: "n", TTL: ttl})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * ttl)
+		if _, err := c.Lease(ctx, client.LeaseRequest{Name: "n"}); !errors.Is(err, client.ErrLeaseHeld) {
+			t.Errorf("another holder: %v", err)
+		}
+		if err := lease.Release(); err != nil {
+			t.Error(err)
+		}
+		if cause := context.Cause(lease.Context()); cause != context.Canceled {
+			t.Errorf("the context ended because of %v", cause)
+		}
+		next, err := c.Lease(ctx, client.LeaseRequest{Name: "n"})
+		if err != nil || next.Token() <= lease.Token() {
+			t.Fatalf("%v, %v", next, err)
+		}
+		if err := next.Release(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// dropLease deletes the record of a lease behind its holder's back, and reports whether there was one.
+func dropLease(t *testing.T, e *engine, name string) (held bool) {
+	t.Helper()
+	result, err := e.Coordinator.Update(t.Context(), coord.UpdateRequest{
+		Tenant: e.tenant, Key: name, Lease: true,
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationDelete}, found.Exists
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for lease.Context().Err() == nil {
-		e.mu.Lock()
-		renewals := e.edits
-		e.mu.Unlock()
-		if renewals >= 5 { // more than the lease lasts without them
-			break
-		}
-		time.Sleep(time.Millisecond)
-	}
-	if _, err := c.Lease(ctx, client.LeaseRequest{Name: "n"}); !errors.Is(err, client.ErrLeaseHeld) {
-		t.Errorf("another holder: %v", err)
-	}
-	if err := lease.Release(); err != nil {
-		t.Error(err)
-	}
-	if cause := context.Cause(lease.Context()); cause != context.Canceled {
-		t.Errorf("the context ended because of %v", cause)
-	}
-	next, err := c.Lease(ctx, client.LeaseRequest{Name: "n"})
-	if err != nil || next.Token() <= lease.Token() {
-		t.Fatalf("%v, %v", next, err)
-	}
-	if err := next.Release(); err != nil {
-		t.Error(err)
-	}
+	return result.Response.(bool)
 }
 
 func TestLostLease(t *testing.T) {
-	const released = "released by somebody else"
-	for name, lose := range map[string]func(*engine){
-		released: func(e *engine) { e.store("lease n", coord.Mutation{Kind: coord.MutationDelete}) },
-		"no answers": func(e *engine) {
+	for name, lose := range map[string]func(*testing.T, *engine){
+		"released by somebody else": func(t *testing.T, e *engine) {
+			if !dropLease(t, e, "n") {
+				t.Fatal("the lease has no record")
+			}
+		},
+		"no responses": func(_ *testing.T, e *engine) {
+			e.mu.Lock()
+			defer e.mu.Unlock()
 			e.before = func(bool, bool, string) error {
 				return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := newEngine()
-			address, _ := serve(t, e, "", nil)
-			c, ctx := dial(t, address, client.Options{}), testContext(t)
-			// Without the margin, it would last longer than the test.
-			lease, err := c.Lease(ctx, client.LeaseRequest{Name: "n", TTL: time.Hour, Margin: time.Hour - time.Second})
-			if err != nil {
-				t.Fatal(err)
-			}
-			e.mu.Lock()
-			lose(e)
-			e.mu.Unlock()
-			select {
-			case <-lease.Context().Done():
-			case <-ctx.Done():
-				t.Fatal("the context of the lease has not ended")
-			}
-			if cause := context.Cause(lease.Context()); cause != client.ErrLeaseLost {
-				t.Errorf("it ended because of %v", cause)
-			}
-			if name != released {
-				return // nobody would answer
-			}
-			// The renewal has acquired the lease again.
-			if err := lease.Release(); err != nil {
-				t.Error(err)
-			}
-			e.mu.Lock()
-			defer e.mu.Unlock()
-			if _, held := e.states["lease n"]; held {
-				t.Error("the lease was not released")
-			}
+			inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+				ctx := testContext(t)
+				// Without the margin, it would last longer than the test.
+				lease, err := c.Lease(ctx, client.LeaseRequest{Name: "n", TTL: time.Hour, Margin: time.Hour - time.Second})
+				if err != nil {
+					t.Fatal(err)
+				}
+				lose(t, e)
+				select {
+				case <-lease.Context().Done():
+				case <-ctx.Done():
+					t.Fatal("the context of the lease has not ended")
+				}
+				if cause := context.Cause(lease.Context()); cause != client.ErrLeaseLost {
+					t.Errorf("it ended because of %v", cause)
+				}
+				e.mu.Lock()
+				e.before = nil
+				e.mu.Unlock()
+				// The record still exists, or the renewal has acquired the lease again.
+				if err := lease.Release(); err != nil {
+					t.Error(err)
+				}
+				if dropLease(t, e, "n") {
+					t.Error("the lease was not released")
+				}
+			})
 		})
 	}
 }

@@ -60,7 +60,7 @@ func write(t *testing.T, path string, content []byte) {
 // A token is sent with every RPC, and read again when its file has changed.
 func TestToken(t *testing.T) {
 	sent := &headers{name: "authorization"}
-	address, _ := serve(t, newEngine(), "", func(o *api.Options) { o.Spans = sent })
+	address, _ := serve(t, newEngine(t), "", func(o *api.Options) { o.Spans = sent })
 	large := make([]byte, 1<<20) // is sent as a unary RPC
 	put := func(c *client.Client, want string) {
 		t.Helper()
@@ -125,7 +125,7 @@ func TestTLSFiles(t *testing.T) {
 		}
 		authorities := x509.NewCertPool()
 		authorities.AppendCertsFromPEM(certPEM)
-		at, stop = serve(t, newEngine(), address, func(o *api.Options) {
+		at, stop = serve(t, newEngine(t), address, func(o *api.Options) {
 			o.TLS = credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: authorities, ClientAuth: tls.RequireAndVerifyClientCert})
 		})
 		return at, stop, &tls.Config{RootCAs: authorities, Certificates: []tls.Certificate{pair}}

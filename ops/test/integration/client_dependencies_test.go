@@ -10,6 +10,7 @@ import (
 // "go mod tidy" in an application downloads the dependencies of the client, and those of the
 // tests of every package that the client imports. They must not include a server.
 func TestClientDependencies(t *testing.T) {
+	t.Parallel()
 	var ours []string
 	for _, path := range goList(t, "-deps", clientPackage) {
 		if strings.HasPrefix(path, module+"/") {

@@ -18,7 +18,8 @@ const (
 
 // The examples stay in the client's documentation, and run here against a server.
 func TestClientExamples(t *testing.T) {
-	address, _ := serve(t, newEngine(), "", nil)
+	t.Parallel()
+	address, _ := serve(t, newEngine(t), "", nil)
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-v", "-run=^Example", clientPackage)
 	cmd.Env = append(os.Environ(), "PAIRDB_EXAMPLE_ADDRESS="+address)
 	out, err := cmd.CombinedOutput()

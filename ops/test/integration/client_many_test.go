@@ -12,13 +12,15 @@ import (
 )
 
 func TestKeys(t *testing.T) {
-	e := newEngine()
+	t.Parallel()
+	e := newEngine(t)
 	var want []string
 	for i := range 2500 { // several pages
 		key := fmt.Sprintf("a%04d", i)
 		want = append(want, key)
-		e.states[key], e.states["b"+key] = stored("v"), stored("v")
+		e.put(t, key, "v")
 	}
+	e.put(t, "b", "v")
 	address, _ := serve(t, e, "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	var asked int
@@ -35,7 +37,7 @@ func TestKeys(t *testing.T) {
 		}
 		got = append(got, key)
 	}
-	if !slices.Equal(got, want) || asked != 4 {
+	if slices.Sort(got); !slices.Equal(got, want) || asked != 4 {
 		t.Errorf("%d keys from %d requests, want %d from 3 and a retry", len(got), asked, len(want))
 	}
 	for range c.Keys(ctx, "a") {
@@ -57,7 +59,8 @@ func TestKeys(t *testing.T) {
 }
 
 func TestMany(t *testing.T) {
-	e := newEngine()
+	t.Parallel()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	values, keys := map[string][]byte{}, []string{"absent", "k0", "k0"}

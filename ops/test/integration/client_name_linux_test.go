@@ -44,10 +44,11 @@ func (e *engine) writes() int {
 
 // The client uses all addresses of a DNS name, and follows when they change.
 func TestName(t *testing.T) {
+	t.Parallel()
 	dns := newNameServer(t, 1, 2)
 	var second connections
 	ageing := func(o *api.Options) { o.MaxPipelineAge = 20 * time.Millisecond }
-	engines := map[byte]*engine{1: newEngine(), 2: newEngine(), 3: newEngine(), 4: newEngine()}
+	engines := map[byte]*engine{1: newEngine(t), 2: newEngine(t), 3: newEngine(t), 4: newEngine(t)}
 	first, stopFirst := serve(t, engines[1], "", ageing)
 	_, port, _ := net.SplitHostPort(first)
 	serve(t, engines[2], "127.0.0.2:"+port, func(o *api.Options) { ageing(o); o.Spans = &second })
@@ -91,14 +92,7 @@ func TestName(t *testing.T) {
 	}
 	// All coordinators move at once. The client looks for them, although it would otherwise
 	// have waited for longer than the operation may take.
-	for lookups := 0; lookups < 4; time.Sleep(10 * time.Millisecond) {
-		dns.mu.Lock()
-		lookups = dns.lookups
-		dns.mu.Unlock()
-		if ctx.Err() != nil {
-			t.Fatalf("%d lookups while streams end all the time", lookups)
-		}
-	}
+	awaitCount(t, &dns.lookups, 4)
 	stopFirst()
 	stopThird()
 	dns.set(4)
@@ -107,6 +101,7 @@ func TestName(t *testing.T) {
 }
 
 func TestNameWithoutAddress(t *testing.T) {
+	t.Parallel()
 	dns := newNameServer(t)
 	address := fmt.Sprintf("dns://%s/coordinators.test:1", dns.conn.LocalAddr())
 	err := dial(t, address, client.Options{MaxAttempts: 1}).Put(testContext(t), "k", nil)
@@ -115,12 +110,13 @@ func TestNameWithoutAddress(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	// When the name has an address, the client uses it.
-	at, _ := serve(t, newEngine(), "", nil)
+	at, _ := serve(t, newEngine(t), "", nil)
 	_, port, _ := net.SplitHostPort(at)
+	before := dns.lookups.Load()
 	c := dial(t, strings.TrimSuffix(address, "1")+port, client.Options{})
-	put := make(chan error, 1)
-	go func() { put <- c.Put(testContext(t), "k", nil) }()
-	time.Sleep(50 * time.Millisecond)
+	put, ctx := make(chan error, 1), testContext(t)
+	go func() { put <- c.Put(ctx, "k", nil) }()
+	awaitCount(t, &dns.lookups, before+1)
 	dns.set(1)
 	if err := <-put; err != nil {
 		t.Error(err)

@@ -21,7 +21,7 @@ func TestNoProxy(t *testing.T) {
 		}
 		return
 	}
-	address, _ := serve(t, newEngine(), "", nil)
+	address, _ := serve(t, newEngine(t), "", nil)
 	// No proxy is ever used for localhost, but in capitals it is a name like any other.
 	c := dial(t, strings.Replace(address, "127.0.0.1", "LOCALHOST", 1), client.Options{MaxAttempts: 1})
 	if err := c.Put(testContext(t), "k", nil); err != nil {

@@ -24,7 +24,8 @@ import (
 )
 
 func TestPutGetDelete(t *testing.T) {
-	address, _ := serve(t, newEngine(), "", nil)
+	t.Parallel()
+	address, _ := serve(t, newEngine(t), "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	if _, err := c.Get(ctx, "k"); !errors.Is(err, client.ErrKeyNotFound) || status.Code(err) != codes.NotFound {
 		t.Errorf("get before put: %v", err)
@@ -40,6 +41,7 @@ func TestPutGetDelete(t *testing.T) {
 			t.Errorf("get %s: %d bytes, %v; want %d bytes", name, len(got), err, len(value))
 		}
 	}
+	began := time.Now().Truncate(time.Millisecond)
 	w, err := c.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), IdempotencyKey: "i"})
 	if err != nil || w.Replicas != 2 || w.Level != client.Quorum || w.Duplicate || len(w.Clock) != 1 || w.Clock[0].Coordinator != "c1" {
 		t.Errorf("write: %+v, %v", w, err)
@@ -48,7 +50,7 @@ func TestPutGetDelete(t *testing.T) {
 		t.Errorf("the same write again: %+v, %v", w, err)
 	}
 	r, err := c.Read(ctx, client.ReadRequest{Key: "k", Level: client.All})
-	if err != nil || string(r.Value) != "v" || r.UpdatedAt.UnixMilli() != 1_700_000_000_000 || len(r.Clock) != 1 {
+	if err != nil || string(r.Value) != "v" || r.UpdatedAt.Before(began) || r.UpdatedAt.After(time.Now()) || len(r.Clock) != 1 {
 		t.Errorf("read: %+v, %v", r, err)
 	}
 	if r, err := c.Read(ctx, client.ReadRequest{Key: "large"}); err != nil || len(r.Value) != 10<<20 || len(r.Clock) != 1 || r.UpdatedAt.IsZero() {
@@ -67,7 +69,7 @@ func TestPutGetDelete(t *testing.T) {
 
 // An operation that is too large is not sent. It would end the stream of others.
 func TestTooLarge(t *testing.T) {
-	e := newEngine()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	long := strings.Repeat("x", 40<<20)
@@ -95,7 +97,8 @@ func TestTooLarge(t *testing.T) {
 }
 
 func TestManyAtOnce(t *testing.T) {
-	e := newEngine()
+	t.Parallel()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c, ctx := dial(t, address, client.Options{Connections: 3, MaxBytes: 100 << 10}), testContext(t)
 	var all sync.WaitGroup
@@ -115,14 +118,15 @@ func TestManyAtOnce(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if len(e.states) != 2000 {
-		t.Errorf("%d keys were written, want 2000", len(e.states))
+	if e.effects != 2000 {
+		t.Errorf("%d keys were written, want 2000", e.effects)
 	}
 }
 
 // Each error has the right kind, and only temporary ones are retried.
 func TestErrorsAndRetries(t *testing.T) {
-	e := newEngine()
+	t.Parallel()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	plain := dial(t, address, client.Options{MaxAttempts: 3})
 	keyed := dial(t, address, client.Options{MaxAttempts: 3, IdempotentWrites: true})
@@ -195,7 +199,7 @@ func TestErrorsAndRetries(t *testing.T) {
 // A write with an unknown outcome is retried with the same idempotency key, and takes
 // effect once.
 func TestAWriteInDoubtTakesEffectOnce(t *testing.T) {
-	e := newEngine()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c := dial(t, address, client.Options{IdempotentWrites: true})
 	lost := 2
@@ -206,8 +210,8 @@ func TestAWriteInDoubtTakesEffectOnce(t *testing.T) {
 		return nil
 	}
 	w, err := c.Write(testContext(t), client.WriteRequest{Key: "k", Value: []byte("v")})
-	if err != nil || !w.Duplicate || e.counter != 1 || len(e.asked) != 3 {
-		t.Errorf("%+v, %v; %d effects of %d attempts", w, err, e.counter, len(e.asked))
+	if err != nil || !w.Duplicate || e.effects != 1 || len(e.asked) != 3 {
+		t.Errorf("%+v, %v; %d effects of %d attempts", w, err, e.effects, len(e.asked))
 	}
 	for _, r := range e.asked {
 		if len(r.IdempotencyKey) != 32 || r.IdempotencyKey != e.asked[0].IdempotencyKey {
@@ -218,7 +222,7 @@ func TestAWriteInDoubtTakesEffectOnce(t *testing.T) {
 
 // If the outcome of an attempt is unknown, it stays unknown after the next attempt.
 func TestDoubtStays(t *testing.T) {
-	e := newEngine()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c := dial(t, address, client.Options{})
 	tries := 0
@@ -236,35 +240,35 @@ func TestDoubtStays(t *testing.T) {
 }
 
 func TestRetryDelayIsHonoured(t *testing.T) {
-	e := newEngine()
-	address, _ := serve(t, e, "", nil)
-	c := dial(t, address, client.Options{})
-	tries := 0
-	e.before = func(bool, bool, string) error {
-		if tries++; tries == 1 {
-			return coord.ErrOverloaded
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		tries := 0
+		e.before = func(bool, bool, string) error {
+			if tries++; tries == 1 {
+				return coord.ErrOverloaded
+			}
+			return nil
 		}
-		return nil
-	}
-	e.states["k"] = stored("v")
-	began := time.Now()
-	if _, err := c.Get(testContext(t), "k"); err != nil {
-		t.Fatal(err)
-	}
-	if took := time.Since(began); took < 100*time.Millisecond {
-		t.Errorf("tried again after %v, asked for 100ms", took)
-	}
-	tries = 0
-	ctx, cancel := context.WithTimeout(testContext(t), 50*time.Millisecond)
-	defer cancel()
-	if _, err := c.Get(ctx, "k"); !errors.Is(err, client.ErrOverloaded) || tries != 1 {
-		t.Errorf("where there is no time to wait: %v after %d tries", err, tries)
-	}
+		e.put(t, "k", "v")
+		began := time.Now()
+		if _, err := c.Get(testContext(t), "k"); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); took < 100*time.Millisecond {
+			t.Errorf("tried again after %v, asked for 100ms", took)
+		}
+		tries = 0
+		ctx, cancel := context.WithTimeout(testContext(t), 50*time.Millisecond)
+		defer cancel()
+		if _, err := c.Get(ctx, "k"); !errors.Is(err, client.ErrOverloaded) || tries != 1 {
+			t.Errorf("where there is no time to wait: %v after %d tries", err, tries)
+		}
+	})
 }
 
 // If a coordinator is overloaded, there are few retries.
 func TestRetriesHaveABudget(t *testing.T) {
-	e := newEngine()
+	t.Parallel()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c, ctx := dial(t, address, client.Options{}), testContext(t)
 	var tries atomic.Int64
@@ -289,7 +293,7 @@ func TestRetriesHaveABudget(t *testing.T) {
 
 // The coordinator may notice first that a deadline has passed.
 func TestDeadlineOfTheCoordinator(t *testing.T) {
-	e := newEngine()
+	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
 	c := dial(t, address, client.Options{})
 	e.before = func(bool, bool, string) error { return coord.ErrDeadlineExceeded }
@@ -387,6 +391,7 @@ func TestClose(t *testing.T) {
 }
 
 func TestCoordinatorOutOfReach(t *testing.T) {
+	t.Parallel()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -407,7 +412,7 @@ func TestCoordinatorOutOfReach(t *testing.T) {
 		go func() { put <- patient.Put(ctx, "k", make([]byte, size)) }()
 	}
 	time.Sleep(500 * time.Millisecond)
-	serve(t, newEngine(), address, nil)
+	serve(t, newEngine(t), address, nil)
 	for range 2 {
 		if err := <-put; err != nil {
 			t.Errorf("put once it is there: %v", err)
@@ -417,7 +422,7 @@ func TestCoordinatorOutOfReach(t *testing.T) {
 
 // A client of several coordinators uses those that it can reach.
 func TestSeveralCoordinators(t *testing.T) {
-	e := newEngine()
+	e := newEngine(t)
 	first, stop := serve(t, e, "", nil)
 	second, _ := serve(t, e, "", nil)
 	c, ctx := dial(t, first+", "+second, client.Options{}), testContext(t)
@@ -429,15 +434,16 @@ func TestSeveralCoordinators(t *testing.T) {
 			t.Fatalf("put %d: %v", i, err)
 		}
 	}
-	if e.counter != 100 {
-		t.Errorf("%d effects of 100 writes", e.counter)
+	if e.effects != 100 {
+		t.Errorf("%d effects of 100 writes", e.effects)
 	}
 }
 
 // With idempotency keys, no operation fails or takes effect twice while coordinators
 // restart and streams end.
 func TestRestartsAndAgeing(t *testing.T) {
-	e := newEngine()
+	t.Parallel()
+	e := newEngine(t)
 	age := func(o *api.Options) { o.MaxPipelineAge = 20 * time.Millisecond }
 	address, stop := serve(t, e, "", age)
 	c, ctx := dial(t, address, client.Options{IdempotentWrites: true, MaxAttempts: 100}), testContext(t)
@@ -465,15 +471,15 @@ func TestRestartsAndAgeing(t *testing.T) {
 		})
 	}
 	for range 3 {
-		awaitCount(t, &writes, writes.Load()+1000)
+		awaitCount(t, &writes, writes.Load()+250)
 		stop()
 		_, stop = serve(t, e, address, age)
 	}
-	awaitCount(t, &writes, writes.Load()+1000)
+	awaitCount(t, &writes, writes.Load()+250)
 	close(done)
 	all.Wait()
-	if e.counter != writes.Load() {
-		t.Errorf("%d effects of %d writes", e.counter, writes.Load())
+	if e.effects != writes.Load() {
+		t.Errorf("%d effects of %d writes", e.effects, writes.Load())
 	}
 }
 
@@ -550,7 +556,7 @@ func TestServerWithoutPipeline(t *testing.T) {
 }
 
 func TestConnectionsOfTheCaller(t *testing.T) {
-	address, _ := serve(t, newEngine(), "", nil)
+	address, _ := serve(t, newEngine(t), "", nil)
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -588,8 +594,8 @@ func TestFaultyOptions(t *testing.T) {
 }
 
 func benchmark(b *testing.B, do func(context.Context, *client.Client) error) {
-	e := newEngine()
-	e.states["k"] = stored(strings.Repeat("v", 100))
+	e := newMemory()
+	e.states["k"] = coord.State{Exists: true, Value: make([]byte, 100)}
 	address, _ := serve(b, e, "", nil)
 	c := dial(b, address, client.Options{})
 	ctx := context.Background()

@@ -28,8 +28,8 @@ func (p *parents) Request(context.Context, string, string, coord.Level) *coord.T
 // Operations are part of the caller's span.
 func TestTraceContext(t *testing.T) {
 	streamed, alone := &parents{seen: make(chan string, 1)}, &headers{name: "traceparent"}
-	address, _ := serve(t, newEngine(), "", func(o *api.Options) {
-		gate, err := entry.New(entry.Options{Engine: newEngine(), Tracing: streamed})
+	address, _ := serve(t, newEngine(t), "", func(o *api.Options) {
+		gate, err := entry.New(entry.Options{Engine: newEngine(t), Tracing: streamed})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ import (
 
 // watched is an engine whose watches a test controls.
 type watched struct {
-	*engine
+	*memory
 	watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
 }
 
@@ -62,7 +62,7 @@ func inMemory(t *testing.T, e entry.Engine) *client.Client {
 func TestWatchContinues(t *testing.T) {
 	var asked []coord.WatchRequest
 	one := func(key string) []coord.KeyVersion { return []coord.KeyVersion{{Key: key}} }
-	e := &watched{newEngine(), func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+	e := &watched{newMemory(), func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 		asked = append(asked, r)
 		switch len(asked) {
 		case 1:
@@ -106,7 +106,7 @@ end:true`; got != want {
 }
 
 func TestWatchEnds(t *testing.T) {
-	address, stop := serve(t, newEngine(), "", nil)
+	address, stop := serve(t, newEngine(t), "", nil)
 	c := dial(t, address, client.Options{MaxAttempts: 2})
 	last := func(ctx context.Context, during func()) (end error) {
 		for _, err := range c.Watch(ctx, client.WatchRequest{}) {
@@ -137,7 +137,7 @@ func TestWatchEnds(t *testing.T) {
 func TestSilentWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		watches := 0
-		e := &watched{engine: newEngine()}
+		e := &watched{memory: newMemory()}
 		e.watch = func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 			watches++
 			if err := send(coord.WatchUpdate{Token: strconv.AppendInt(nil, int64(watches), 10)}); err != nil {

@@ -3,6 +3,7 @@ package integration
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/net/dns/dnsmessage"
@@ -13,7 +14,7 @@ type nameServer struct {
 	conn      net.PacketConn
 	mu        sync.Mutex
 	addresses [][4]byte
-	lookups   int
+	lookups   atomic.Int64
 }
 
 func newNameServer(t *testing.T, last ...byte) *nameServer {
@@ -57,7 +58,7 @@ func (s *nameServer) serve() {
 		answer := dnsmessage.Message{Header: dnsmessage.Header{ID: m.ID, Response: true}, Questions: m.Questions}
 		if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
 			s.mu.Lock()
-			s.lookups++
+			s.lookups.Add(1)
 			for _, a := range s.addresses {
 				answer.Answers = append(answer.Answers, dnsmessage.Resource{
 					Header: dnsmessage.ResourceHeader{Name: q.Name, Type: q.Type, Class: q.Class},
