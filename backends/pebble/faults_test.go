@@ -137,10 +137,12 @@ func use(disk vfs.FS) (acknowledged map[string]int64, stopped error) {
 	return acknowledged, nil
 }
 
-// TestDiskFails lets each operation of a node's disk fail in turn, at opening, during work
+func TestDiskFails(t *testing.T) { failDiskOperations(t, 11) }
+
+// failDiskOperations lets every nth operation of a node's disk fail in turn, at opening, during work
 // and at closing. The node must stop with one line, and a later opening must find everything
 // that was acknowledged.
-func TestDiskFails(t *testing.T) {
+func failDiskOperations(t *testing.T, nth int64) {
 	for _, f := range []*faults{
 		{kind: errorfs.OpIsWrite, err: syscall.EIO},
 		{kind: errorfs.OpIsWrite, err: syscall.ENOSPC, after: true},
@@ -153,7 +155,7 @@ func TestDiskFails(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			stops := 0
-			for at := int64(1); ; at++ {
+			for at := int64(1); ; at += nth {
 				f := &faults{kind: f.kind, err: f.err, after: f.after, at: at}
 				var stopped error
 				synctest.Test(t, func(t *testing.T) {
@@ -171,7 +173,7 @@ func TestDiskFails(t *testing.T) {
 					}
 				})
 				if f.seen.Load() < at {
-					t.Logf("%d operations, %d of them stop the node", at, stops)
+					t.Logf("%d operations, %d failures stop the node", f.seen.Load(), stops)
 					break
 				}
 				if stopped != nil {

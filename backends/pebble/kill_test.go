@@ -104,8 +104,13 @@ func killChild(t *testing.T, role, dir string, sync bool, after int64) (acknowle
 func TestKillKeepsAcknowledgedWrites(t *testing.T) {
 	for _, sync := range []bool{false, true} {
 		t.Run(fmt.Sprintf("sync %t", sync), func(t *testing.T) {
+			t.Parallel()
 			dir := t.TempDir()
-			acknowledged := killChild(t, "writer", dir, sync, 1500)
+			steps := int64(1500)
+			if sync {
+				steps = 200 // each waits for the disk
+			}
+			acknowledged := killChild(t, "writer", dir, sync, steps)
 			n := openTestNode(t, NodeOptions{Dir: dir})
 			for i := int64(1); i <= acknowledged; i++ {
 				got := read(n, fmt.Sprint("k", i))

@@ -27,6 +27,7 @@ func openedIdempotency(t *testing.T, opts Options, records IdempotencyOptions) *
 }
 
 func TestIdempotencyConformance(t *testing.T) {
+	t.Parallel()
 	var mu sync.Mutex
 	urls := map[coord.Idempotency]string{}
 	keep := func(c *Idempotency, url string) *Idempotency {
@@ -139,6 +140,7 @@ func TestRecordsThatAreRefused(t *testing.T) {
 }
 
 func TestCorruptRecord(t *testing.T) {
+	t.Parallel()
 	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
 	must(c.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
 	must(c.AssignVersion(t.Context(), someKey, someTry, head(1), nil))(t)

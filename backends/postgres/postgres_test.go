@@ -81,6 +81,7 @@ func TestConformance(t *testing.T) {
 }
 
 func TestHintConformance(t *testing.T) {
+	t.Parallel()
 	conformance.Hints(t, func(t *testing.T, bounds conformance.HintBounds) conformance.OpenHints {
 		opts := Options{URL: postgrestest.Shared(t).Database(t), MaxHints: bounds.Hints, MaxHintBytes: bounds.Bytes}
 		return func(t *testing.T) conformance.HintStore { return open(t, opts) }

@@ -16,16 +16,11 @@ import (
 // held returns what a node holds for a key.
 func held(t testing.TB, n *cluster.Node, key string) coord.Head {
 	t.Helper()
-	page, err := n.Store().Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Keyspace: cluster.Tenant, Prefix: key, Limit: coord.MaxScanPage})
-	if err != nil {
-		t.Fatal(err)
+	call := ask(t, n, coord.Call{Kind: coord.CallHead, Key: key})
+	if call.Err != nil {
+		t.Fatal(call.Err)
 	}
-	for _, item := range page.Items {
-		if item.Position.Key == key {
-			return item.Head
-		}
-	}
-	return coord.Head{}
+	return call.Held.Head
 }
 
 // ask makes a call on a node and waits for its end.

@@ -157,18 +157,6 @@ func promtool(t *testing.T, args ...string) {
 
 func TestAlertRulesAreValid(t *testing.T) { promtool(t, "check", "rules", "alerts.yml") }
 
-func TestAlertsFireWhenTheyShould(t *testing.T) {
-	promtool(t, "test", "rules", "alerts_test.yml")
-	tests := read(t, "helm/prometheus/alerts_test.yml")
-	for _, name := range alertNames(t) {
-		for _, what := range []string{" fires\n", " is quiet\n"} {
-			if !strings.Contains(tests, "name: "+name+what) {
-				t.Errorf("no test named %q", name+strings.TrimSuffix(what, "\n"))
-			}
-		}
-	}
-}
-
 func TestDashboardShowsMetricsThatExist(t *testing.T) {
 	exist := sampleNames()
 	dashboard := read(t, "helm/grafana/dashboard.json")

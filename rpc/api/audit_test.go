@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -196,73 +197,78 @@ func TestStreamsOfAnswersAreToldOf(t *testing.T) {
 
 // A stream of responses ends when the caller's token expires.
 func TestScanEndsWithItsToken(t *testing.T) {
-	engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
-		time.Sleep(10 * time.Millisecond)
-		return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}, nil
-	}}
-	_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t)})
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	scan, err := coordinatorpb.NewCoordinatorServiceClient(conn).ScanKeys(
-		withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}), &coordinatorpb.ScanKeysRequest{TenantId: "shop"})
-	for err == nil {
-		_, err = scan.Recv()
-	}
-	failureOf(t, err).want(t, codes.Unauthenticated, "UNAUTHENTICATED", "")
+	synctest.Test(t, func(t *testing.T) {
+		engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
+			time.Sleep(10 * time.Millisecond)
+			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}, nil
+		}}
+		_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t)})
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		scan, err := coordinatorpb.NewCoordinatorServiceClient(conn).ScanKeys(
+			withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}), &coordinatorpb.ScanKeysRequest{TenantId: "shop"})
+		for err == nil {
+			_, err = scan.Recv()
+		}
+		failureOf(t, err).want(t, codes.Unauthenticated, "UNAUTHENTICATED", "")
+	})
 }
 
 // When its token expires, a Pipeline stream ends gracefully: later operations are not
 // started.
 func TestPipelineEndsWithItsToken(t *testing.T) {
-	var wrote atomic.Int64
-	engine := &script{write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
-		wrote.Add(1)
-		return coord.WriteResult{Level: coord.Quorum}, nil
-	}}
-	_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t)})
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
-	ctx := testContext(t)
-	stream, err := client.Pipeline(withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	send := func(id uint64, tenant, key string) {
-		t.Helper()
-		if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
-			{Id: id, Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: tenant, Key: key},
-		}}); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		var wrote atomic.Int64
+		engine := &script{write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
+			wrote.Add(1)
+			return coord.WriteResult{Level: coord.Quorum}, nil
+		}}
+		_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t)})
+		client := coordinatorpb.NewCoordinatorServiceClient(conn)
+		ctx := testContext(t)
+		stream, err := client.Pipeline(withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}))
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	send(1, "shop", "first")
-	if a, err := stream.Recv(); err != nil || a.Answers[0].Status != nil {
-		t.Fatalf("%v, %v", a, err)
-	}
-	send(2, "other", "forbidden")
-	if a, err := stream.Recv(); err != nil || a.Answers[0].Status.GetReason() != "FORBIDDEN" || a.Answers[0].Status.GetOutcome() != "not_applied" {
-		t.Fatalf("another tenant: %v, %v", a, err)
-	}
-	answered := 1
-	for id := uint64(3); ; id++ {
-		// An operation that arrives after the token has expired is neither started nor
-		// answered.
-		if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
-			{Id: id, Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: "shop", Key: "k"},
-		}}); err != nil && err != io.EOF {
-			t.Fatal(err)
+		send := func(id uint64, tenant, key string) {
+			t.Helper()
+			if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
+				{Id: id, Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: tenant, Key: key},
+			}}); err != nil {
+				t.Fatal(err)
+			}
 		}
-		a, err := stream.Recv()
-		if err == io.EOF {
-			break
-		}
-		if err != nil || a.Answers[0].Status != nil {
+		send(1, "shop", "first")
+		if a, err := stream.Recv(); err != nil || a.Answers[0].Status != nil {
 			t.Fatalf("%v, %v", a, err)
 		}
-		answered++
-	}
-	if n := int(wrote.Load()); n != answered {
-		t.Errorf("%d operations were begun and %d answered", n, answered)
-	}
-	_, err = client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "shop", Key: "k"})
-	failureOf(t, err).want(t, codes.Unauthenticated, "UNAUTHENTICATED", "")
+		send(2, "other", "forbidden")
+		if a, err := stream.Recv(); err != nil || a.Answers[0].Status.GetReason() != "FORBIDDEN" || a.Answers[0].Status.GetOutcome() != "not_applied" {
+			t.Fatalf("another tenant: %v, %v", a, err)
+		}
+		answered := 1
+		for id := uint64(3); ; id++ {
+			// An operation that arrives after the token has expired is neither started nor
+			// answered.
+			if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
+				{Id: id, Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: "shop", Key: "k"},
+			}}); err != nil && err != io.EOF {
+				t.Fatal(err)
+			}
+			a, err := stream.Recv()
+			if err == io.EOF {
+				break
+			}
+			if err != nil || a.Answers[0].Status != nil {
+				t.Fatalf("%v, %v", a, err)
+			}
+			answered++
+			time.Sleep(100 * time.Millisecond)
+		}
+		if n := int(wrote.Load()); n != answered {
+			t.Errorf("%d operations were begun and %d answered", n, answered)
+		}
+		_, err = client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "shop", Key: "k"})
+		failureOf(t, err).want(t, codes.Unauthenticated, "UNAUTHENTICATED", "")
+	})
 }

@@ -212,6 +212,7 @@ func TestDeadlinesAreSwept(t *testing.T) {
 }
 
 func TestCallsOnASilentNodeAreRefusedUntilItAnswers(t *testing.T) {
+	t.Parallel()
 	replica := newMemoryReplica()
 	client := startNode(t, replica).connect(Options{HungAfter: 50 * time.Millisecond})
 	done := make(ended, 100)

@@ -45,6 +45,7 @@ func TestIncarnationAndClockAreReported(t *testing.T) {
 }
 
 func TestIdleNodeReportsItsClock(t *testing.T) {
+	t.Parallel()
 	if 2*pingInterval > coord.MessageLifetime/4 {
 		t.Errorf("an idle node is asked every %v, messages live for %v", pingInterval, coord.MessageLifetime)
 	}

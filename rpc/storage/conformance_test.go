@@ -46,6 +46,7 @@ func servePebble(t *testing.T, options pebble.NodeOptions, client Options) *serv
 // TestStorageConformance runs the suite of coord.Replica against a storage
 // node on disk behind a connection.
 func TestStorageConformance(t *testing.T) {
+	t.Parallel()
 	options := func(t *testing.T) pebble.NodeOptions {
 		return pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1}
 	}

@@ -104,6 +104,7 @@ func TestAClientReportsWhyItDoesNotUseANode(t *testing.T) {
 }
 
 func TestANodeThatNeverSaysHelloIsNotUsed(t *testing.T) {
+	t.Parallel()
 	lis := listen(t)
 	defer lis.Close()
 	client, err := Dial(Options{Address: lis.Addr().String()})

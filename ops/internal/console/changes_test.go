@@ -13,6 +13,7 @@ import (
 // TestChangesOfAKey checks that a page learns that its key has changed, and that the watch ends
 // with the page and with the console.
 func TestChangesOfAKey(t *testing.T) {
+	t.Parallel()
 	e := threeNodes()
 	changed, ended := make(chan string), make(chan coord.WatchRequest, 1)
 	e.watch = func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {

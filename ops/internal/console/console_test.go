@@ -208,6 +208,7 @@ func TestPageNeedsNothingFromElsewhere(t *testing.T) {
 }
 
 func TestStreamTellsTheState(t *testing.T) {
+	t.Parallel()
 	o, e := options(), threeNodes()
 	o.Requests.Add(Request{At: time.Unix(1, 0), Operation: "read", Tenant: "shop", Key: "cart", Code: "Unavailable", Took: time.Second, Err: errors.New("no quorum")})
 	o.TenantLimits = coord.TenantLimits{OperationsPerSecond: 100, Concurrency: 5}
@@ -348,6 +349,7 @@ func TestKeyIsShownOnEachReplica(t *testing.T) {
 }
 
 func TestBadQuestionsAboutKeys(t *testing.T) {
+	t.Parallel()
 	base, _ := serve(t, options(), threeNodes())
 	for _, test := range []struct {
 		contentType, body string
@@ -451,6 +453,7 @@ func TestAuthorization(t *testing.T) {
 }
 
 func TestBeforeThereIsAnEngine(t *testing.T) {
+	t.Parallel()
 	o := options()
 	o.Health = health.New(nil)
 	o.Health.Check("metadata", func(context.Context) error { return errors.New("connection refused") })

@@ -53,6 +53,7 @@ func TestHistoryIsKept(t *testing.T) {
 }
 
 func TestEvents(t *testing.T) {
+	t.Parallel()
 	e := threeNodes()
 	e.status.Nodes[1].Unavailable = nil
 	o, down := options(), errors.New("no route to host")
