@@ -133,7 +133,7 @@ overload: ## ten times the possible load, and a noisy tenant; needs an idle mach
 	$(TEST) -tags overload -run TestOverloadAndFairness -v -timeout 0 ./ops/process
 
 hostile: ## hostile clients, at full size
-	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders|TestAnswersThatNobodyReads' -v ./rpc/api \
+	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders|TestResponsesThatNobodyReads' -v ./rpc/api \
 		-hostile.connections=10000 -hostile.resets=500000 -hostile.streams=1000
 
 scale: build ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestVersionSumIsStable checks fixed values, because nodes of different
+// TestVersionChecksumIsStable checks fixed values, because nodes of different
 // releases compare their checksums.
-func TestVersionSumIsStable(t *testing.T) {
+func TestVersionChecksumIsStable(t *testing.T) {
 	for _, c := range []struct {
 		key  string
 		head Head
@@ -23,10 +23,10 @@ func TestVersionSumIsStable(t *testing.T) {
 	}
 }
 
-// TestVersionSumTellsApart checks that every part of a version's identity
+// TestVersionChecksumsDiffer checks that every part of a version's identity
 // changes the hash, and that hashes of many similar versions do not cancel
 // each other out.
-func TestVersionSumTellsApart(t *testing.T) {
+func TestVersionChecksumsDiffer(t *testing.T) {
 	seen := map[uint64]string{}
 	total := map[uint64]string{}
 	var all uint64

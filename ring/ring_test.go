@@ -143,7 +143,7 @@ func TestZones(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejects(t *testing.T) {
 	good := named("a", 1)
 	for what, test := range map[string]struct {
 		nodes []Node

@@ -27,7 +27,7 @@ func (c *checkpoints) SaveCheckpoint(_ context.Context, name string, data []byte
 	return nil
 }
 
-func TestOlderCopyIsRefused(t *testing.T) {
+func TestOlderCopyIsRejected(t *testing.T) {
 	clock, known, dir := newWall(), new(checkpoints), t.TempDir()
 	opts := IdempotencyOptions{Dir: filepath.Join(dir, "records"), TTL: time.Hour, Wall: clock.now, Checkpoints: known}
 	open := func(opts IdempotencyOptions) *Idempotency { t.Helper(); return openTestIdempotency(t, opts) }

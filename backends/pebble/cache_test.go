@@ -143,7 +143,7 @@ type answered struct{ done bool }
 
 func (a *answered) Done(*coord.Call) { a.done = true }
 
-func TestCachedReadsAreAnsweredAtOnce(t *testing.T) {
+func TestCachedReadsFinishAtOnce(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, []byte("value")))
 	mustApply(t, n, "deleted", deletion(1))
@@ -159,7 +159,7 @@ func TestCachedReadsAreAnsweredAtOnce(t *testing.T) {
 	}
 }
 
-func TestReceiverMayChangeTheAnswer(t *testing.T) {
+func TestReceiverMayChangeTheResponse(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, []byte("value")))
 	n = reopen(t, n) // the first read fills the cache, the others are answered from it

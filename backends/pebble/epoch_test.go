@@ -18,8 +18,8 @@ type testClock struct{ now atomic.Int64 }
 func (c *testClock) read() time.Duration     { return time.Duration(c.now.Load()) }
 func (c *testClock) advance(d time.Duration) { c.now.Add(int64(d)) }
 
-// TestOldMessagesAreRefused measures the age of messages with the node's own clock.
-func TestOldMessagesAreRefused(t *testing.T) {
+// TestOldMessagesAreRejected measures the age of messages with the node's own clock.
+func TestOldMessagesAreRejected(t *testing.T) {
 	var clock testClock
 	clock.advance(time.Hour)
 	n := openTestNode(t, NodeOptions{Clock: clock.read})

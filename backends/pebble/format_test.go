@@ -129,7 +129,7 @@ func FuzzSplitKey(f *testing.F) {
 	})
 }
 
-func TestNewerFormatsAreRefused(t *testing.T) {
+func TestNewerFormatsAreRejected(t *testing.T) {
 	fs := vfs.NewMem()
 	n := openTestNode(t, NodeOptions{FS: fs})
 	storeRaw(t, n, []byte(identityKey), []byte(`{"format":3,"id":"storage-1","uuid":"u"}`))

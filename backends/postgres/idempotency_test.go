@@ -117,7 +117,7 @@ func TestRecordsAreSwept(t *testing.T) {
 	}
 }
 
-func TestRecordsThatAreRefused(t *testing.T) {
+func TestRecordsThatAreRejected(t *testing.T) {
 	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
 	for what, version := range map[string]coord.Head{
 		"none": {}, "before 1970": head(-1), "no writer": {Timestamp: 1}, "long writer": {Timestamp: 1, Writer: coord.Writer{ID: strings.Repeat("c", 257)}},

@@ -134,7 +134,7 @@ func TestSchemasAreApart(t *testing.T) {
 	wantChange(t, changes, coord.MetadataEvent{Tenant: "second"})
 }
 
-func TestOpenRefusesWhatCannotBeUsed(t *testing.T) {
+func TestOpenRejectsWhatCannotBeUsed(t *testing.T) {
 	server := postgrestest.Shared(t)
 	database := func(statements string) string {
 		address := server.Database(t)
@@ -334,7 +334,7 @@ func TestPoolStats(t *testing.T) {
 	})
 }
 
-func TestWhatTheSchemaRefusesIsNotAnOutage(t *testing.T) {
+func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 	s := opened(t, Options{URL: postgrestest.Shared(t).Database(t)})
 	_, err := s.CreateTenant(t.Context(), "shop", 0, 0)
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrTenantExists) {

@@ -15,7 +15,7 @@ import (
 
 // Open rejects a pooler's address for the session, whether the pooler rejects unknown
 // settings or ignores them.
-func TestPoolerIsRefused(t *testing.T) {
+func TestPoolerIsRejected(t *testing.T) {
 	server := postgrestest.Shared(t)
 	address := server.Database(t)
 	ignored := "ignore_startup_parameters = statement_timeout,lock_timeout,idle_in_transaction_session_timeout,idle_session_timeout," +

@@ -75,7 +75,7 @@ func TestCheckOfAClusterNamesTheNode(t *testing.T) {
 	}
 }
 
-func TestWarnTellsWhatCheckFinds(t *testing.T) {
+func TestWarnReportsWhatCheckFinds(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	opts := on(server)

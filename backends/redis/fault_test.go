@@ -140,7 +140,7 @@ func TestPausedServerIsGivenUpInTime(t *testing.T) {
 	recovers(t, s, 3)
 }
 
-func TestFullQueueRefusesAtOnce(t *testing.T) {
+func TestFullQueueRejectsAtOnce(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	opts := on(server)
@@ -177,7 +177,7 @@ func TestForgottenScriptsAreSentAgain(t *testing.T) {
 	}
 }
 
-func TestServerThatRefusesWrites(t *testing.T) {
+func TestServerThatRejectsWrites(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
 	s := open(t, on(server))

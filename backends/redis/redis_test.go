@@ -167,7 +167,7 @@ func TestOpenReportsEveryFault(t *testing.T) {
 	}
 }
 
-func TestInvalidArgumentsAreRefused(t *testing.T) {
+func TestInvalidArgumentsAreRejected(t *testing.T) {
 	s := open(t, Options{Addresses: []string{"127.0.0.1:1"}})
 	if _, err := s.AssignVersion(t.Context(), idempotentRequest(1), attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("assignment of no version: %v", err)
@@ -177,7 +177,7 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 	}
 }
 
-func TestClosedStoreRefuses(t *testing.T) {
+func TestClosedStoreRejects(t *testing.T) {
 	s := open(t, on(redistest.Start(t, redistest.Options{})))
 	must(t, s.assign(t.Context(), 1))
 	must(t, s.Close())

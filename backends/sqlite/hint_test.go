@@ -75,7 +75,7 @@ func TestBacklogsMatchHints(t *testing.T) {
 	}
 }
 
-func TestHintsThatAreRefused(t *testing.T) {
+func TestHintsThatAreRejected(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db")})
 	hints := hintGroup("n1", 0, 3, nil)
 	hints[1].Version.Head = coord.Head{}

@@ -86,7 +86,7 @@ func TestOpenBySymbolicLink(t *testing.T) {
 	}
 }
 
-func TestOpenRefusesWhatIsNotMetadata(t *testing.T) {
+func TestOpenRejectsWhatIsNotMetadata(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	write := func(name string, content []byte) string {

@@ -144,7 +144,7 @@ func TestBusy(t *testing.T) {
 	}
 }
 
-func TestWhatTheSchemaRefusesIsNotAnOutage(t *testing.T) {
+func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db")})
 	_, err := s.CreateTenant(t.Context(), "shop", 0, 0)
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrTenantExists) {

@@ -79,7 +79,7 @@ func serveHealth(t *testing.T, h *health.Health) string {
 	return server.URL
 }
 
-func TestHealthTellsByItsExitCode(t *testing.T) {
+func TestHealthReportsByExitCode(t *testing.T) {
 	h := health.New(nil)
 	h.Check("metadata", func(context.Context) error { return errors.New("connection refused") })
 	ops := serveHealth(t, h)

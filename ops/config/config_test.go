@@ -134,7 +134,7 @@ coordinator.hcl:8,19-20: Virtual nodes must be between 1 and 4096; hash_ring.vir
 }
 
 // Errors about unexpected attributes and blocks list the expected ones, at all levels.
-func TestFaultTellsWhatIsExpected(t *testing.T) {
+func TestFaultReportsWhatIsExpected(t *testing.T) {
 	for text, want := range map[string]string{
 		`wrong = 1`:                                       "Expected the attributes node_id, zone, data_dir, insecure; the blocks server, redis, http, metadata,",
 		`wrong {}`:                                        "Expected the attributes node_id, zone, data_dir, insecure; the blocks server, redis, http, metadata,",

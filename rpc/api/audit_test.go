@@ -131,7 +131,7 @@ func TestAudit(t *testing.T) {
 }
 
 // RPCs with a stream of responses are reported like others.
-func TestStreamsOfAnswersAreToldOf(t *testing.T) {
+func TestResponseStreamsAreReported(t *testing.T) {
 	var mu sync.Mutex
 	var audited, observed []string
 	engine := &script{

@@ -130,7 +130,7 @@ func TestConditionsOfBatchesAndPipelines(t *testing.T) {
 }
 
 // The errors of a batch stay below the size that gRPC clients accept by default.
-func TestLargeRefusalsOfABatch(t *testing.T) {
+func TestLargeRejectionsOfABatch(t *testing.T) {
 	full := coord.State{Exists: true, Value: make([]byte, 4<<10), Change: coord.ChangeID{Timestamp: 1}}
 	client := startClient(t, &script{update: func(r coord.UpdateRequest) (coord.UpdateResult, error) {
 		_, answer := r.Update(full, time.Now())

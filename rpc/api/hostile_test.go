@@ -334,7 +334,7 @@ func TestHugeHeaders(t *testing.T) {
 
 // Clients that request large values and never read them cannot use more memory than the
 // limit. Other clients are served.
-func TestAnswersThatNobodyReads(t *testing.T) {
+func TestResponsesThatNobodyReads(t *testing.T) {
 	const most = 32 << 20
 	v := startVictim(t, entry.Options{MaxHeldBytes: most}, Options{})
 	before := heap()

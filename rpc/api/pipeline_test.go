@@ -154,7 +154,7 @@ func (p *pipe) end() error {
 	return err
 }
 
-func TestPipelineAnswersLikeTheRPCs(t *testing.T) {
+func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 	updated := time.UnixMilli(1_700_000_000_123)
 	var mu sync.Mutex
 	asked := map[string]coord.WriteRequest{}
@@ -227,7 +227,7 @@ func TestPipelineAnswersLikeTheRPCs(t *testing.T) {
 	}
 }
 
-func TestPipelineAnswersInAnyOrder(t *testing.T) {
+func TestPipelineRespondsInAnyOrder(t *testing.T) {
 	engine := &held{}
 	server, conn := start(t, entry.Options{Engine: engine})
 	p := openPipe(t, testContext(t), conn)

@@ -129,7 +129,7 @@ func TestBackupMarks(t *testing.T) {
 	}
 }
 
-func TestExportTellsWhatFails(t *testing.T) {
+func TestExportReportsWhatFails(t *testing.T) {
 	client := startClient(t, &script{export: func(_ coord.ExportRequest, send func(coord.ExportPage) error) error {
 		if err := send(coord.ExportPage{Versions: []coord.KeyVersion{keyVersion("k", 1)}, After: &coord.Position{Token: 1}, Keyspace: "acme"}); err != nil {
 			return err

@@ -133,7 +133,7 @@ func TestIncrement(t *testing.T) {
 	}
 }
 
-func TestRefusalsContainTheValue(t *testing.T) {
+func TestRejectionsContainTheValue(t *testing.T) {
 	long := make([]byte, maxCurrent+1)
 	for name, c := range map[string]struct {
 		found coord.State

@@ -81,7 +81,7 @@ func TestErrorsOfAReplicaKeepTheirKind(t *testing.T) {
 	}
 }
 
-func TestUnconnectedNodeRefusesAtOnce(t *testing.T) {
+func TestUnconnectedNodeRejectsAtOnce(t *testing.T) {
 	lis := listen(t)
 	address := lis.Addr().String()
 	lis.Close()
@@ -134,7 +134,7 @@ func TestReturnedNodeIsUsedSoon(t *testing.T) {
 	eventually(t, "large values are carried again", func() bool { return client.large.unavailable() == nil })
 }
 
-func TestFullQueueRefusesAtOnce(t *testing.T) {
+func TestFullQueueRejectsAtOnce(t *testing.T) {
 	replica := newMemoryReplica()
 	client := startNode(t, replica).connect(Options{MaxCalls: 8, MaxBytes: 100_000})
 	done := make(ended, 100)
@@ -211,7 +211,7 @@ func TestDeadlinesAreSwept(t *testing.T) {
 	}
 }
 
-func TestCallsOnASilentNodeAreRefusedUntilItAnswers(t *testing.T) {
+func TestCallsOnASilentNodeAreRejectedUntilItResponds(t *testing.T) {
 	t.Parallel()
 	replica := newMemoryReplica()
 	client := startNode(t, replica).connect(Options{HungAfter: 50 * time.Millisecond})
@@ -299,7 +299,7 @@ func greet(t *testing.T, address string) operations {
 	return s
 }
 
-func TestMalformedOperationsAreRefused(t *testing.T) {
+func TestMalformedOperationsAreRejected(t *testing.T) {
 	replica := newMemoryReplica()
 	node := startNode(t, replica)
 	s := greet(t, node.address)
@@ -432,7 +432,7 @@ func TestCloseFinishesCallsInFlight(t *testing.T) {
 	replica.release()
 }
 
-func TestStopAnswersCallsInFlight(t *testing.T) {
+func TestStopFinishesCallsInFlight(t *testing.T) {
 	replica := newMemoryReplica()
 	node := startNode(t, replica)
 	client := node.connect(Options{})

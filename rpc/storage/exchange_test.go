@@ -96,7 +96,7 @@ func TestSlowReaderHoldsBoundedMemory(t *testing.T) {
 	})
 }
 
-func TestReadsBeyondTheLimitOfBytesAreRefused(t *testing.T) {
+func TestReadsBeyondTheLimitOfBytesAreRejected(t *testing.T) {
 	const size, most, count = 100_000, 1 << 20, 200
 	synctest.Test(t, func(t *testing.T) {
 		replica := replicaWithValue(size)

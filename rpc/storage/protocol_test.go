@@ -31,7 +31,7 @@ func TestTheHighestCommonVersionIsChosen(t *testing.T) {
 	}
 }
 
-func TestANodeRefusesAStreamWithoutACommonVersion(t *testing.T) {
+func TestANodeRejectsAStreamWithoutACommonVersion(t *testing.T) {
 	node := startNode(t, newMemoryReplica())
 	for _, c := range []struct {
 		hello *storagepb.CoordinatorHello

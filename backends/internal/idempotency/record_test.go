@@ -44,7 +44,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func TestDecodeRefusesOtherFormats(t *testing.T) {
+func TestDecodeRejectsOtherFormats(t *testing.T) {
 	for name, change := range map[string]func(b []byte) []byte{
 		"cut":         func(b []byte) []byte { return b[:20] },
 		"cut in head": func(b []byte) []byte { return b[:fixed+5] },

@@ -205,7 +205,7 @@ func TestBlocksInAnotherOrderAreFound(t *testing.T) {
 	}
 }
 
-func TestUnknownFormatsAreRefused(t *testing.T) {
+func TestUnknownFormatsAreRejected(t *testing.T) {
 	file := written(t, example())
 	binary.LittleEndian.PutUint32(file[len(magic):], format+1)
 	binary.LittleEndian.PutUint32(file[len(magic)+4:], crc32.Checksum(file[:len(magic)+4], castagnoli))

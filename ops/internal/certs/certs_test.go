@@ -110,7 +110,7 @@ func TestWhoMayConnect(t *testing.T) {
 	}
 }
 
-func TestOldProtocolIsRefused(t *testing.T) {
+func TestOldProtocolIsRejected(t *testing.T) {
 	d := makeDev(t)
 	address := echo(t, must(NewServer(Files{Cert: d.ServerCert, Key: d.ServerKey}))(t))
 	for version, ok := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {

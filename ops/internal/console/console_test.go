@@ -207,7 +207,7 @@ func TestPageNeedsNothingFromElsewhere(t *testing.T) {
 	}
 }
 
-func TestStreamTellsTheState(t *testing.T) {
+func TestStreamReportsTheState(t *testing.T) {
 	t.Parallel()
 	o, e := options(), threeNodes()
 	o.Requests.Add(Request{At: time.Unix(1, 0), Operation: "read", Tenant: "shop", Key: "cart", Code: "Unavailable", Took: time.Second, Err: errors.New("no quorum")})

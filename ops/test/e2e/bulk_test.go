@@ -13,11 +13,11 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-var bulkKeys = flag.Int64("bulk.keys", 30_000, "keys that TestBulkLoadIsNotRefused writes")
+var bulkKeys = flag.Int64("bulk.keys", 30_000, "keys that TestBulkLoadIsNotRejected writes")
 
 // Many clients write as fast as they can to storage nodes that sync. They queue, and
 // none is refused.
-func TestBulkLoadIsNotRefused(t *testing.T) {
+func TestBulkLoadIsNotRejected(t *testing.T) {
 	const workers = 512
 	cluster := harness.StartCluster(t, "", "-sync=true")
 	c, err := client.Dial(cluster.GRPC, client.Options{MaxAttempts: 1})

@@ -66,7 +66,7 @@ func wantValue(t *testing.T, c *lossyClient, want string) {
 }
 
 // The coordinator has carried out a conditional operation, but its answer does not arrive.
-func TestAnswerIsLost(t *testing.T) {
+func TestResponseIsLost(t *testing.T) {
 	t.Parallel()
 	p := harness.StartDev(t)
 	keyed := client.Options{IdempotentWrites: true}

@@ -115,7 +115,7 @@ func decode(text []byte) (runtime.Object, *schema.GroupVersionKind, error) {
 }
 
 // A misspelt field must not be accepted as a missing one.
-func TestStrictDecodingRefusesUnknownFields(t *testing.T) {
+func TestStrictDecodingRejectsUnknownFields(t *testing.T) {
 	_, _, err := decode([]byte("apiVersion: v1\nkind: Service\nmetadata: {name: s}\nspec: {publishNotReadyAdresses: true}\n"))
 	if err == nil || !strings.Contains(err.Error(), "publishNotReadyAdresses") {
 		t.Errorf("got %v", err)

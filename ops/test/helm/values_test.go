@@ -104,7 +104,7 @@ func TestConfigurationRestartsCoordinators(t *testing.T) {
 	}
 }
 
-func TestInvalidValuesAreRefused(t *testing.T) {
+func TestInvalidValuesAreRejected(t *testing.T) {
 	for values, want := range map[string]string{
 		"storage: {replica: 5}":                "at '/storage': additional properties 'replica' not allowed",
 		"storage: {replicas: 0}":               "at '/storage/replicas': minimum: got 0, want 1",

@@ -15,7 +15,7 @@ import (
 // Writes that a dead node misses become hints, which status and metrics show. They are delivered
 // when the node is back, without clients reading the keys. They survive a restart of
 // the coordinator.
-func TestHintsArePaid(t *testing.T) {
+func TestHintBacklogIsReplayed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p := &harness.Pair{T: t, Coordinators: []*harness.Process{harness.StartConfigured(t, "coordinator-1", dir, "")}}

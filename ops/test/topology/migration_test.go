@@ -58,7 +58,7 @@ func awaitCopying(t *testing.T, client pb.CoordinatorServiceClient, id string) {
 
 // The coordinator that leads a migration is killed during it. Another one
 // continues.
-func TestLeaderDiesInMidMigration(t *testing.T) {
+func TestLeaseHolderDiesInMidMigration(t *testing.T) {
 	t.Parallel()
 	stores := harness.StartProduction(t)
 	p := startWithSlowLeader(t, *topologyKeys, func(id, listen, extra string) *harness.Process {

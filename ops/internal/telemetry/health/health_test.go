@@ -150,7 +150,7 @@ func TestHangingProbeIsBoundedAndNotRepeated(t *testing.T) {
 	})
 }
 
-func TestProbesAreToldToStop(t *testing.T) {
+func TestProbesAreCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(nil)
 		h.Check("slow", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })

@@ -65,7 +65,7 @@ func TestNoLineCanBeForged(t *testing.T) {
 	}
 }
 
-func TestUnknownLevelsAndFormatsAreRefused(t *testing.T) {
+func TestUnknownLevelsAndFormatsAreRejected(t *testing.T) {
 	for _, test := range []struct{ level, format, want string }{
 		{"loud", "json", `log level "loud" is unknown; use one of trace, debug, info, warn, error`},
 		{"", "json", `log level "" is unknown`},
