@@ -43,6 +43,7 @@ type Read struct {
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
+	sentLower Set        // those of repairs that were sent an earlier best
 	conflict  conflict
 	pending   int          // calls in flight, except those of proposer
 	rereads   int          // how often it began again because an update had preempted the write-back
@@ -251,7 +252,7 @@ func (r *Read) meet(i int, held *coord.Version) {
 	}
 	switch order := held.Compare(&r.best.Head); {
 	case order > 0:
-		r.best, r.value = *held, full
+		r.best, r.value, r.sentLower = *held, full, r.repairs.asked
 	case order == 0 && full && !r.value:
 		r.best.Value, r.value = held.Value, true
 	}

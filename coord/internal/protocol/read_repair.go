@@ -72,7 +72,7 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 
 // committed reports whether so many replicas hold exactly best that it cannot disappear.
 func (r *Read) committed() bool {
-	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked}
+	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked &^ r.sentLower}
 	if r.mode == ModeCopy {
 		// Until the change ends, every prepare asks a quorum of the old replicas, and finds it.
 		t.groups = groups{{r.sets[0].members, r.sets[0].fence}}

@@ -84,3 +84,21 @@ func TestReadThatStaysPreemptedTakesABallot(t *testing.T) {
 		}
 	}
 }
+
+// A repair with IntentRepair overrides promises, so its version must be committed.
+func TestAcknowledgedRepairDoesNotCommitAHigherVersion(t *testing.T) {
+	r := startDrivenRead()
+	r.Wake(r.WakeAt(), &r.fx) // it asks the third replica, too
+	r.finds(0, 2, "committed")
+	r.finds(1, 1, "")
+	r.Reply(PhaseRepair, 1, Response{Held: &coord.Version{Head: r.best.Head}}, r.now, &r.fx)
+	if !r.Responded() {
+		t.Fatal("the read does not respond after its write-back")
+	}
+	r.fx.Reset()
+	late := coord.Version{Head: coord.Head{Timestamp: 3, Writer: r.best.Writer, Tombstone: true}}
+	r.Reply(phaseRead, 2, Response{Held: &late}, r.now, &r.fx)
+	if sends := r.fx.Sends(); len(sends) != 1 || sends[0].intent != coord.IntentPropose {
+		t.Errorf("the read sends %+v, want one repair that respects promises", sends)
+	}
+}
