@@ -29,6 +29,9 @@ var (
 	ErrShuttingDown           = errors.New("shutting down")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
+	// ErrDiverged means that the metadata store contradicts the storage nodes. It wraps
+	// ErrMetadataUnavailable.
+	ErrDiverged = fmt.Errorf("%w: it has diverged from the storage nodes", ErrMetadataUnavailable)
 	// ErrNodeIDTaken means that another running process holds the node id.
 	ErrNodeIDTaken = errors.New("node id is in use")
 

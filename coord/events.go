@@ -35,6 +35,9 @@ type Events struct {
 	// ZoneEmpty is called when the coordinator learns that storage nodes have zones, but
 	// none has its own zone. Others are their zones, sorted.
 	ZoneEmpty func(others []string)
+	// MetadataRestored is called when the metadata store had gone back in time, and was
+	// brought up to date. Recovery.Nodes is not set.
+	MetadataRestored func(Recovery)
 	// Background is called when work fails that no request waits for. What
 	// describes that work.
 	Background func(what string, err error)

@@ -131,6 +131,14 @@ type Metadata interface {
 	// respond, the step may have taken effect.
 	SetTopology(ctx context.Context, step TopologyStep) error
 
+	// TenantRecords lists at most limit records of tenants and deletions whose ids are not
+	// below from, in byte order of their ids.
+	TenantRecords(ctx context.Context, from string, limit int) ([]TenantRecord, error)
+	// Restore applies a restoration in one transaction. It fails with ErrMigrationConflict if
+	// the topology has another version than r.Replaces. DeletedKeyspaces lists the keyspaces
+	// whose deletion was restored.
+	Restore(ctx context.Context, r Restoration) error
+
 	// Checkpoint returns the data that was last saved under a name, or nil.
 	Checkpoint(ctx context.Context, name string) ([]byte, error)
 	// SaveCheckpoint replaces the data that is saved under a name. It accepts

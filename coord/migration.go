@@ -1,6 +1,8 @@
 package coord
 
-import "time"
+import (
+	"time"
+)
 
 // MigrationKind is the kind of a topology change.
 type MigrationKind string
@@ -66,11 +68,17 @@ type Migration struct {
 	Older uint64 `json:"older,omitempty"`
 	// Force removes a node that is lost. The other nodes rebuild what it held.
 	Force bool `json:"force,omitempty"`
-	// AcceptLoss lets a forced removal continue with whichever replicas are
+	// AcceptLoss lets a rebuild continue with whichever replicas are
 	// left, although acknowledged writes may be missing on them.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
+	// AlsoLost are other nodes whose empty disks the migration fills too. Their own
+	// migrations stay pending, and end with it.
+	AlsoLost []string `json:"also_lost,omitempty"`
 	// Joint is the epoch of the first step, or 0 before it.
-	Joint     uint64    `json:"joint,omitempty"`
+	Joint uint64 `json:"joint,omitempty"`
+	// Attempt changes when the copy must begin again, because the metadata store may have
+	// lacked tenants.
+	Attempt   uint64    `json:"attempt,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
 	StartedAt time.Time `json:"started_at,omitzero"`
 	EndedAt   time.Time `json:"ended_at,omitzero"`
@@ -100,4 +108,49 @@ type MigrationState struct {
 	// Ends is the expected or actual end. It is zero if it cannot be
 	// estimated.
 	Ends time.Time
+}
+
+// Removal is how to remove a node.
+type Removal struct {
+	// Force removes a node that is lost. Its data is rebuilt from the other
+	// replicas.
+	Force bool
+	// AcceptLoss allows the removal even if some keys have no other replica.
+	AcceptLoss bool
+}
+
+// PlanRequest describes a topology change: a node to be added, the id of a node
+// to be removed, or the recorded zones of all nodes.
+type PlanRequest struct {
+	Add    *StorageNode
+	Remove string
+	How    Removal
+	Zones  bool
+}
+
+// Plan is the data that a topology change would move. Its figures are
+// estimates.
+type Plan struct {
+	Ranges int // whose replicas would change
+	Keys   int64
+	Bytes  int64
+	Moves  []PlanMove // sorted by node ids
+	Nodes  []PlanNode // sorted by id, including the added or removed node
+}
+
+// PlanMove is what one node would receive from another.
+type PlanMove struct {
+	From, To string
+	Ranges   int
+	Keys     int64
+	Bytes    int64
+}
+
+// PlanNode is what a node holds before and after the change. Shares are from 0
+// to 1, and refer to all replicas of tenants with the highest replication
+// factor.
+type PlanNode struct {
+	ID                      string
+	KeysBefore, KeysAfter   int64
+	ShareBefore, ShareAfter float64
 }

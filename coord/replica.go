@@ -140,11 +140,9 @@ type Replica interface {
 	// without tombstones. It accepts at most MaxSizes keyspaces. It fails with
 	// ErrReplicaUnavailable while the node still counts, after its start.
 	Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
-	// Adopt tells the node about an encoded topology and its epoch. Unless the
-	// node knows a higher epoch, it stores both durably, and rejects calls of
-	// lower epochs from then on. A call with a higher epoch also makes the
-	// node adopt that epoch, but without the topology.
-	Adopt(ctx context.Context, epoch uint64, topology []byte) error
+	// Catalog changes and reads the node's copy of the catalog. A call of any other kind
+	// with a higher epoch makes the node adopt that epoch, but without the topology.
+	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
 	// Scan lists keys in the order of Position.
 	Scan(context.Context, ScanRequest) (ScanPage, error)
 	// Checksums returns checksums of what the node holds in spans, so that nodes
@@ -211,7 +209,7 @@ type NodeDescription struct {
 	DiskUsedFraction float64
 	Generation       uint64 // of its disk, see Replica.Advance
 	Epoch            uint64 // the highest that the node knows
-	Topology         []byte // the newest one that the node knows, encoded; nil if it knows none
+	Cluster          string // id of the cluster whose catalog the node holds; empty if none
 }
 
 // Position is a place in a replica's key order, which is by token, then

@@ -14,6 +14,7 @@ type Counters struct {
 	CachedTenants  int
 	EvictedTenants uint64 // dropped from the cache because it was full
 	Watches        int64  // open now
+	Catalog        CatalogStats
 	WatchResyncs   uint64 // watches that sent all keys again, because changes may have been missed
 }
 
@@ -66,6 +67,7 @@ type Status struct {
 	InFlight    int // operations in progress
 	Nodes       []NodeState
 	Maintenance MaintenanceStats
+	Catalog     CatalogStats
 	// ClockCorrection is what this coordinator adds to its wall clock, because
 	// that differs from those of most storage nodes.
 	ClockCorrection time.Duration

@@ -58,7 +58,7 @@ type Tenant struct {
 	ID                string
 	ReplicationFactor int
 	CreatedAt         time.Time // in whole seconds
-	UpdatedAt         time.Time // in whole seconds
+	UpdatedAt         time.Time // in whole seconds; every change of the limits raises it
 	Limits            TenantLimits
 	// Keyspace is the tenant's keyspace: the name under which storage nodes keep
 	// its keys. It equals ID unless a tenant with the same id was deleted
@@ -69,6 +69,9 @@ type Tenant struct {
 	Since uint64
 	// AsOf is the epoch of the topology when the tenant was read.
 	AsOf uint64
+	// Unrecorded marks the stand-in for a keyspace that has neither a tenant nor a recorded
+	// deletion. Its replication factor is a guess, so none of its keys may be dropped.
+	Unrecorded bool
 }
 
 // CheckEpoch returns ErrMigrationConflict if the tenant was read at another
@@ -103,6 +106,13 @@ func TenantKeyspace(id string, generation uint64) string {
 func TenantOfKeyspace(keyspace string) string {
 	id, _, _ := strings.Cut(keyspace, keyspaceMark)
 	return id
+}
+
+// generationOfKeyspace is the inverse of TenantKeyspace.
+func generationOfKeyspace(keyspace string) uint64 {
+	_, text, _ := strings.Cut(keyspace, keyspaceMark)
+	generation, _ := strconv.ParseUint(text, 10, 64) // 0 if there is none
+	return generation
 }
 
 // MaxReplicationFactor is the highest replication factor of a tenant.

@@ -12,6 +12,8 @@ import (
 // progress, and those that are waiting. It is one document. Each step of a
 // change replaces it as a whole, by compare-and-set on its version.
 type Topology struct {
+	// Cluster is the random id that the cluster gets with its first topology.
+	Cluster string `json:"cluster,omitempty"`
 	// Version counts the changes of the document. It is 0 before the first.
 	Version uint64 `json:"version"`
 	// Epoch counts the steps that change the replicas of any key, or accept older

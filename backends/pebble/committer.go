@@ -91,7 +91,9 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	}
 	call := calls[0]
 	if n.epoch.behind(call.Epoch) {
-		if err := n.adopt(call.Epoch, nil); err != nil {
+		b := n.newBatch()
+		defer b.Close()
+		if err := n.adopt(call.Epoch, b); err != nil {
 			call.Finish(err)
 			return calls[1:]
 		}

@@ -10,6 +10,7 @@
 // The first byte of a key in the database is its namespace:
 //
 //	'm'  state of the node: identity, number of keys, incarnation, epoch, topology
+//	't'  record of a tenant (catalog.go)
 //	'f'  low-water mark of a range of tokens
 //	'r'  record of a key: head, and the value if it is short (record.go)
 //	'v'  longer value of a key

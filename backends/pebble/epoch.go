@@ -2,49 +2,23 @@ package pebble
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"slices"
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-const maxTopologyBytes = 4 << 20
-
-// epochState is the highest epoch that the node knows, and the newest topology. The
-// committer changes it with a commit of its own, between the calls of lower epochs and
-// those of higher ones.
+// epochState is the highest epoch that the node knows. The committer changes it with a
+// commit of its own, between the calls of lower epochs and those of higher ones.
 type epochState struct {
-	current  atomic.Uint64 // durable; never falls
-	topology atomic.Pointer[topology]
-}
-
-type topology struct {
-	epoch   uint64
-	encoded []byte
+	current atomic.Uint64 // durable; never falls
 }
 
 func (s *epochState) load(n *Node) error {
 	epoch, err := n.number(epochKey)
-	if err != nil {
-		return err
-	}
-	b, err := n.get([]byte(topologyKey))
-	if err == nil && b != nil && len(b) < 8 {
-		err = coord.ErrCorrupt
-	}
-	if err != nil {
-		return fmt.Errorf("read topology: %w", err)
-	}
-	known := new(topology)
-	if b != nil {
-		known = &topology{binary.BigEndian.Uint64(b), b[8:]}
-	}
 	s.current.Store(epoch)
-	s.topology.Store(known)
-	return nil
+	return err
 }
 
 // behind reports whether an epoch is higher than the node's.
@@ -58,56 +32,26 @@ func (s *epochState) check(epoch uint64) error {
 	return nil
 }
 
-// adopt makes an epoch durable, with its topology if one is given. Only the committer
-// calls it.
-func (n *Node) adopt(epoch uint64, encoded []byte) error {
-	b := n.newBatch()
-	defer b.Close()
-	if n.epoch.behind(epoch) {
-		b.setNumber(epochKey, epoch)
+// adopt makes an epoch durable, unless the node knows a higher one, together with a batch.
+// Only the committer calls it.
+func (n *Node) adopt(epoch uint64, b *batch) error {
+	if !n.epoch.behind(epoch) {
+		return b.commit()
 	}
-	next := n.epoch.topology.Load()
-	if len(encoded) > 0 && epoch > next.epoch {
-		stored := append(binary.BigEndian.AppendUint64(nil, epoch), encoded...)
-		b.set([]byte(topologyKey), stored)
-		next = &topology{epoch, stored[8:]}
-	}
+	b.setNumber(epochKey, epoch)
 	if err := b.commit(); err != nil {
 		return err
 	}
-	if n.epoch.behind(epoch) {
-		n.promised.Store(n.promises.Stored())
-	}
-	n.epoch.topology.Store(next)
-	n.epoch.current.Store(max(epoch, n.epoch.current.Load()))
+	n.promised.Store(n.promises.Stored())
+	n.epoch.current.Store(epoch)
 	n.changes.wakeAll() // watches learn of the new ring
 	return nil
-}
-
-// Adopt implements coord.Replica.
-func (n *Node) Adopt(ctx context.Context, epoch uint64, encoded []byte) error {
-	if len(encoded) > maxTopologyBytes {
-		return fmt.Errorf("%w: the topology has %d bytes, at most %d are accepted", coord.ErrReplicaRejected, len(encoded), maxTopologyBytes)
-	}
-	if err := n.epoch.check(epoch); err != nil {
-		return err
-	}
-	if !n.epoch.behind(epoch) && (len(encoded) == 0 || n.epoch.topology.Load().epoch == epoch) {
-		return nil
-	}
-	encoded = slices.Clone(encoded)
-	return n.run(ctx, 0, func() error {
-		if err := n.epoch.check(epoch); err != nil {
-			return err
-		}
-		return n.adopt(epoch, encoded)
-	})
 }
 
 // reach makes the node know an epoch, or rejects a lower one.
 func (n *Node) reach(ctx context.Context, epoch uint64) error {
 	if n.epoch.behind(epoch) {
-		return n.Adopt(ctx, epoch, nil)
+		return n.run(ctx, epoch, func() error { return nil })
 	}
 	return n.epoch.check(epoch)
 }

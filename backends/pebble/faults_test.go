@@ -119,7 +119,7 @@ func use(disk vfs.FS) (acknowledged map[string]int64, stopped error) {
 		}
 		time.Sleep(3 * time.Second) // of a test's clock: tables are written
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		_ = n.Adopt(ctx, uint64(timestamp), []byte("topology"))
+		_, _ = n.Catalog(ctx, coord.CatalogRequest{Stamp: coord.TopologyStamp{Epoch: uint64(timestamp)}, Topology: []byte("topology")})
 		cancel()
 		for key := range acknowledged {
 			read(n, key)
@@ -216,7 +216,7 @@ func TestFailedCommitStopsTheNode(t *testing.T) {
 			t.Errorf("%s after a failed commit: got error %v", call.Kind, call.Err)
 		}
 	}
-	if err := n.Adopt(t.Context(), 5, nil); !errors.Is(err, coord.ErrReplicaUnavailable) {
+	if _, err := n.Catalog(t.Context(), coord.CatalogRequest{}); !errors.Is(err, coord.ErrReplicaUnavailable) {
 		t.Errorf("adopt after a failed commit: %v", err)
 	}
 	if err := n.Close(); err != nil || len(n.failed) != 0 {

@@ -68,7 +68,7 @@ func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, erro
 	return <-done, nil
 }
 
-// clear deletes everything except the epoch and the topology. A cleared directory has
+// clear deletes everything except the epoch and the catalog. A cleared directory has
 // generation 0, so connections that expect the one before are still rejected.
 func (n *Node) clear(below uint64, uuid string) (bool, error) {
 	n.content.Lock()

@@ -64,8 +64,10 @@ func (n *Node) newIdentity() (identity, error) {
 	return created, b.commit()
 }
 
-func (b *batch) setIdentity(i identity) {
-	text, err := json.Marshal(i)
+func (b *batch) setIdentity(i identity) { b.setJSON([]byte(identityKey), i) }
+
+func (b *batch) setJSON(key []byte, value any) {
+	text, err := json.Marshal(value)
 	b.keep(err)
-	b.set([]byte(identityKey), text)
+	b.set(key, text)
 }

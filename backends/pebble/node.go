@@ -1,7 +1,6 @@
 package pebble
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -125,6 +124,7 @@ type Node struct {
 	tree          *tree
 	keys          atomic.Int64 // that have a record, tombstones included
 	epoch         epochState
+	catalog       catalog
 	lowWaterMarks lowWaterMarks
 	promises      *coord.Promises
 	promised      atomic.Int64 // all ballots that were promised before the current epoch are below it
@@ -232,6 +232,9 @@ func (n *Node) loadState() error {
 		}
 	}
 	if err := n.epoch.load(n); err != nil {
+		return err
+	}
+	if err := n.catalog.load(n); err != nil {
 		return err
 	}
 	if err := n.lowWaterMarks.load(n); err != nil {
@@ -377,7 +380,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	defer n.content.RUnlock()
 	return coord.NodeDescription{
 		ID: n.opts.ID, UUID: n.uuid, Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
-		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Topology: bytes.Clone(n.epoch.topology.Load().encoded),
+		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(),
 	}, nil
 }
 

@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -263,6 +264,13 @@ func (t *tree) size() (bytes int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.bytes, t.counted
+}
+
+// liveKeyspaces returns the keyspaces that have live keys, as far as they have been counted.
+func (t *tree) liveKeyspaces() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.sizes))
 }
 
 // sizesOf returns the sizes of keyspaces, if the tree is complete.

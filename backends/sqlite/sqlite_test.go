@@ -55,7 +55,7 @@ func closed(t *testing.T, s *Store) {
 	}
 }
 
-// A tenant's time of change stays if the clock was set back.
+// A tenant's time of change does not fall if the clock was set back.
 func TestUpdatedAtNeverDecreases(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db")})
 	if _, err := s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
@@ -66,7 +66,7 @@ func TestUpdatedAtNeverDecreases(t *testing.T) {
 		t.Fatal(err)
 	}
 	changed, err := s.SetTenantLimits(t.Context(), "shop", coord.LimitsChange{})
-	if err != nil || !changed.UpdatedAt.Equal(later) {
+	if later = later.Add(time.Second); err != nil || !changed.UpdatedAt.Equal(later) {
 		t.Errorf("updated at %v, %v; want %v", changed.UpdatedAt, err, later)
 	}
 	if err := s.SetTopology(t.Context(), coord.TopologyStep{

@@ -41,6 +41,8 @@ func Metadata(t *testing.T, newStore func(t *testing.T) OpenMetadata) {
 		{"tenant/pages", tenantPages},
 		{"tenant/epochs", tenantEpochs},
 		{"tenant/replication factors", replicationFactors},
+		{"catalog/tenant records", tenantRecords},
+		{"catalog/restore", restoreCatalog},
 		{"topology/empty", emptyTopology},
 		{"topology/document", topologyDocument},
 		{"topology/outdated version", outdatedVersion},
@@ -412,6 +414,9 @@ func everyCall(ctx context.Context, h coord.Metadata, call func(name string, err
 	call("SetTopology", h.SetTopology(ctx, coord.TopologyStep{
 		Next: coord.Topology{Version: 2, Epoch: 2}, Resize: &coord.Resize{Tenant: "shop", ReplicationFactor: 5},
 	}))
+	_, err = h.TenantRecords(ctx, "", 10)
+	call("TenantRecords", err)
+	call("Restore", h.Restore(ctx, coord.Restoration{Replaces: 1, Topology: coord.Topology{Version: 2}}))
 	_, err = h.Checkpoint(ctx, "saved")
 	call("Checkpoint", err)
 	call("SaveCheckpoint", h.SaveCheckpoint(ctx, "saved", []byte("later")))

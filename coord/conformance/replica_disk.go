@@ -105,7 +105,7 @@ func clearOlder(c *replicaCase) {
 		c.apply("t", key, version(at, "c1", "v"))
 	}
 	c.marks([]coord.LowWaterMark{{Range: 5, Timestamp: 5}}, coord.LowWaterMark{Range: 5, Timestamp: 5})
-	c.adopt(4, []byte("four"))
+	c.adopt(4, "four")
 	c.advance(0, 3, 3)
 	before := c.describe()
 	clear := func(below uint64, want bool) {
@@ -123,9 +123,10 @@ func clearOlder(c *replicaCase) {
 		for _, key := range held {
 			c.holds("t", key, coord.Version{})
 		}
-		if d := c.describe(); d.UUID != "fresh" || d.Keys != 0 || d.Generation != 0 || d.Epoch != 4 || string(d.Topology) != "four" {
+		if d := c.describe(); d.UUID != "fresh" || d.Keys != 0 || d.Generation != 0 {
 			c.t.Errorf("after a clear: got %+v", d)
 		}
+		c.wantTopology(4, "four")
 		c.marks(nil)
 		checksums, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil || len(checksums) != 1 || len(checksums[0]) != 0 {

@@ -280,9 +280,7 @@ func promisesMove(c *replicaCase) {
 	c.open()
 	at := now()
 	c.promised("k", at, "c2")
-	if err := c.r.Adopt(context.Background(), 2, nil); err != nil { // a change of the ring begins
-		c.t.Fatal(err)
-	}
+	c.adopt(2, "two") // a change of the ring begins
 	marks, err := c.r.LowWaterMarks(context.Background(), 2, 0, nil)
 	if err != nil || len(marks) == 0 {
 		c.t.Fatalf("low-water marks %v, error %v", marks, err)

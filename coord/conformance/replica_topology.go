@@ -18,6 +18,8 @@ var topologyCases = []struct {
 }{
 	{"an epoch is adopted with a call of any kind, and lower ones are rejected", epochOfCalls},
 	{"an epoch and its topology are kept", epochKept},
+	{"an older, conflicting or foreign topology is not kept", topologyOnlyAdvances},
+	{"the latest record of each tenant is kept", tenantRecordsOnlyAdvance},
 	{"calls without an epoch are not checked", epochUnknown},
 	{"what is read at an epoch holds all that lower ones did", epochFence},
 	{"a drop forgets just the version that it names", dropExactly},
@@ -55,13 +57,6 @@ func (c *replicaCase) wantStale(err error, epoch uint64) {
 	}
 	if !errors.Is(err, coord.ErrReplicaRejected) {
 		c.t.Errorf("got error %v, want one that wraps ErrReplicaRejected", err)
-	}
-}
-
-func (c *replicaCase) adopt(epoch uint64, topology []byte) {
-	c.t.Helper()
-	if err := c.r.Adopt(context.Background(), epoch, topology); err != nil {
-		c.t.Fatalf("adopt epoch %d: %v", epoch, err)
 	}
 }
 
@@ -118,17 +113,11 @@ func epochKept(c *replicaCase) {
 		c.t.Fatal("the suite needs Reopen")
 	}
 	c.open()
-	want := func(epoch uint64, topology string) {
-		c.t.Helper()
-		if d := c.describe(); d.Epoch != epoch || string(d.Topology) != topology {
-			c.t.Errorf("got epoch %d and topology %q, want %d and %q", d.Epoch, d.Topology, epoch, topology)
-		}
-	}
+	want := c.wantTopology
 	want(0, "")
-	c.adopt(3, []byte("three"))
+	c.adopt(3, "three")
 	want(3, "three")
-	c.adopt(3, nil)
-	c.adopt(3, []byte("three"))
+	c.adopt(3, "three")
 	want(3, "three")
 	c.r = c.suite.Reopen(c.t, c.r)
 	want(3, "three")
@@ -136,14 +125,14 @@ func epochKept(c *replicaCase) {
 		c.t.Fatal(call.Err)
 	}
 	want(5, "three")
-	c.wantStale(c.r.Adopt(context.Background(), 4, []byte("four")), 5)
+	c.adopt(2, "two")
 	want(5, "three")
 	c.r = c.suite.Reopen(c.t, c.r)
 	want(5, "three")
 	for _, call := range callsAt(4) {
 		c.wantStale(c.do(call).Err, 5)
 	}
-	c.adopt(5, []byte("five"))
+	c.adopt(5, "five")
 	want(5, "five")
 	c.r = c.suite.Reopen(c.t, c.r)
 	want(5, "five")
@@ -151,7 +140,7 @@ func epochKept(c *replicaCase) {
 
 func epochUnknown(c *replicaCase) {
 	c.open()
-	c.adopt(7, nil)
+	c.adopt(7, "seven")
 	for _, call := range callsAt(0) {
 		if c.do(call); call.Err != nil {
 			c.t.Errorf("%s without an epoch: %v", call.Kind, call.Err)

@@ -57,6 +57,12 @@ func (c *Coordinator) AcceptOlder(ctx context.Context, ids []string) (accepted [
 	return c.rebalancer.AcceptOlder(ctx, ids)
 }
 
+// AcceptLostDisks lets the waiting rebuild of a node use the replicas that are left, although
+// acknowledged writes may be missing on them.
+func (c *Coordinator) AcceptLostDisks(ctx context.Context, id string) (coord.Migration, error) {
+	return c.rebalancer.AcceptLostDisks(ctx, id)
+}
+
 // Plan estimates what a topology change would move.
 func (c *Coordinator) Plan(ctx context.Context, req coord.PlanRequest) (coord.Plan, error) {
 	return c.rebalancer.Plan(ctx, req)
@@ -82,4 +88,10 @@ func (c *Coordinator) RunningMigration() (m coord.MigrationState, ok bool) {
 // ErrMigrationConflict if the migration has ended or cannot be cancelled.
 func (c *Coordinator) CancelMigration(ctx context.Context, id string) error {
 	return c.rebalancer.CancelMigration(ctx, id)
+}
+
+// Recover fills an empty or older metadata store from storage nodes, of which only Host and
+// Port need to be set. With plan, it changes nothing.
+func (c *Coordinator) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
+	return c.cluster.Recover(ctx, nodes, plan)
 }

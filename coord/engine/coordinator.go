@@ -53,6 +53,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.Metadata = state.Catalog()
 	hints, err := handoff.New(ctx, state, o.Hints, handoff.Options{HintLifetime: o.HintLifetime, ReplayInterval: o.ReplayInterval})
 	if err != nil {
 		return nil, errors.Join(err, state.Disconnect())

@@ -51,7 +51,9 @@ func (*memory) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) 
 func (*memory) Heartbeat() coord.Heartbeat {
 	return coord.Heartbeat{Incarnation: 1, Wall: time.Now(), At: time.Now()}
 }
-func (*memory) Adopt(context.Context, uint64, []byte) error             { return nil }
+func (*memory) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return coord.CatalogResponse{}, nil
+}
 func (*memory) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*memory) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
 func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {

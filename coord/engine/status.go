@@ -13,7 +13,7 @@ func (c *Coordinator) Counters() coord.Counters {
 	return coord.Counters{
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
 		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
-		Watches: watches.Open, WatchResyncs: watches.Resyncs,
+		Catalog: c.cluster.Catalog().Stats(), Watches: watches.Open, WatchResyncs: watches.Resyncs,
 	}
 }
 
@@ -34,6 +34,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 			Repairs:     c.repairer.Stats(),
 			Collected:   c.collector.Stats().Collected,
 		},
+		Catalog:         c.cluster.Catalog().Stats(),
 		ClockCorrection: state.ClockCorrection,
 	}
 }

@@ -171,8 +171,8 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 		e := start(c, nil)
 		put(t, e, "k", "v", coord.All)
 		// A removal that cannot end keeps the resize waiting.
-		for _, id := range []string{"n1", "n2", "n3"} {
-			c.Node(id).SetReach(cluster.Rejected)
+		for _, n := range c.Nodes() {
+			n.Intercept(cluster.OnlyCatalog{Replica: n.Store()})
 		}
 		removal, err := e.RemoveNode(t.Context(), "n4", coord.Removal{})
 		if err != nil {
@@ -188,8 +188,8 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 		if _, err := e.CreateTenant(t.Context(), cluster.Tenant, 1); err != nil {
 			t.Fatal(err)
 		}
-		for _, id := range []string{"n1", "n2", "n3"} {
-			c.Node(id).SetReach(cluster.Up)
+		for _, n := range c.Nodes() {
+			n.Intercept(n.Store())
 		}
 		completed(t, e, removal)
 		eventually(t, "the resize ends", func() bool {

@@ -79,4 +79,7 @@ const (
 	ProposalUnreported
 	TokenAhead
 	GapsIgnored
+	StoreTrusted
+	AbsenceDeletes
+	RebuildsWaitForEachOther
 )

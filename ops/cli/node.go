@@ -36,17 +36,14 @@ func (in *invocation) addNodeCommand() *cli.Command {
 		Name: "add", ArgsUsage: "ID HOST:PORT", Usage: "Add a storage node",
 		Flags: in.flags("", planFlag(&plan),
 			&cli.Int32Flag{Name: "virtual-nodes", Destination: &req.VirtualNodes, Usage: "weight, as a `NUMBER` of virtual nodes; 0 means 150"},
+			&cli.BoolFlag{Name: "accept-data-loss", Destination: &req.AcceptDataLoss, Usage: "rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them"},
 			&cli.StringFlag{Name: "zone", Destination: &req.Zone, Usage: "`ZONE` where the node runs; replicas of a key are in distinct zones"}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
-			host, portText, err := net.SplitHostPort(in.args[1])
-			if err != nil || host == "" {
-				return wrongUsage("%q is not HOST:PORT", in.args[1])
+			host, port, err := splitAddress(in.args[1])
+			if err != nil {
+				return err
 			}
-			port, err := strconv.ParseUint(portText, 10, 16)
-			if err != nil || port == 0 {
-				return wrongUsage("%q is not HOST:PORT with a port between 1 and 65535", in.args[1])
-			}
-			req.NodeId, req.Host, req.Port = in.args[0], host, int32(port)
+			req.NodeId, req.Host, req.Port = in.args[0], host, port
 			if plan {
 				return showPlan(ctx, in, &pb.PlanNodeChangeRequest{Add: req})
 			}
@@ -60,6 +57,18 @@ func (in *invocation) addNodeCommand() *cli.Command {
 			return in.output(a, printf("%s%s\n", cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
 		}),
 	}
+}
+
+func splitAddress(address string) (host string, port int32, err error) {
+	host, portText, err := net.SplitHostPort(address)
+	if err != nil || host == "" {
+		return "", 0, wrongUsage("%q is not HOST:PORT", address)
+	}
+	number, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil || number == 0 {
+		return "", 0, wrongUsage("%q is not HOST:PORT with a port between 1 and 65535", address)
+	}
+	return host, int32(number), nil
 }
 
 func (in *invocation) removeNodeCommand() *cli.Command {

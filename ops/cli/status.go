@@ -49,14 +49,11 @@ func showStatus(ctx context.Context, in *invocation) error {
 				notes = append(notes, fmt.Sprintf("%s (%s store) does not respond to this coordinator: %s", s.GetProduct(), s.GetName(), s.GetUnavailableReason()))
 			}
 		}
+		notes = append(notes, catalogNotes(a)...)
 		var nodes []*pb.StorageNodeInfo
 		for _, n := range a.GetNodes() {
 			nodes = append(nodes, n.GetNode())
-			up := "yes"
-			if !n.GetReachable() {
-				up = "no"
-			}
-			row := append(nodeRow(n.GetNode()), up, micros(n.GetLatencyUs()))
+			row := append(nodeRow(n.GetNode()), yesOrNo(n.GetReachable()), micros(n.GetLatencyUs()))
 			row[1] = shortAddress(row[1])
 			rows = append(rows, row)
 			notes = append(notes, nodeNotes(n)...)
@@ -64,6 +61,27 @@ func showStatus(ctx context.Context, in *invocation) error {
 		notes = append(notes, zoneNotes(nodes)...)
 		return errors.Join(table(w, rows), paragraphs(w, notes...))
 	}, all)
+}
+
+func yesOrNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
+
+// catalogNotes describes how the metadata store differs from the storage nodes.
+func catalogNotes(s *pb.GetStatusResponse) (notes []string) {
+	if reason := s.GetDivergedReason(); reason != "" {
+		notes = append(notes, "Tenants and nodes cannot be changed: "+reason)
+	}
+	if n := s.GetMetadataRestorations(); n > 0 {
+		notes = append(notes, fmt.Sprintf("The metadata store had gone back in time. This coordinator has restored it from the storage nodes (%d times since its start).", n))
+	}
+	for _, id := range s.GetUnrecordedTenants() {
+		notes = append(notes, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q. They are kept. To use them, or to delete them afterwards: coordinator tenant create %s", id, id))
+	}
+	return notes
 }
 
 // nodeNotes describes what is unusual about a storage node.

@@ -64,6 +64,7 @@ var rules = map[string]struct{ tenant, admin, anyone bool }{
 	"AddStorageNode":          {admin: true},
 	"RemoveStorageNode":       {admin: true},
 	"AcceptOlderDisks":        {admin: true},
+	"RecoverMetadata":         {admin: true},
 	"ListStorageNodes":        {anyone: true},
 	"GetMigrationStatus":      {admin: true},
 	"ListMigrations":          {admin: true},
@@ -74,7 +75,7 @@ var rules = map[string]struct{ tenant, admin, anyone bool }{
 	"BeginBackup":             {admin: true},
 	"ExportVersions":          {admin: true},
 	"ImportVersions":          {admin: true},
-	"GetStatus":               {anyone: true},
+	"GetStatus":               {admin: true},
 	"ListCoordinators":        {anyone: true},
 }
 
@@ -167,6 +168,12 @@ func (e *countingEngine) ApplyZones(context.Context) (coord.Migration, error) {
 }
 func (e *countingEngine) AcceptOlder(context.Context, []string) ([]string, error) {
 	return nil, e.note()
+}
+func (e *countingEngine) AcceptLostDisks(context.Context, string) (coord.Migration, error) {
+	return coord.Migration{}, e.note()
+}
+func (e *countingEngine) Recover(context.Context, []coord.StorageNode, bool) (coord.Recovery, error) {
+	return coord.Recovery{}, e.note()
 }
 func (e *countingEngine) Explain(context.Context, string, string, coord.Level) (coord.Explanation, error) {
 	return coord.Explanation{}, e.note()

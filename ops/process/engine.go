@@ -113,6 +113,10 @@ func (c *coordinator) engineEvents() coord.Events {
 	e.ZoneEmpty = func(others []string) {
 		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Zone, "zones_of_nodes", others)
 	}
+	e.MetadataRestored = func(r coord.Recovery) {
+		c.log.Warn("the metadata store had gone back in time, and was restored from the storage nodes",
+			"stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
+	}
 	e.Background = func(what string, err error) { c.log.Warn("background work failed", "what", what, "error", err) }
 	return e
 }

@@ -88,8 +88,8 @@ func (c *capped) Do(call *coord.Call) {
 }
 func (c *capped) Unavailable() error         { return nil }
 func (c *capped) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
-func (c *capped) Adopt(context.Context, uint64, []byte) error {
-	return nil
+func (*capped) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return coord.CatalogResponse{}, nil
 }
 func (*capped) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*capped) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }

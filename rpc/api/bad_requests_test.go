@@ -98,6 +98,7 @@ func goodRequests() map[string]proto.Message {
 		"RemoveStorageNode":       &coordinatorpb.RemoveStorageNodeRequest{NodeId: "n"},
 		"ApplyZones":              &coordinatorpb.ApplyZonesRequest{},
 		"AcceptOlderDisks":        &coordinatorpb.AcceptOlderDisksRequest{NodeIds: []string{"n"}},
+		"RecoverMetadata":         &coordinatorpb.RecoverMetadataRequest{Nodes: []*coordinatorpb.NodeAddress{{Host: "h", Port: 1}}},
 		"ListStorageNodes":        &coordinatorpb.ListStorageNodesRequest{},
 		"GetMigrationStatus":      &coordinatorpb.GetMigrationStatusRequest{MigrationId: "m"},
 		"ListMigrations":          &coordinatorpb.ListMigrationsRequest{},
@@ -187,6 +188,9 @@ func badRequests() []badRequest {
 	for _, mark := range []string{"mark", "{}", `{"at":-1,"epoch":1}`, `{"at":1,"epoch":1,"nodes":{"n":[-1,0]}}`} {
 		add("mark "+mark, "BeginBackup", invalid, func(m proto.Message) { m.(*coordinatorpb.BeginBackupRequest).PreviousMark = []byte(mark) })
 		add("mark "+mark, "ExportVersions", invalid, func(m proto.Message) { m.(*coordinatorpb.ExportVersionsRequest).Since = []byte(mark) })
+	}
+	for name, nodes := range map[string][]*coordinatorpb.NodeAddress{"no nodes": nil, "no host": {{Port: 1}}, "no port": {{Host: "h"}}} {
+		add(name, "RecoverMetadata", invalid, func(m proto.Message) { m.(*coordinatorpb.RecoverMetadataRequest).Nodes = nodes })
 	}
 	add("no nodes", "AcceptOlderDisks", invalid, func(m proto.Message) { m.(*coordinatorpb.AcceptOlderDisksRequest).NodeIds = nil })
 	for name, id := range badNames {

@@ -135,6 +135,12 @@ func (s *script) ApplyZones(context.Context) (coord.Migration, error) {
 func (s *script) AcceptOlder(_ context.Context, ids []string) ([]string, error) {
 	return s.accept(ids)
 }
+func (s *script) AcceptLostDisks(context.Context, string) (coord.Migration, error) {
+	return coord.Migration{}, errors.ErrUnsupported
+}
+func (s *script) Recover(context.Context, []coord.StorageNode, bool) (coord.Recovery, error) {
+	return coord.Recovery{}, nil
+}
 func (s *script) Plan(_ context.Context, r coord.PlanRequest) (coord.Plan, error) { return s.plan(r) }
 func (s *script) Migration(_ context.Context, id string) (coord.MigrationState, error) {
 	for _, m := range s.migrations {

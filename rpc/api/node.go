@@ -33,6 +33,24 @@ func (s *service) AcceptOlderDisks(ctx context.Context, req *coordinatorpb.Accep
 	return &coordinatorpb.AcceptOlderDisksResponse{AcceptedNodeIds: accepted}, nil
 }
 
+func (s *service) RecoverMetadata(ctx context.Context, req *coordinatorpb.RecoverMetadataRequest) (*coordinatorpb.RecoverMetadataResponse, error) {
+	var nodes []coord.StorageNode
+	for _, n := range req.Nodes {
+		nodes = append(nodes, coord.StorageNode{Host: n.GetHost(), Port: int(n.GetPort())})
+	}
+	r, err := s.gate.Recover(ctx, nodes, req.Plan)
+	if err != nil {
+		return nil, err
+	}
+	resp := &coordinatorpb.RecoverMetadataResponse{
+		Cluster: r.Cluster, Needed: r.Needed, StoredEpoch: r.StoredEpoch, Epoch: r.Epoch, Tenants: int32(r.Tenants), Deletions: int32(r.Deletions),
+	}
+	for i := range r.Nodes {
+		resp.Nodes = append(resp.Nodes, nodeStatusMessage(&r.Nodes[i]))
+	}
+	return resp, nil
+}
+
 func (s *service) ApplyZones(ctx context.Context, _ *coordinatorpb.ApplyZonesRequest) (*coordinatorpb.ApplyZonesResponse, error) {
 	migration, err := s.gate.ApplyZones(ctx)
 	if err != nil {
@@ -64,7 +82,7 @@ func nodeToAdd(req *coordinatorpb.AddStorageNodeRequest) *entry.NodeToAdd {
 	if req == nil {
 		return nil
 	}
-	return &entry.NodeToAdd{ID: req.NodeId, Host: req.Host, Port: req.Port, VirtualNodes: req.VirtualNodes, Zone: req.Zone}
+	return &entry.NodeToAdd{ID: req.NodeId, Host: req.Host, Port: req.Port, VirtualNodes: req.VirtualNodes, Zone: req.Zone, AcceptDataLoss: req.AcceptDataLoss}
 }
 
 func nodeToRemove(req *coordinatorpb.RemoveStorageNodeRequest) *entry.NodeToRemove {
@@ -99,33 +117,20 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 		StartedAt:   status.StartedAt.Unix(),
 		InFlight:    int32(status.InFlight),
 
-		ClockCorrectionMs: status.ClockCorrection.Milliseconds(),
+		ClockCorrectionMs:    status.ClockCorrection.Milliseconds(),
+		MetadataRestorations: status.Catalog.Restorations,
+	}
+	if err := status.Catalog.Diverged; err != nil {
+		resp.DivergedReason = err.Error()
+	}
+	for _, keyspace := range status.Catalog.Unrecorded {
+		resp.UnrecordedTenants = append(resp.UnrecordedTenants, coord.TenantOfKeyspace(keyspace))
 	}
 	if s.opts.Stores != nil {
 		resp.Stores = s.opts.Stores()
 	}
 	for i := range nodes {
-		n := &nodes[i]
-		state := &coordinatorpb.NodeStatus{
-			Node:      nodeMessage(n),
-			Reachable: n.Unavailable == nil,
-			LatencyUs: n.Latency.Microseconds(),
-
-			Hints:       n.Backlog.Hints,
-			HintBytes:   n.Backlog.Bytes,
-			DirtyRanges: int32(n.Backlog.DirtyRanges),
-		}
-		if n.ClockKnown {
-			ms := n.ClockOffset.Milliseconds()
-			state.ClockOffsetMs = &ms
-		}
-		if !n.Backlog.Oldest.IsZero() {
-			state.OldestHintAt = n.Backlog.Oldest.Unix()
-		}
-		if n.Unavailable != nil {
-			state.UnavailableReason = strings.ToValidUTF8(n.Unavailable.Error(), "\uFFFD")
-		}
-		resp.Nodes = append(resp.Nodes, state)
+		resp.Nodes = append(resp.Nodes, nodeStatusMessage(&nodes[i]))
 	}
 	return resp, nil
 }
@@ -156,4 +161,27 @@ func nodeMessage(n *coord.NodeState) *coordinatorpb.StorageNodeInfo {
 		Zone:             n.Zone,
 		PlacedZone:       n.PlacedZone,
 	}
+}
+
+func nodeStatusMessage(n *coord.NodeState) *coordinatorpb.NodeStatus {
+	state := &coordinatorpb.NodeStatus{
+		Node:      nodeMessage(n),
+		Reachable: n.Unavailable == nil,
+		LatencyUs: n.Latency.Microseconds(),
+
+		Hints:       n.Backlog.Hints,
+		HintBytes:   n.Backlog.Bytes,
+		DirtyRanges: int32(n.Backlog.DirtyRanges),
+	}
+	if n.ClockKnown {
+		ms := n.ClockOffset.Milliseconds()
+		state.ClockOffsetMs = &ms
+	}
+	if !n.Backlog.Oldest.IsZero() {
+		state.OldestHintAt = n.Backlog.Oldest.Unix()
+	}
+	if n.Unavailable != nil {
+		state.UnavailableReason = strings.ToValidUTF8(n.Unavailable.Error(), "\uFFFD")
+	}
+	return state
 }

@@ -3689,9 +3689,12 @@ type AddStorageNodeRequest struct {
 	VirtualNodes int32                  `protobuf:"varint,4,opt,name=virtual_nodes,json=virtualNodes,proto3" json:"virtual_nodes,omitempty"` // 0: 150
 	// Where the node runs. Replicas of a key are in distinct zones. For an existing node,
 	// the zone is only recorded until ApplyZones is called; an empty one keeps it.
-	Zone          string `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Zone string `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
+	// The node's empty disk is rebuilt from the replicas that are left, although
+	// acknowledged writes may be missing on them.
+	AcceptDataLoss bool `protobuf:"varint,6,opt,name=accept_data_loss,json=acceptDataLoss,proto3" json:"accept_data_loss,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AddStorageNodeRequest) Reset() {
@@ -3757,6 +3760,13 @@ func (x *AddStorageNodeRequest) GetZone() string {
 		return x.Zone
 	}
 	return ""
+}
+
+func (x *AddStorageNodeRequest) GetAcceptDataLoss() bool {
+	if x != nil {
+		return x.AcceptDataLoss
+	}
+	return false
 }
 
 type AddStorageNodeResponse struct {
@@ -4503,6 +4513,202 @@ func (x *ListStorageNodesResponse) GetErrorMessage() string {
 	return ""
 }
 
+type NodeAddress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Port          int32                  `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeAddress) Reset() {
+	*x = NodeAddress{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeAddress) ProtoMessage() {}
+
+func (x *NodeAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
+func (*NodeAddress) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *NodeAddress) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *NodeAddress) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+type RecoverMetadataRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []*NodeAddress         `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"` // 1 to 1000; all must respond
+	Plan          bool                   `protobuf:"varint,2,opt,name=plan,proto3" json:"plan,omitempty"`  // change nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverMetadataRequest) Reset() {
+	*x = RecoverMetadataRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverMetadataRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverMetadataRequest) ProtoMessage() {}
+
+func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverMetadataRequest.ProtoReflect.Descriptor instead.
+func (*RecoverMetadataRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *RecoverMetadataRequest) GetNodes() []*NodeAddress {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *RecoverMetadataRequest) GetPlan() bool {
+	if x != nil {
+		return x.Plan
+	}
+	return false
+}
+
+type RecoverMetadataResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`                             // id
+	Needed        bool                   `protobuf:"varint,2,opt,name=needed,proto3" json:"needed,omitempty"`                              // false: the metadata store lacked nothing
+	StoredEpoch   uint64                 `protobuf:"varint,3,opt,name=stored_epoch,json=storedEpoch,proto3" json:"stored_epoch,omitempty"` // of the metadata store, before
+	Epoch         uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`                                // after
+	Tenants       int32                  `protobuf:"varint,5,opt,name=tenants,proto3" json:"tenants,omitempty"`                            // that the store lacked, or had in an older state
+	Deletions     int32                  `protobuf:"varint,6,opt,name=deletions,proto3" json:"deletions,omitempty"`                        // of tenants, that the store lacked
+	Nodes         []*NodeStatus          `protobuf:"bytes,7,rep,name=nodes,proto3" json:"nodes,omitempty"`                                 // of the cluster, with whether they respond
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoverMetadataResponse) Reset() {
+	*x = RecoverMetadataResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoverMetadataResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoverMetadataResponse) ProtoMessage() {}
+
+func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoverMetadataResponse.ProtoReflect.Descriptor instead.
+func (*RecoverMetadataResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *RecoverMetadataResponse) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *RecoverMetadataResponse) GetNeeded() bool {
+	if x != nil {
+		return x.Needed
+	}
+	return false
+}
+
+func (x *RecoverMetadataResponse) GetStoredEpoch() uint64 {
+	if x != nil {
+		return x.StoredEpoch
+	}
+	return 0
+}
+
+func (x *RecoverMetadataResponse) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *RecoverMetadataResponse) GetTenants() int32 {
+	if x != nil {
+		return x.Tenants
+	}
+	return 0
+}
+
+func (x *RecoverMetadataResponse) GetDeletions() int32 {
+	if x != nil {
+		return x.Deletions
+	}
+	return 0
+}
+
+func (x *RecoverMetadataResponse) GetNodes() []*NodeStatus {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
 type AcceptOlderDisksRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeIds       []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
@@ -4512,7 +4718,7 @@ type AcceptOlderDisksRequest struct {
 
 func (x *AcceptOlderDisksRequest) Reset() {
 	*x = AcceptOlderDisksRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4524,7 +4730,7 @@ func (x *AcceptOlderDisksRequest) String() string {
 func (*AcceptOlderDisksRequest) ProtoMessage() {}
 
 func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4537,7 +4743,7 @@ func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksRequest.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AcceptOlderDisksRequest) GetNodeIds() []string {
@@ -4556,7 +4762,7 @@ type AcceptOlderDisksResponse struct {
 
 func (x *AcceptOlderDisksResponse) Reset() {
 	*x = AcceptOlderDisksResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4568,7 +4774,7 @@ func (x *AcceptOlderDisksResponse) String() string {
 func (*AcceptOlderDisksResponse) ProtoMessage() {}
 
 func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4581,7 +4787,7 @@ func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksResponse.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AcceptOlderDisksResponse) GetAcceptedNodeIds() []string {
@@ -4608,7 +4814,7 @@ type StorageNodeInfo struct {
 
 func (x *StorageNodeInfo) Reset() {
 	*x = StorageNodeInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4620,7 +4826,7 @@ func (x *StorageNodeInfo) String() string {
 func (*StorageNodeInfo) ProtoMessage() {}
 
 func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4633,7 +4839,7 @@ func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageNodeInfo.ProtoReflect.Descriptor instead.
 func (*StorageNodeInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *StorageNodeInfo) GetNodeId() string {
@@ -4711,7 +4917,7 @@ type PlanNodeChangeRequest struct {
 
 func (x *PlanNodeChangeRequest) Reset() {
 	*x = PlanNodeChangeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4723,7 +4929,7 @@ func (x *PlanNodeChangeRequest) String() string {
 func (*PlanNodeChangeRequest) ProtoMessage() {}
 
 func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4736,7 +4942,7 @@ func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeRequest.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PlanNodeChangeRequest) GetAdd() *AddStorageNodeRequest {
@@ -4768,7 +4974,7 @@ type ApplyZonesRequest struct {
 
 func (x *ApplyZonesRequest) Reset() {
 	*x = ApplyZonesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4780,7 +4986,7 @@ func (x *ApplyZonesRequest) String() string {
 func (*ApplyZonesRequest) ProtoMessage() {}
 
 func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4793,7 +4999,7 @@ func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesRequest.ProtoReflect.Descriptor instead.
 func (*ApplyZonesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
 }
 
 type ApplyZonesResponse struct {
@@ -4805,7 +5011,7 @@ type ApplyZonesResponse struct {
 
 func (x *ApplyZonesResponse) Reset() {
 	*x = ApplyZonesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4817,7 +5023,7 @@ func (x *ApplyZonesResponse) String() string {
 func (*ApplyZonesResponse) ProtoMessage() {}
 
 func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4830,7 +5036,7 @@ func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesResponse.ProtoReflect.Descriptor instead.
 func (*ApplyZonesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ApplyZonesResponse) GetMigrationId() string {
@@ -4854,7 +5060,7 @@ type PlanNodeChangeResponse struct {
 
 func (x *PlanNodeChangeResponse) Reset() {
 	*x = PlanNodeChangeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4866,7 +5072,7 @@ func (x *PlanNodeChangeResponse) String() string {
 func (*PlanNodeChangeResponse) ProtoMessage() {}
 
 func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4879,7 +5085,7 @@ func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeResponse.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PlanNodeChangeResponse) GetRanges() int64 {
@@ -4930,7 +5136,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4942,7 +5148,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4955,7 +5161,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PlannedMove) GetFromNodeId() string {
@@ -5006,7 +5212,7 @@ type PlannedNode struct {
 
 func (x *PlannedNode) Reset() {
 	*x = PlannedNode{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5224,7 @@ func (x *PlannedNode) String() string {
 func (*PlannedNode) ProtoMessage() {}
 
 func (x *PlannedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5237,7 @@ func (x *PlannedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedNode.ProtoReflect.Descriptor instead.
 func (*PlannedNode) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PlannedNode) GetNodeId() string {
@@ -5080,7 +5286,7 @@ type RepairReplicasRequest struct {
 
 func (x *RepairReplicasRequest) Reset() {
 	*x = RepairReplicasRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5092,7 +5298,7 @@ func (x *RepairReplicasRequest) String() string {
 func (*RepairReplicasRequest) ProtoMessage() {}
 
 func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5105,7 +5311,7 @@ func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasRequest.ProtoReflect.Descriptor instead.
 func (*RepairReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RepairReplicasRequest) GetTenantId() string {
@@ -5144,7 +5350,7 @@ type RepairReplicasResponse struct {
 
 func (x *RepairReplicasResponse) Reset() {
 	*x = RepairReplicasResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5156,7 +5362,7 @@ func (x *RepairReplicasResponse) String() string {
 func (*RepairReplicasResponse) ProtoMessage() {}
 
 func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5169,7 +5375,7 @@ func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasResponse.ProtoReflect.Descriptor instead.
 func (*RepairReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RepairReplicasResponse) GetSpans() int64 {
@@ -5229,7 +5435,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5241,7 +5447,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5254,7 +5460,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
 }
 
 type GetStatusResponse struct {
@@ -5270,13 +5476,19 @@ type GetStatusResponse struct {
 	// of most storage nodes differ from it.
 	ClockCorrectionMs int64          `protobuf:"varint,8,opt,name=clock_correction_ms,json=clockCorrectionMs,proto3" json:"clock_correction_ms,omitempty"`
 	Stores            []*StoreStatus `protobuf:"bytes,9,rep,name=stores,proto3" json:"stores,omitempty"` // of the coordinator that responds
+	// How often this coordinator has restored the metadata store from the storage nodes.
+	MetadataRestorations uint64 `protobuf:"varint,10,opt,name=metadata_restorations,json=metadataRestorations,proto3" json:"metadata_restorations,omitempty"`
+	DivergedReason       string `protobuf:"bytes,11,opt,name=diverged_reason,json=divergedReason,proto3" json:"diverged_reason,omitempty"` // why tenants and nodes cannot be changed; empty if they can
+	// Tenants whose keys are on storage nodes, although neither they nor their deletion is
+	// recorded.
+	UnrecordedTenants []string `protobuf:"bytes,12,rep,name=unrecorded_tenants,json=unrecordedTenants,proto3" json:"unrecorded_tenants,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5288,7 +5500,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5301,7 +5513,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetStatusResponse) GetNodeId() string {
@@ -5367,6 +5579,27 @@ func (x *GetStatusResponse) GetStores() []*StoreStatus {
 	return nil
 }
 
+func (x *GetStatusResponse) GetMetadataRestorations() uint64 {
+	if x != nil {
+		return x.MetadataRestorations
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetDivergedReason() string {
+	if x != nil {
+		return x.DivergedReason
+	}
+	return ""
+}
+
+func (x *GetStatusResponse) GetUnrecordedTenants() []string {
+	if x != nil {
+		return x.UnrecordedTenants
+	}
+	return nil
+}
+
 // StoreStatus is a store that the coordinator depends on.
 type StoreStatus struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
@@ -5380,7 +5613,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5392,7 +5625,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5405,7 +5638,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -5456,7 +5689,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5468,7 +5701,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5481,7 +5714,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -5555,7 +5788,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5567,7 +5800,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5580,7 +5813,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
 }
 
 type ListCoordinatorsResponse struct {
@@ -5592,7 +5825,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5604,7 +5837,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5617,7 +5850,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -5640,7 +5873,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5652,7 +5885,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5665,7 +5898,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -5714,7 +5947,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5726,7 +5959,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5739,7 +5972,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -5780,7 +6013,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5792,7 +6025,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5805,7 +6038,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -5890,7 +6123,7 @@ type ExplainedReplica struct {
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5902,7 +6135,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5915,7 +6148,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -6006,7 +6239,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6018,7 +6251,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6264,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -6068,7 +6301,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6080,7 +6313,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6326,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -6134,7 +6367,7 @@ type TraceStep struct {
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +6379,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +6392,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -6239,7 +6472,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6251,7 +6484,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6264,7 +6497,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -6297,7 +6530,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6542,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6555,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -6343,7 +6576,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6355,7 +6588,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6368,7 +6601,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -6402,7 +6635,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6414,7 +6647,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6427,7 +6660,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -6468,7 +6701,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6480,7 +6713,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6493,7 +6726,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -6526,7 +6759,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6771,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6551,7 +6784,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -6605,7 +6838,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6617,7 +6850,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6630,7 +6863,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -6979,13 +7212,14 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x125\n" +
 	"\x03set\x18\x03 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\x03set\x12>\n" +
-	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"\x91\x01\n" +
+	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"\xbb\x01\n" +
 	"\x15AddStorageNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\x05R\x04port\x12#\n" +
 	"\rvirtual_nodes\x18\x04 \x01(\x05R\fvirtualNodes\x12\x12\n" +
-	"\x04zone\x18\x05 \x01(\tR\x04zone\"\xe0\x01\n" +
+	"\x04zone\x18\x05 \x01(\tR\x04zone\x12(\n" +
+	"\x10accept_data_loss\x18\x06 \x01(\bR\x0eacceptDataLoss\"\xe0\x01\n" +
 	"\x16AddStorageNodeResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12!\n" +
@@ -7045,7 +7279,21 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x18ListStorageNodesResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12<\n" +
 	"\x05nodes\x18\x02 \x03(\v2&.pairdb.coordinator.v1.StorageNodeInfoR\x05nodes\x12#\n" +
-	"\rerror_message\x18\x03 \x01(\tR\ferrorMessage\"4\n" +
+	"\rerror_message\x18\x03 \x01(\tR\ferrorMessage\"5\n" +
+	"\vNodeAddress\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\x05R\x04port\"f\n" +
+	"\x16RecoverMetadataRequest\x128\n" +
+	"\x05nodes\x18\x01 \x03(\v2\".pairdb.coordinator.v1.NodeAddressR\x05nodes\x12\x12\n" +
+	"\x04plan\x18\x02 \x01(\bR\x04plan\"\xf5\x01\n" +
+	"\x17RecoverMetadataResponse\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
+	"\x06needed\x18\x02 \x01(\bR\x06needed\x12!\n" +
+	"\fstored_epoch\x18\x03 \x01(\x04R\vstoredEpoch\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x18\n" +
+	"\atenants\x18\x05 \x01(\x05R\atenants\x12\x1c\n" +
+	"\tdeletions\x18\x06 \x01(\x05R\tdeletions\x127\n" +
+	"\x05nodes\x18\a \x03(\v2!.pairdb.coordinator.v1.NodeStatusR\x05nodes\"4\n" +
 	"\x17AcceptOlderDisksRequest\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\"F\n" +
 	"\x18AcceptOlderDisksResponse\x12*\n" +
@@ -7106,7 +7354,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rkeys_repaired\x18\x05 \x01(\x03R\fkeysRepaired\x12%\n" +
 	"\x0ebytes_repaired\x18\x06 \x01(\x03R\rbytesRepaired\x12\x12\n" +
 	"\x04done\x18\a \x01(\bR\x04done\"\x12\n" +
-	"\x10GetStatusRequest\"\xdf\x02\n" +
+	"\x10GetStatusRequest\"\xec\x03\n" +
 	"\x11GetStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12 \n" +
@@ -7117,7 +7365,11 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tin_flight\x18\x06 \x01(\x05R\binFlight\x127\n" +
 	"\x05nodes\x18\a \x03(\v2!.pairdb.coordinator.v1.NodeStatusR\x05nodes\x12.\n" +
 	"\x13clock_correction_ms\x18\b \x01(\x03R\x11clockCorrectionMs\x12:\n" +
-	"\x06stores\x18\t \x03(\v2\".pairdb.coordinator.v1.StoreStatusR\x06stores\"\x88\x01\n" +
+	"\x06stores\x18\t \x03(\v2\".pairdb.coordinator.v1.StoreStatusR\x06stores\x123\n" +
+	"\x15metadata_restorations\x18\n" +
+	" \x01(\x04R\x14metadataRestorations\x12'\n" +
+	"\x0fdiverged_reason\x18\v \x01(\tR\x0edivergedReason\x12-\n" +
+	"\x12unrecorded_tenants\x18\f \x03(\tR\x11unrecordedTenants\"\x88\x01\n" +
 	"\vStoreStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aproduct\x18\x02 \x01(\tR\aproduct\x12\x1c\n" +
@@ -7225,7 +7477,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04kept\x18\x03 \x01(\x03R\x04kept\x12\x14\n" +
 	"\x05newer\x18\x04 \x01(\x03R\x05newer\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\x03R\askipped\x12!\n" +
-	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys2\xd0\x1d\n" +
+	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys2\xc2\x1e\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -7250,7 +7502,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0eAddStorageNode\x12,.pairdb.coordinator.v1.AddStorageNodeRequest\x1a-.pairdb.coordinator.v1.AddStorageNodeResponse\x12v\n" +
 	"\x11RemoveStorageNode\x12/.pairdb.coordinator.v1.RemoveStorageNodeRequest\x1a0.pairdb.coordinator.v1.RemoveStorageNodeResponse\x12s\n" +
 	"\x10ListStorageNodes\x12..pairdb.coordinator.v1.ListStorageNodesRequest\x1a/.pairdb.coordinator.v1.ListStorageNodesResponse\x12s\n" +
-	"\x10AcceptOlderDisks\x12..pairdb.coordinator.v1.AcceptOlderDisksRequest\x1a/.pairdb.coordinator.v1.AcceptOlderDisksResponse\x12y\n" +
+	"\x10AcceptOlderDisks\x12..pairdb.coordinator.v1.AcceptOlderDisksRequest\x1a/.pairdb.coordinator.v1.AcceptOlderDisksResponse\x12p\n" +
+	"\x0fRecoverMetadata\x12-.pairdb.coordinator.v1.RecoverMetadataRequest\x1a..pairdb.coordinator.v1.RecoverMetadataResponse\x12y\n" +
 	"\x12GetMigrationStatus\x120.pairdb.coordinator.v1.GetMigrationStatusRequest\x1a1.pairdb.coordinator.v1.GetMigrationStatusResponse\x12m\n" +
 	"\x0eListMigrations\x12,.pairdb.coordinator.v1.ListMigrationsRequest\x1a-.pairdb.coordinator.v1.ListMigrationsResponse\x12p\n" +
 	"\x0fCancelMigration\x12-.pairdb.coordinator.v1.CancelMigrationRequest\x1a..pairdb.coordinator.v1.CancelMigrationResponse\x12a\n" +
@@ -7278,7 +7531,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 97)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(PipelineOperation_Kind)(0),             // 0: pairdb.coordinator.v1.PipelineOperation.Kind
 	(*VectorClockEntry)(nil),                // 1: pairdb.coordinator.v1.VectorClockEntry
@@ -7344,37 +7597,40 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*CancelMigrationResponse)(nil),         // 61: pairdb.coordinator.v1.CancelMigrationResponse
 	(*ListStorageNodesRequest)(nil),         // 62: pairdb.coordinator.v1.ListStorageNodesRequest
 	(*ListStorageNodesResponse)(nil),        // 63: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*AcceptOlderDisksRequest)(nil),         // 64: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*AcceptOlderDisksResponse)(nil),        // 65: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*StorageNodeInfo)(nil),                 // 66: pairdb.coordinator.v1.StorageNodeInfo
-	(*PlanNodeChangeRequest)(nil),           // 67: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*ApplyZonesRequest)(nil),               // 68: pairdb.coordinator.v1.ApplyZonesRequest
-	(*ApplyZonesResponse)(nil),              // 69: pairdb.coordinator.v1.ApplyZonesResponse
-	(*PlanNodeChangeResponse)(nil),          // 70: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*PlannedMove)(nil),                     // 71: pairdb.coordinator.v1.PlannedMove
-	(*PlannedNode)(nil),                     // 72: pairdb.coordinator.v1.PlannedNode
-	(*RepairReplicasRequest)(nil),           // 73: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 74: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 75: pairdb.coordinator.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),               // 76: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 77: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 78: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 79: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 80: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 81: pairdb.coordinator.v1.CoordinatorInfo
-	(*ExplainRequest)(nil),                  // 82: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 83: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedReplica)(nil),                // 84: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 85: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 86: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 87: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 88: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 89: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 90: pairdb.coordinator.v1.BeginBackupResponse
-	(*ExportVersionsRequest)(nil),           // 91: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 92: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 93: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 94: pairdb.coordinator.v1.ImportVersionsResponse
+	(*NodeAddress)(nil),                     // 64: pairdb.coordinator.v1.NodeAddress
+	(*RecoverMetadataRequest)(nil),          // 65: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*RecoverMetadataResponse)(nil),         // 66: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*AcceptOlderDisksRequest)(nil),         // 67: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*AcceptOlderDisksResponse)(nil),        // 68: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*StorageNodeInfo)(nil),                 // 69: pairdb.coordinator.v1.StorageNodeInfo
+	(*PlanNodeChangeRequest)(nil),           // 70: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*ApplyZonesRequest)(nil),               // 71: pairdb.coordinator.v1.ApplyZonesRequest
+	(*ApplyZonesResponse)(nil),              // 72: pairdb.coordinator.v1.ApplyZonesResponse
+	(*PlanNodeChangeResponse)(nil),          // 73: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*PlannedMove)(nil),                     // 74: pairdb.coordinator.v1.PlannedMove
+	(*PlannedNode)(nil),                     // 75: pairdb.coordinator.v1.PlannedNode
+	(*RepairReplicasRequest)(nil),           // 76: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 77: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 78: pairdb.coordinator.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),               // 79: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 80: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 81: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 82: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 83: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 84: pairdb.coordinator.v1.CoordinatorInfo
+	(*ExplainRequest)(nil),                  // 85: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 86: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedReplica)(nil),                // 87: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 88: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 89: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 90: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 91: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 92: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 93: pairdb.coordinator.v1.BeginBackupResponse
+	(*ExportVersionsRequest)(nil),           // 94: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 95: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 96: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 97: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	1,  // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -7390,7 +7646,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	21, // 10: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
 	17, // 11: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	2,  // 12: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	86, // 13: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	89, // 13: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
 	23, // 14: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
 	3,  // 15: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
 	25, // 16: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
@@ -7407,95 +7663,99 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	46, // 27: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
 	57, // 28: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
 	56, // 29: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	66, // 30: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	51, // 31: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	53, // 32: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	71, // 33: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	72, // 34: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	78, // 35: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	77, // 36: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	66, // 37: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	81, // 38: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	84, // 39: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	85, // 40: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	87, // 41: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	88, // 42: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	88, // 43: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	5,  // 44: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	7,  // 45: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	9,  // 46: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	11, // 47: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	13, // 48: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	15, // 49: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	18, // 50: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	22, // 51: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	26, // 52: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	29, // 53: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	31, // 54: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	33, // 55: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	36, // 56: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	38, // 57: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	40, // 58: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	42, // 59: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	44, // 60: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	47, // 61: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	49, // 62: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	51, // 63: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	53, // 64: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	62, // 65: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	64, // 66: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	55, // 67: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	58, // 68: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	60, // 69: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	68, // 70: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	67, // 71: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	73, // 72: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	75, // 73: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	79, // 74: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	82, // 75: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	89, // 76: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	91, // 77: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	93, // 78: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	6,  // 79: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	8,  // 80: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	10, // 81: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	12, // 82: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	14, // 83: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	16, // 84: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	20, // 85: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	24, // 86: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	27, // 87: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	30, // 88: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	32, // 89: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	34, // 90: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	37, // 91: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	39, // 92: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	41, // 93: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	43, // 94: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	45, // 95: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	48, // 96: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	50, // 97: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	52, // 98: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	54, // 99: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	63, // 100: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	65, // 101: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	56, // 102: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	59, // 103: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	61, // 104: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	69, // 105: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	70, // 106: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	74, // 107: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	76, // 108: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	80, // 109: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	83, // 110: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	90, // 111: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	92, // 112: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	94, // 113: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	79, // [79:114] is the sub-list for method output_type
-	44, // [44:79] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	69, // 30: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	64, // 31: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	81, // 32: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	51, // 33: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	53, // 34: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	74, // 35: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	75, // 36: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	81, // 37: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	80, // 38: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	69, // 39: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	84, // 40: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	87, // 41: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	88, // 42: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	90, // 43: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	91, // 44: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	91, // 45: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	5,  // 46: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	7,  // 47: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	9,  // 48: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	11, // 49: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	13, // 50: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	15, // 51: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	18, // 52: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	22, // 53: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	26, // 54: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	29, // 55: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	31, // 56: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	33, // 57: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	36, // 58: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	38, // 59: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	40, // 60: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	42, // 61: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	44, // 62: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	47, // 63: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	49, // 64: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	51, // 65: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	53, // 66: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	62, // 67: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	67, // 68: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	65, // 69: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	55, // 70: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	58, // 71: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	60, // 72: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	71, // 73: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	70, // 74: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	76, // 75: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	78, // 76: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	82, // 77: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	85, // 78: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	92, // 79: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	94, // 80: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	96, // 81: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	6,  // 82: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	8,  // 83: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	10, // 84: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	12, // 85: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	14, // 86: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	16, // 87: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	20, // 88: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	24, // 89: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	27, // 90: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	30, // 91: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	32, // 92: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	34, // 93: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	37, // 94: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	39, // 95: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	41, // 96: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	43, // 97: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	45, // 98: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	48, // 99: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	50, // 100: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	52, // 101: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	54, // 102: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	63, // 103: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	68, // 104: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	66, // 105: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	56, // 106: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	59, // 107: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	61, // 108: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	72, // 109: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	73, // 110: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	77, // 111: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	79, // 112: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	83, // 113: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	86, // 114: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	93, // 115: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	95, // 116: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	97, // 117: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	82, // [82:118] is the sub-list for method output_type
+	46, // [46:82] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -7512,14 +7772,14 @@ func file_coordinatorpb_coordinator_proto_init() {
 	file_coordinatorpb_coordinator_proto_msgTypes[18].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[47].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[48].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[77].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[80].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   94,
+			NumMessages:   97,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

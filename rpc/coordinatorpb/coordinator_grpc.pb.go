@@ -54,6 +54,7 @@ const (
 	CoordinatorService_RemoveStorageNode_FullMethodName       = "/pairdb.coordinator.v1.CoordinatorService/RemoveStorageNode"
 	CoordinatorService_ListStorageNodes_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/ListStorageNodes"
 	CoordinatorService_AcceptOlderDisks_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/AcceptOlderDisks"
+	CoordinatorService_RecoverMetadata_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/RecoverMetadata"
 	CoordinatorService_GetMigrationStatus_FullMethodName      = "/pairdb.coordinator.v1.CoordinatorService/GetMigrationStatus"
 	CoordinatorService_ListMigrations_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ListMigrations"
 	CoordinatorService_CancelMigration_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/CancelMigration"
@@ -133,6 +134,8 @@ type CoordinatorServiceClient interface {
 	// AcceptOlderDisks gives storage nodes their vote back that have an older copy of
 	// their disk. Writes may be missing on it, and deleted values may be back.
 	AcceptOlderDisks(ctx context.Context, in *AcceptOlderDisksRequest, opts ...grpc.CallOption) (*AcceptOlderDisksResponse, error)
+	// RecoverMetadata fills an empty or older metadata store from storage nodes.
+	RecoverMetadata(ctx context.Context, in *RecoverMetadataRequest, opts ...grpc.CallOption) (*RecoverMetadataResponse, error)
 	// GetMigrationStatus returns the progress of a topology change.
 	GetMigrationStatus(ctx context.Context, in *GetMigrationStatusRequest, opts ...grpc.CallOption) (*GetMigrationStatusResponse, error)
 	// ListMigrations lists all known topology changes.
@@ -431,6 +434,16 @@ func (c *coordinatorServiceClient) AcceptOlderDisks(ctx context.Context, in *Acc
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) RecoverMetadata(ctx context.Context, in *RecoverMetadataRequest, opts ...grpc.CallOption) (*RecoverMetadataResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecoverMetadataResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_RecoverMetadata_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) GetMigrationStatus(ctx context.Context, in *GetMigrationStatusRequest, opts ...grpc.CallOption) (*GetMigrationStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetMigrationStatusResponse)
@@ -634,6 +647,8 @@ type CoordinatorServiceServer interface {
 	// AcceptOlderDisks gives storage nodes their vote back that have an older copy of
 	// their disk. Writes may be missing on it, and deleted values may be back.
 	AcceptOlderDisks(context.Context, *AcceptOlderDisksRequest) (*AcceptOlderDisksResponse, error)
+	// RecoverMetadata fills an empty or older metadata store from storage nodes.
+	RecoverMetadata(context.Context, *RecoverMetadataRequest) (*RecoverMetadataResponse, error)
 	// GetMigrationStatus returns the progress of a topology change.
 	GetMigrationStatus(context.Context, *GetMigrationStatusRequest) (*GetMigrationStatusResponse, error)
 	// ListMigrations lists all known topology changes.
@@ -748,6 +763,9 @@ func (UnimplementedCoordinatorServiceServer) ListStorageNodes(context.Context, *
 }
 func (UnimplementedCoordinatorServiceServer) AcceptOlderDisks(context.Context, *AcceptOlderDisksRequest) (*AcceptOlderDisksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcceptOlderDisks not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) RecoverMetadata(context.Context, *RecoverMetadataRequest) (*RecoverMetadataResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecoverMetadata not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) GetMigrationStatus(context.Context, *GetMigrationStatusRequest) (*GetMigrationStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetMigrationStatus not implemented")
@@ -1194,6 +1212,24 @@ func _CoordinatorService_AcceptOlderDisks_Handler(srv interface{}, ctx context.C
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_RecoverMetadata_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecoverMetadataRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).RecoverMetadata(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_RecoverMetadata_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).RecoverMetadata(ctx, req.(*RecoverMetadataRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_GetMigrationStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetMigrationStatusRequest)
 	if err := dec(in); err != nil {
@@ -1482,6 +1518,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AcceptOlderDisks",
 			Handler:    _CoordinatorService_AcceptOlderDisks_Handler,
+		},
+		{
+			MethodName: "RecoverMetadata",
+			Handler:    _CoordinatorService_RecoverMetadata_Handler,
 		},
 		{
 			MethodName: "GetMigrationStatus",

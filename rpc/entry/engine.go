@@ -53,6 +53,10 @@ type Engine interface {
 	// AcceptOlder gives nodes with an older copy of their disk their vote back,
 	// and returns those that had none.
 	AcceptOlder(ctx context.Context, ids []string) ([]string, error)
+	// AcceptLostDisks lets the waiting rebuild of a node use the replicas that are left.
+	AcceptLostDisks(ctx context.Context, id string) (coord.Migration, error)
+	// Recover fills an empty or older metadata store from storage nodes.
+	Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error)
 	// Nodes returns the registered nodes, ordered by id.
 	Nodes(context.Context) ([]coord.NodeState, error)
 	// ApplyZones starts to spread replicas over the recorded zones. The migration has no

@@ -55,6 +55,7 @@ var methods = []*Method{
 	{Name: "AddStorageNode", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "RemoveStorageNode", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "AcceptOlderDisks", Operation: OperationAdmin, access: accessAdmin},
+	{Name: "RecoverMetadata", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "ListStorageNodes", Operation: OperationAdmin, access: accessAnyone, readOnly: true},
 	{Name: "ApplyZones", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "PlanNodeChange", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
@@ -65,7 +66,7 @@ var methods = []*Method{
 	{Name: "BeginBackup", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, long: true},
 	importVersions,
-	{Name: "GetStatus", Operation: OperationAdmin, access: accessAnyone, readOnly: true},
+	{Name: "GetStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "ListCoordinators", Operation: OperationAdmin, access: accessAnyone, readOnly: true},
 }
 

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -15,6 +16,8 @@ type NodeToAdd struct {
 	Port         int32
 	VirtualNodes int32 // 0: ring.DefaultVirtualNodes
 	Zone         string
+	// AcceptDataLoss lets the rebuild of the node's disk use the replicas that are left.
+	AcceptDataLoss bool
 }
 
 // NodeToRemove names a storage node that is to leave.
@@ -32,10 +35,15 @@ func (g *Gate) AddNode(ctx context.Context, n NodeToAdd) (migration, message str
 		return "", "", err
 	}
 	begun, err := g.engine.AddNode(ctx, node)
+	if err == nil && n.AcceptDataLoss {
+		begun, err = g.engine.AcceptLostDisks(ctx, n.ID)
+	}
 	if err != nil {
 		return "", "", err
 	}
 	switch {
+	case n.AcceptDataLoss:
+		message = "storage node " + n.ID + " is being rebuilt from the replicas that are left"
 	case begun.ID != "" && begun.Kind == coord.MigrationReplace:
 		message = "storage node " + n.ID + " replaces a lost disk: what that held is being rebuilt"
 	case begun.ID != "":
@@ -114,14 +122,14 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 	return coord.Removal{Force: n.Force, AcceptLoss: n.AcceptDataLoss}, nil
 }
 
-// maxAccepted is the maximum number of nodes in one call of AcceptOlder.
-const maxAccepted = 1000
+// maxNamedNodes is the maximum number of nodes in one request.
+const maxNamedNodes = 1000
 
 // AcceptOlder gives storage nodes with an older copy of their disk their vote
 // back. It returns those that had none.
 func (g *Gate) AcceptOlder(ctx context.Context, ids []string) ([]string, error) {
-	if len(ids) == 0 || len(ids) > maxAccepted {
-		return nil, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(ids), maxAccepted)
+	if len(ids) == 0 || len(ids) > maxNamedNodes {
+		return nil, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(ids), maxNamedNodes)
 	}
 	for _, id := range ids {
 		if err := checkNodeID(id); err != nil {
@@ -129,6 +137,20 @@ func (g *Gate) AcceptOlder(ctx context.Context, ids []string) ([]string, error) 
 		}
 	}
 	return g.engine.AcceptOlder(ctx, ids)
+}
+
+// Recover fills an empty or older metadata store from storage nodes, of which only Host and
+// Port are used. With plan, it changes nothing.
+func (g *Gate) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
+	if len(nodes) == 0 || len(nodes) > maxNamedNodes {
+		return coord.Recovery{}, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(nodes), maxNamedNodes)
+	}
+	for _, n := range nodes {
+		if err := cmp.Or(checkHost(n.Host), checkPort(int32(n.Port))); err != nil {
+			return coord.Recovery{}, err
+		}
+	}
+	return g.engine.Recover(ctx, nodes, plan)
 }
 
 // ApplyZones spreads replicas over the recorded zones. It returns the id of the

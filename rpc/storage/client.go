@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -204,7 +203,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		DiskUsedFraction: resp.DiskUsedFraction,
 		Generation:       resp.Generation,
 		Epoch:            resp.Epoch,
-		Topology:         bytes.Clone(resp.Topology),
+		Cluster:          strings.Clone(resp.Cluster),
 	}, nil
 }
 
@@ -220,17 +219,6 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
 		return nil, fmt.Errorf("%w: %s sent %d sizes for %d keyspaces", coord.ErrReplicaUnavailable, c.opts.name(), len(resp.Bytes), len(keyspaces))
 	}
 	return resp.Bytes, nil
-}
-
-// Adopt gives the node a topology.
-func (c *Client) Adopt(ctx context.Context, epoch uint64, topology []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := c.stub.Adopt(ctx, &storagepb.AdoptRequest{Epoch: epoch, Topology: topology}, c.waits())
-	if err != nil {
-		return unaryError(ctx, "send topology to "+c.opts.name(), err)
-	}
-	return staleRing(c.opts.name(), resp.StaleEpoch)
 }
 
 // Scan lists keys in the order of their positions.

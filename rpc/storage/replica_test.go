@@ -19,12 +19,10 @@ import (
 type memoryReplica struct {
 	id, uuid string
 
-	mu   sync.Mutex
-	held map[coord.Position]coord.Version
-	fail error // of every call
-	// epoch and topology are those of the last Adopt.
+	mu          sync.Mutex
+	held        map[coord.Position]coord.Version
+	fail        error // of every call
 	epoch       uint64
-	topology    []byte
 	generation  uint64
 	mark        int64 // of every head and read
 	marks       []coord.LowWaterMark
@@ -197,14 +195,8 @@ func (r *memoryReplica) Heartbeat() coord.Heartbeat {
 	return coord.Heartbeat{Incarnation: r.incarnation, Clock: r.clock, Wall: r.wall, At: time.Now()}
 }
 
-func (r *memoryReplica) Adopt(_ context.Context, epoch uint64, topology []byte) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if epoch < r.epoch {
-		return &coord.StaleRingError{Epoch: r.epoch}
-	}
-	r.epoch, r.topology = epoch, slices.Clone(topology)
-	return nil
+func (*memoryReplica) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return coord.CatalogResponse{}, nil
 }
 
 func (r *memoryReplica) LowWaterMarks(_ context.Context, epoch, _ uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {

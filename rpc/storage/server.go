@@ -175,7 +175,7 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 	}
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
-		Generation: d.Generation, Epoch: d.Epoch, Topology: d.Topology,
+		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
 	}, nil
 }
 
@@ -192,22 +192,6 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 		return nil, unaryStatus(err)
 	}
 	return &storagepb.SizesResponse{Bytes: sizes}, nil
-}
-
-// Adopt gives a topology to the replica.
-func (s *service) Adopt(ctx context.Context, req *storagepb.AdoptRequest) (*storagepb.AdoptResponse, error) {
-	if s.server.isStopping() {
-		return nil, errStopping
-	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	if err := s.server.opts.Replica.Adopt(ctx, req.Epoch, req.Topology); err != nil {
-		if epoch := epochOf(err); epoch != 0 {
-			return &storagepb.AdoptResponse{StaleEpoch: epoch}, nil
-		}
-		return nil, unaryStatus(err)
-	}
-	return new(storagepb.AdoptResponse), nil
 }
 
 // LowWaterMarks raises low-water marks and returns all of them.

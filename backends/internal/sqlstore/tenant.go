@@ -78,7 +78,7 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 			operations_per_second = coalesce($2, operations_per_second),
 			bytes_per_second = coalesce($3, bytes_per_second),
 			concurrency = coalesce($4, concurrency),
-			stored_bytes = coalesce($5, stored_bytes), `+s.touch()+` WHERE id = $1 RETURNING `+tenantColumns,
+			stored_bytes = coalesce($5, stored_bytes), `+s.touch(1)+` WHERE id = $1 RETURNING `+tenantColumns,
 			id, change.OperationsPerSecond, change.BytesPerSecond, change.Concurrency, change.StoredBytes)
 		return err
 	})
@@ -88,10 +88,10 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 	return t, nil
 }
 
-// touch sets the time of a tenant's last change. It never decreases, even if the
-// clock was set back.
-func (s *Store) touch() string {
-	return "updated_at = " + s.dialect.Greater + "(updated_at, " + s.dialect.seconds() + ")"
+// touch sets the time of a tenant's last change. It rises by at least some seconds, even if
+// the clock was set back, because it orders the tenant's records.
+func (s *Store) touch(least int) string {
+	return fmt.Sprintf("updated_at = %s(updated_at + %d, %s)", s.dialect.Greater, least, s.dialect.seconds())
 }
 
 // DeleteTenant implements coord.Metadata.

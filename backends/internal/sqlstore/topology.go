@@ -43,37 +43,41 @@ func (s *Store) NewerTopology(ctx context.Context, than uint64) (t coord.Topolog
 // it checks and takes the step.
 func (s *Store) SetTopology(ctx context.Context, step coord.TopologyStep) error {
 	doing := fmt.Sprintf("set topology of version %d", step.Next.Version)
-	document, err := step.Next.Encode()
-	if err != nil {
-		return fmt.Errorf("%s: %w", doing, err)
-	}
-	if step.Next.Epoch > math.MaxInt64 {
-		return fmt.Errorf("%s: epoch %d is above %d", doing, step.Next.Epoch, math.MaxInt64)
-	}
-	s.topologyBytes.Add(int64(len(document)))
-	return s.update(ctx, doing, func(tx Tx) error {
-		var version uint64
-		if _, err := tx.Get([]any{&version}, "SELECT version FROM topology"+s.dialect.ForUpdate); err != nil {
-			return err
-		}
-		if version != step.Next.Version-1 {
-			return fmt.Errorf("%w: %s: the current version is %d", coord.ErrMigrationConflict, doing, version)
-		}
+	return s.replaceTopology(ctx, doing, step.Next.Version-1, &step.Next, func(tx Tx) error {
 		var fewest, most int
 		if _, err := tx.Get([]any{&fewest, &most},
 			"SELECT coalesce(min(replication_factor), 0), coalesce(max(replication_factor), 0) FROM tenants"); err != nil {
 			return err
 		}
-		if err := step.CheckReplicas(fewest, most); err != nil {
+		if err := step.CheckReplicas(fewest, most); err != nil || step.Resize == nil {
 			return err
 		}
-		if err := tx.Exec("UPDATE topology SET version = $1, epoch = $2, document = $3", step.Next.Version, step.Next.Epoch, document); err != nil {
-			return err
-		}
-		if step.Resize == nil {
-			return nil
-		}
-		return tx.Exec("UPDATE tenants SET replication_factor = $2, since = $3, "+s.touch()+" WHERE id = $1 AND $4 IN (keyspace, '')",
+		return tx.Exec("UPDATE tenants SET replication_factor = $2, since = $3, "+s.touch(0)+" WHERE id = $1 AND $4 IN (keyspace, '')",
 			step.Resize.Tenant, step.Resize.ReplicationFactor, step.Next.Epoch, step.Resize.Keyspace)
+	})
+}
+
+// replaceTopology replaces the topology of a version, in one transaction with other changes.
+func (s *Store) replaceTopology(ctx context.Context, doing string, version uint64, next *coord.Topology, others func(Tx) error) error {
+	document, err := next.Encode()
+	if err != nil {
+		return fmt.Errorf("%s: %w", doing, err)
+	}
+	if next.Epoch > math.MaxInt64 {
+		return fmt.Errorf("%s: epoch %d is above %d", doing, next.Epoch, math.MaxInt64)
+	}
+	s.topologyBytes.Add(int64(len(document)))
+	return s.update(ctx, doing, func(tx Tx) error {
+		var current uint64
+		if _, err := tx.Get([]any{&current}, "SELECT version FROM topology"+s.dialect.ForUpdate); err != nil {
+			return err
+		}
+		if current != version {
+			return fmt.Errorf("%w: %s: the current version is %d", coord.ErrMigrationConflict, doing, current)
+		}
+		if err := others(tx); err != nil {
+			return err
+		}
+		return tx.Exec("UPDATE topology SET version = $1, epoch = $2, document = $3", next.Version, next.Epoch, document)
 	})
 }

@@ -17,7 +17,7 @@ const (
 
 // Coordinators returns the running coordinators of the cluster, ordered by node id.
 func (c *Cluster) Coordinators(ctx context.Context) ([]coord.RunningCoordinator, error) {
-	return c.metadata.Coordinators(ctx)
+	return c.catalog.Coordinators(ctx)
 }
 
 // announceSelf keeps the record of this coordinator until ctx ends, and then removes it.
@@ -39,7 +39,7 @@ func (c *Cluster) announceSelf(ctx context.Context) {
 func (c *Cluster) record(ctx context.Context, ttl time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, announcementTimeout)
 	defer cancel()
-	return c.metadata.Announce(bounded, coord.RunningCoordinator{
+	return c.catalog.Announce(bounded, coord.RunningCoordinator{
 		Writer: c.identity.writer(), Version: c.options.Version, StartedAt: c.startedAt,
 		GRPCAddress: c.options.GRPCAddress, OpsAddress: c.options.OpsAddress,
 	}, ttl)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -44,7 +45,8 @@ type Cluster struct {
 
 	options  Options
 	events   coord.Events
-	metadata coord.Metadata
+	catalog  *catalog.Catalog
+	restored chan struct{} // capacity 1: the metadata store was restored
 	tenants  tenantCache
 	identity identityKeeper
 	clocks   nodeClocks
@@ -67,19 +69,22 @@ type Cluster struct {
 // fails if the metadata store does not respond.
 func New(ctx context.Context, options Options) (*Cluster, error) {
 	c := &Cluster{
-		options: options, events: options.Events, metadata: options.Metadata,
+		options: options, events: options.Events, restored: make(chan struct{}, 1),
 		origin: time.Now(), startedAt: options.Wall(),
 		idle: make(chan struct{}, 1), retired: make(chan struct{}),
 	}
 	c.identity = identityKeeper{c: c, held: options.Identity, failed: make(chan error, 1)}
 	c.clocks.init()
-	c.HLC = protocol.NewHLC(options.Identity.Writer, c.Wall, options.MaxClockOffset)
-	c.tenants.open(c.metadata, options.TenantTTL, options.TenantCacheSize, c.Now, options.Events.TenantCache)
+	c.HLC = protocol.NewHLC(versionWriter(options.Identity.Writer), c.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
-	t, err := c.metadata.Topology(ctx)
+	t, err := options.Metadata.Topology(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("load topology: %w", err)
 	}
+	c.catalog = catalog.New(t, catalog.Options{
+		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
+	})
+	c.tenants.open(c.catalog.UsableTenant, options.TenantTTL, options.TenantCacheSize, c.Now, options.Events.TenantCache)
 	if err := c.applyTopology(t); err != nil {
 		return nil, err
 	}
@@ -89,10 +94,10 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 // Run keeps the view, the tenants, the clock and the identity up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){c.watchTopology, c.watchDisks, c.watchClock, c.identity.run, c.announceSelf} {
+	for _, task := range []func(context.Context){c.catalog.Run, c.watchTopology, c.watchDisks, c.watchClock, c.identity.run, c.announceSelf} {
 		tasks.Go(func() { task(ctx) })
 	}
-	if watcher, ok := c.metadata.(coord.Watcher); ok {
+	if watcher, ok := c.options.Metadata.(coord.Watcher); ok {
 		watcher.Watch(ctx, func(event coord.MetadataEvent) { c.handleEvent(ctx, event) })
 	}
 	tasks.Wait()

@@ -5,7 +5,7 @@
 // The invariants:
 //
 //   - A View is immutable, and views replace each other in the order of their
-//     topology versions. Work that uses one View uses one epoch.
+//     epochs and versions. Work that uses one View uses one epoch.
 //   - A tenant is used only with a View that Serves it, so that the replication
 //     factor and the ring belong together.
 //   - Every call states the highest known generation of the node's disk, so that

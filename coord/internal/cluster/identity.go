@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // identityKeeper holds the coordinator's identity. It acquires a new
@@ -24,6 +26,15 @@ type identityKeeper struct {
 	mu     sync.Mutex
 	held   coord.Identity
 	failed chan error // capacity 1: another process has taken the id
+}
+
+// versionWriter returns the writer that the versions of an identity carry. The metadata store
+// counts incarnations, and repeats them if it goes back in time. So 32 random bits follow the count.
+func versionWriter(w coord.Writer) coord.Writer {
+	if mutant.Planted != mutant.SameIncarnation {
+		w.Incarnation = w.Incarnation<<32 | uint64(rand.Uint32())
+	}
+	return w
 }
 
 // identityRetry is the pause between attempts to acquire the id again.
@@ -82,14 +93,14 @@ func (k *identityKeeper) renew(ctx context.Context) error {
 	_ = k.release() // the lock is lost, or is acquired again below
 	for {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
-		identity, err := k.c.metadata.AcquireIdentity(bounded, id)
+		identity, err := k.c.catalog.AcquireIdentity(bounded, id)
 		cancel()
 		switch {
 		case err == nil:
 			k.mu.Lock()
 			k.held = identity
 			k.mu.Unlock()
-			k.c.HLC.Reincarnate(identity.Writer)
+			k.c.HLC.Reincarnate(versionWriter(identity.Writer))
 			if f := k.c.events.Renamed; f != nil && identity.Writer.ID != was {
 				f(identity.Writer.ID)
 			}

@@ -35,8 +35,8 @@ func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.S
 // key's replicas includes a node that responds.
 func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
 	members := v.Members
-	if v.Migration != nil && topology.LostNode(v.Migration) != "" {
-		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return p.Node.ID == topology.LostNode(v.Migration) })
+	if v.Migration != nil {
+		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return topology.Lost(v.Migration, p.Node.ID) })
 	}
 	scan := func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req

@@ -26,8 +26,10 @@ func (idleReplica) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, err
 func (idleReplica) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
 	return coord.ChangesPage{}, nil
 }
-func (idleReplica) Heartbeat() coord.Heartbeat                  { return coord.Heartbeat{} }
-func (idleReplica) Adopt(context.Context, uint64, []byte) error { return nil }
+func (idleReplica) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
+func (idleReplica) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return coord.CatalogResponse{}, nil
+}
 func (idleReplica) Checksums(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	return nil, nil
 }

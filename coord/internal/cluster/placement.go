@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"slices"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
@@ -14,9 +16,10 @@ type Placement struct {
 	current      [coord.MaxReplicationFactor]*Peer
 	Pending      [coord.MaxReplicationFactor]*Peer
 	currentCount int
-	PendingCount int // 0 if the key does not move
-	lost         *Peer
-	loose        bool // one response from the current replicas is enough
+	PendingCount int                              // 0 if the key does not move
+	survives     [coord.MaxReplicationFactor]bool // of current; valid if lost is set
+	lost         bool                             // a current replica is lost
+	loose        bool                             // one response from the current replicas is enough
 	union        [protocol.MaxTargets]*Peer
 	unions       int
 	indexes      [coord.MaxReplicationFactor]uint32
@@ -26,7 +29,7 @@ type Placement struct {
 // its replication factor.
 func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
 	p.rf = [2]int{rf, rf}
-	p.currentCount, p.PendingCount, p.lost, p.loose = 0, 0, nil, false
+	p.currentCount, p.PendingCount, p.lost, p.loose = 0, 0, false, false
 	for _, n := range v.Ring.Replicas(p.indexes[:0], token, min(rf, coord.MaxReplicationFactor)) {
 		p.current[p.currentCount] = v.Members[n]
 		p.currentCount++
@@ -36,8 +39,8 @@ func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
 		v.placeNext(p, m, keyspace, token, rf)
 	}
 	p.unions = 0
-	for _, peer := range p.current[:p.currentCount] {
-		if peer != p.lost || p.isPending(peer) {
+	for i, peer := range p.current[:p.currentCount] {
+		if !p.lost || p.survives[i] || p.isPending(peer) {
 			p.union[p.unions] = peer
 			p.unions++
 		}
@@ -67,15 +70,12 @@ func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, toke
 		p.Pending[p.PendingCount] = members[n]
 		p.PendingCount++
 	}
-	if id := topology.LostNode(m); id != "" {
-		for _, peer := range p.current[:p.currentCount] {
-			if peer.Node.ID == id {
-				p.lost = peer
-			}
-		}
+	for i, peer := range p.current[:p.currentCount] {
+		p.survives[i] = !topology.Lost(m, peer.Node.ID)
+		p.lost = p.lost || !p.survives[i]
 	}
 	p.loose = m.AcceptLoss
-	if p.lost != nil || p.PendingCount != p.currentCount || p.rf[0] != p.rf[1] {
+	if p.lost || p.PendingCount != p.currentCount || p.rf[0] != p.rf[1] {
 		return
 	}
 	for _, peer := range p.Pending[:p.PendingCount] {
@@ -106,13 +106,13 @@ func Contains(peers []*Peer, x *Peer) bool {
 
 // Sets returns which of the targets are in which replica set.
 func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
-	if p.PendingCount == 0 && p.lost == nil {
+	if p.PendingCount == 0 && !p.lost {
 		sets[0] = protocol.NewReplicaSet(protocol.FirstN(len(targets)), p.rf[0])
 		return sets
 	}
 	var old, next protocol.Set
 	for i, peer := range targets {
-		if p.IsCurrent(peer) && peer != p.lost {
+		if at := slices.Index(p.current[:p.currentCount], peer); at >= 0 && (!p.lost || p.survives[at]) {
 			old = old.With(i)
 		}
 		if p.isPending(peer) {
@@ -120,7 +120,7 @@ func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
 		}
 	}
 	sets[0], sets[1] = protocol.NewReplicaSet(old, p.rf[0]), protocol.NewReplicaSet(next, p.rf[1])
-	if p.lost != nil {
+	if p.lost {
 		sets[0] = sets[0].Survivors(p.currentCount, p.rf[0])
 		if p.loose {
 			sets[0] = sets[0].AnyMember()

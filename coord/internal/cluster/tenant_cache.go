@@ -18,7 +18,7 @@ import (
 // does not respond, outdated tenants are still used, so an outage affects only
 // unknown tenants.
 type tenantCache struct {
-	metadata coord.Metadata
+	source   func(ctx context.Context, id string) (coord.Tenant, error)
 	ttl      protocol.Instant
 	now      func() protocol.Instant
 	onLookup func(hit bool)
@@ -53,8 +53,8 @@ const (
 	tenantRetry = time.Second
 )
 
-func (t *tenantCache) open(m coord.Metadata, ttl time.Duration, size int, now func() protocol.Instant, onLookup func(bool)) {
-	t.metadata, t.ttl, t.now, t.onLookup = m, protocol.Instant(ttl), now, onLookup
+func (t *tenantCache) open(source func(context.Context, string) (coord.Tenant, error), ttl time.Duration, size int, now func() protocol.Instant, onLookup func(bool)) {
+	t.source, t.ttl, t.now, t.onLookup = source, protocol.Instant(ttl), now, onLookup
 	if t.onLookup == nil {
 		t.onLookup = func(bool) {}
 	}
@@ -135,7 +135,7 @@ func (t *tenantCache) load(ctx context.Context, id string) (cachedTenant, error)
 	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
 	defer cancel()
 	changes := t.changes.Load()
-	tenant, err := t.metadata.Tenant(ctx, id)
+	tenant, err := t.source(ctx, id)
 	if errors.Is(err, coord.ErrTenantNotFound) {
 		return cachedTenant{}, otter.ErrNotFound
 	}

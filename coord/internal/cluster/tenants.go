@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Tenant reads a tenant from the metadata store. If that does not respond, it
 // returns the last known state. It fails with ErrTenantNotFound.
 func (c *Cluster) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
-	t, err := c.metadata.Tenant(ctx, id)
+	t, err := c.catalog.Tenant(ctx, id)
 	if errors.Is(err, coord.ErrMetadataUnavailable) {
 		if known, ok := c.tenants.cache.GetIfPresent(id); ok {
 			return *known.tenant, nil
@@ -25,7 +26,7 @@ func (c *Cluster) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 // Tenants lists at most limit tenants whose ids are higher than after, sorted
 // by id.
 func (c *Cluster) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
-	return c.metadata.Tenants(ctx, after, limit)
+	return c.catalog.Tenants(ctx, after, limit)
 }
 
 // CreateTenant creates a tenant. It fails with ErrTenantExists, or with
@@ -36,7 +37,7 @@ func (c *Cluster) CreateTenant(ctx context.Context, id string, replicationFactor
 		if err := v.CheckReplicationFactor(replicationFactor); err != nil {
 			return coord.Tenant{}, err
 		}
-		t, err := c.metadata.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)
+		t, err := c.catalog.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			// The number of nodes may have changed.
 			if err := c.Refresh(ctx); err != nil {
@@ -55,11 +56,8 @@ func (c *Cluster) CreateTenant(ctx context.Context, id string, replicationFactor
 // the tenant fail at once on this coordinator. Its data is removed in the
 // background.
 func (c *Cluster) DeleteTenant(ctx context.Context, id string) error {
-	err := c.metadata.DeleteTenant(ctx, id)
-	if err == nil {
-		c.tenants.cache.Invalidate(id)
-	}
-	return err
+	defer c.tenants.cache.Invalidate(id) // it may be deleted in spite of an error
+	return c.catalog.DeleteTenant(ctx, id)
 }
 
 // Serves reports whether a tenant may be used in a view. The tenant must have
@@ -125,11 +123,8 @@ func (v *View) CheckReplicationFactor(rf int) error {
 // SetTenantLimits changes a tenant's limits for all coordinators and returns
 // the changed tenant, or ErrTenantNotFound.
 func (c *Cluster) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
-	t, err := c.metadata.SetTenantLimits(ctx, id, change)
-	if err == nil {
-		c.tenants.cache.Invalidate(id)
-	}
-	return t, err
+	defer c.tenants.cache.Invalidate(id)
+	return c.catalog.SetTenantLimits(ctx, id, change)
 }
 
 // KnownTenant returns a tenant if it is cached, even if it may have changed. It does
@@ -142,8 +137,8 @@ func (c *Cluster) KnownTenant(id string) (t coord.Tenant, known bool) {
 	return *cached.tenant, true
 }
 
-// TenantOf returns the tenant that a keyspace belongs to, or nil if that
-// tenant was deleted.
+// TenantOf returns the tenant that a keyspace belongs to. It returns nil only if the deletion
+// of that tenant is recorded, and a stand-in (see coord.Tenant.Unrecorded) if nothing is.
 func (c *Cluster) TenantOf(ctx context.Context, v *View, keyspace string) (*coord.Tenant, error) {
 	id := coord.TenantOfKeyspace(keyspace)
 	t, ok := c.tenants.ready(id)
@@ -151,19 +146,39 @@ func (c *Cluster) TenantOf(ctx context.Context, v *View, keyspace string) (*coor
 		var err error
 		t, err = c.tenants.get(ctx, id, v.Topology.TenantsEpoch)
 		if errors.Is(err, coord.ErrTenantNotFound) {
-			return nil, nil
+			return c.orphan(ctx, keyspace)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	if t.Keyspace != keyspace {
-		return nil, nil
+		if t.Record().Buries(keyspace) {
+			return nil, nil
+		}
+		c.tenants.cache.Invalidate(id) // another coordinator may have created the tenant again
+		return c.orphan(ctx, keyspace)
 	}
 	if !v.Serves(t) {
 		return nil, fmt.Errorf("%w: the ring has changed", coord.ErrMigrationConflict)
 	}
 	return t, nil
+}
+
+// orphan is TenantOf for a keyspace whose tenant was not found.
+func (c *Cluster) orphan(ctx context.Context, keyspace string) (*coord.Tenant, error) {
+	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	switch r, err := c.catalog.Record(ctx, keyspace); {
+	case err != nil, r.Buries(keyspace):
+		return nil, err
+	case r.Covers(keyspace):
+		return nil, fmt.Errorf("%w: tenant %q has just been created", coord.ErrMigrationConflict, r.ID)
+	}
+	if mutant.Planted == mutant.AbsenceDeletes {
+		return nil, nil
+	}
+	return &coord.Tenant{ID: coord.TenantOfKeyspace(keyspace), Keyspace: keyspace, ReplicationFactor: catalog.UnrecordedFactor, Unrecorded: true}, nil
 }
 
 // CachedTenant returns a tenant, from memory if it is fresh. The tenant was read at

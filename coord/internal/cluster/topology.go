@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
@@ -26,6 +27,8 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 		case <-interval.C:
 			c.Report(ctx, "refresh topology", c.Refresh(ctx))
 			learn.Reset(0)
+		case <-c.restored:
+			c.Report(ctx, "refresh topology", c.Refresh(ctx))
 		case <-learn.C:
 			if c.learnUUIDs(ctx) {
 				learn.Reset(learnInterval)
@@ -37,6 +40,7 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 // handleEvent handles a change that another coordinator may have made.
 func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
 	if change.Lost {
+		c.catalog.Compare()
 		c.tenants.invalidateAll()
 	}
 	if change.Tenant != "" {
@@ -97,7 +101,7 @@ func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
 
 // Refresh reads the topology from the metadata store now.
 func (c *Cluster) Refresh(ctx context.Context) error {
-	t, newer, err := c.metadata.NewerTopology(ctx, c.view.Load().Topology.Version)
+	t, newer, err := c.catalog.NewerTopology(ctx, c.view.Load().Topology.Version)
 	if err != nil || !newer {
 		return err
 	}
@@ -116,7 +120,7 @@ const changeAttempts = 10
 // it is called again.
 func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topology) (coord.TopologyStep, error)) error {
 	for attempt := 1; ; attempt++ {
-		now, err := c.metadata.Topology(ctx)
+		now, err := c.catalog.Topology(ctx)
 		if err != nil {
 			return err
 		}
@@ -127,7 +131,7 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 		if err != nil {
 			return err
 		}
-		err = c.metadata.SetTopology(ctx, step)
+		err = c.catalog.SetTopology(ctx, step)
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			continue
 		}
@@ -138,53 +142,37 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 	}
 }
 
-// LearnRing reads the topology from the metadata store. If that does not
-// respond, it asks the storage nodes, which keep the newest topology that they
-// received.
+// LearnRing makes the view reach an epoch. It asks the metadata store, and also the storage
+// nodes if that is slow, down, or has gone back in time.
 func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
-	bounded, cancel := context.WithTimeout(ctx, describeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	failure := c.Refresh(bounded)
+	fromStore := make(chan error, 1)
+	var asking sync.WaitGroup
+	asking.Go(func() { fromStore <- c.Refresh(ctx) })
+	var failure error
+	select {
+	case failure = <-fromStore:
+	case <-time.After(protocol.SilentAfter):
+	}
+	if v := c.view.Load(); v.Topology.Epoch < epoch {
+		asking.Go(func() {
+			select {
+			case <-v.Superseded():
+				cancel()
+			case <-ctx.Done():
+			}
+		})
+		t, err := c.catalog.AskNodes(ctx, v.Topology.Nodes, epoch)
+		if err == nil {
+			err = c.applyTopology(t)
+		}
+		failure = errors.Join(failure, err)
+	}
 	if c.view.Load().Topology.Epoch >= epoch {
-		return nil
+		failure = nil
 	}
-	for _, p := range c.view.Load().Peers {
-		if p.Replica.Unavailable() != nil {
-			continue
-		}
-		who, err := p.Describe(bounded)
-		if err != nil || who.Epoch < epoch || len(who.Topology) == 0 {
-			continue
-		}
-		t, err := coord.DecodeTopology(who.Topology)
-		if err != nil {
-			failure = errors.Join(failure, fmt.Errorf("ring of storage node %s: %w", p.Node.ID, err))
-			continue
-		}
-		if err := c.applyTopology(t); err != nil {
-			return err
-		}
-		return nil
-	}
+	cancel()
+	asking.Wait()
 	return failure
-}
-
-// PublishTopology sends the topology to all nodes, so that they reject older epochs
-// and can pass it on. Nodes that do not respond learn the epoch with the first
-// call that reaches them.
-func (c *Cluster) PublishTopology(ctx context.Context, v *View) {
-	encoded, err := v.Topology.Encode()
-	if err != nil {
-		c.Report(ctx, "send the topology to storage nodes", err)
-		return
-	}
-	bounded, cancel := context.WithTimeout(ctx, describeTimeout)
-	defer cancel()
-	var all sync.WaitGroup
-	for _, p := range v.Peers {
-		if p.Replica.Unavailable() == nil {
-			all.Go(func() { _ = p.Replica.Adopt(bounded, v.Topology.Epoch, encoded) })
-		}
-	}
-	all.Wait()
 }

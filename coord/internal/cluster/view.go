@@ -48,7 +48,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	c.applying.Lock()
 	defer c.applying.Unlock()
 	old := c.view.Load()
-	if old.Peers != nil && t.Version <= old.Topology.Version {
+	if stamp, was := t.Stamp(), old.Topology.Stamp(); old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
 		return nil
 	}
 	peers := make(map[string]*Peer, len(t.Nodes))

@@ -56,7 +56,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			if err != nil {
 				return err
 			}
-			if tenant == nil {
+			if tenant == nil || tenant.Unrecorded {
 				continue
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)

@@ -45,7 +45,7 @@ func (s ReplicaSet) AnyMember() ReplicaSet {
 	return s
 }
 
-// Survivors returns the set after one of its members was lost for good. Of is
+// Survivors returns the set after members were lost for good. Of is
 // the number of members before. Every version that a quorum of them held is on
 // at least one of as many survivors as the fence of the former members.
 func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {

@@ -76,7 +76,7 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	}
 	v := r.cluster.View()
 	if v.Migration != nil {
-		return true, r.note(v.Migration.ID, r.execute(ctx, v))
+		return true, r.note(v.Migration.ID, withWayOut(v.Migration, r.execute(ctx, v)))
 	}
 	next := topology.Next(&v.Topology)
 	if next == nil {
@@ -103,7 +103,7 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 			return true, r.CancelMigration(ctx, next.ID)
 		}
 	}
-	return true, r.note(next.ID, r.begin(ctx, next.ID))
+	return true, r.note(next.ID, withWayOut(next, r.begin(ctx, next.ID)))
 }
 
 // giveUp makes sure that the data of a node that is being removed by force never counts
@@ -115,6 +115,21 @@ func (r *Rebalancer) giveUp(ctx context.Context, id string) error {
 		step.Next, err = topology.WithLostDisk(t, id)
 		return step, err
 	})
+}
+
+// withWayOut adds to the error of a migration that waits for nodes how to go on without them.
+func withWayOut(m *coord.Migration, err error) error {
+	if !errors.Is(err, coord.ErrReplicaUnavailable) && !errors.Is(err, coord.ErrNoQuorum) {
+		return err
+	}
+	way := "coordinator migration cancel " + m.ID
+	switch {
+	case m.Kind == coord.MigrationReplace:
+		way = fmt.Sprintf("start them with empty disks, and run: coordinator node add -accept-data-loss %s %s", m.Node, m.Joining.Address())
+	case m.Force:
+		way = "coordinator node remove -force -accept-data-loss " + m.Node
+	}
+	return fmt.Errorf("%w; if these nodes or their disks are lost for good: %s", err, way)
 }
 
 // note remembers why a migration does not continue.
@@ -208,7 +223,6 @@ func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord
 // execute copies the data of the migration in progress, and takes its second
 // step.
 func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
-	r.cluster.PublishTopology(ctx, v)
 	cp := &streaming{r: r, v: v, m: v.Migration, window: 4}
 	if err := cp.run(ctx); err != nil {
 		return fmt.Errorf("copy for migration %s: %w", v.Migration.ID, err)
@@ -216,7 +230,7 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	err := r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		if now := t.Current(); now == nil || now.ID != v.Migration.ID || now.Joint != v.Migration.Joint || t.Epoch != v.Topology.Epoch {
+		if now := t.Current(); now == nil || now.ID != v.Migration.ID || now.Attempt != v.Migration.Attempt || t.Epoch != v.Topology.Epoch {
 			return coord.TopologyStep{}, cluster.ErrUnchanged // cancelled, finished by another coordinator, or continued with other rules
 		}
 		step.Next, step.Resize, err = topology.Finish(t, r.cluster.Wall().UTC())
@@ -225,6 +239,5 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 	if err != nil {
 		return fmt.Errorf("finish migration %s: %w", v.Migration.ID, err)
 	}
-	r.cluster.PublishTopology(ctx, r.cluster.View())
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,12 +24,12 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	if err := topology.CheckNode(n); err != nil {
 		return false, err
 	}
-	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
+	err = r.admit(ctx, func(t *coord.Topology, direct bool) (coord.TopologyStep, error) {
 		if registered = t.Node(n.ID) != nil; registered || t.Known(n.ID) {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		registered = true
-		step, _, err := r.join(ctx, t, n)
+		step, _, err := r.join(ctx, t, n, direct)
 		return step, err
 	})
 	return registered && err == nil, err
@@ -50,7 +51,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 		return coord.Migration{}, err
 	}
 	n.UUID = who.UUID
-	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+	err = r.admit(ctx, func(t *coord.Topology, direct bool) (step coord.TopologyStep, err error) {
 		if err := topology.CheckDescription(t, n, who); err != nil {
 			return coord.TopologyStep{}, err
 		}
@@ -60,14 +61,14 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 		case known == nil:
 			if who.Keys > 0 {
 				if !t.Known(n.ID) {
-					return coord.TopologyStep{}, fmt.Errorf("%w: the data directory of node %q holds %d keys, but the node was never a member; start it with an empty one",
-						coord.ErrNodeInUse, n.ID, who.Keys)
+					return coord.TopologyStep{}, fmt.Errorf("%w: the data directory of node %q holds %d keys, but the node was never a member;"+
+						" if the metadata store went back in time, run: coordinator recover %s", coord.ErrNodeInUse, n.ID, who.Keys, n.Address())
 				}
 				// Keys that it held as a former member may have been deleted
 				// since.
 				n.CleanupEpoch = max(t.Epoch, 1)
 			}
-			step, begun, err = r.join(ctx, t, n)
+			step, begun, err = r.join(ctx, t, n, direct)
 			return step, err
 		case known.UUID == "" || known.UUID == who.UUID:
 			same := *known
@@ -86,6 +87,12 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 				coord.ErrNodeInUse, n.ID, known.Address())
 		}
 		n.VirtualNodes = known.VirtualNodes
+		if m := topology.Replacement(t, n.ID); m != nil {
+			if begun = *m; *m.Joining == n {
+				return coord.TopologyStep{}, cluster.ErrUnchanged
+			}
+			return coord.TopologyStep{Next: topology.WithReplacement(t, n)}, nil
+		}
 		begun = r.newMigration(coord.MigrationReplace, n.ID)
 		begun.Joining = &n
 		step.Next, err = topology.Queue(t, begun)
@@ -98,17 +105,45 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 	return begun, nil
 }
 
+// AcceptLostDisks lets the rebuild of a node use the replicas that are left (see
+// topology.AcceptLostDisks), and returns its migration.
+func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild coord.Migration, err error) {
+	defer r.notify()
+	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		if step.Next, err = topology.AcceptLostDisks(t, id, r.cluster.Wall().UTC()); err != nil {
+			return step, err
+		}
+		if rebuild = *topology.Replacement(&step.Next, id); step.Next.Version == t.Version {
+			return step, cluster.ErrUnchanged
+		}
+		return step, nil
+	})
+	return rebuild, err
+}
+
+// admit changes the topology for a node that joins. Making it a member directly needs a
+// majority of the members. Without one, the node is queued, so that joining never waits.
+func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, direct bool) (coord.TopologyStep, error)) (err error) {
+	for _, direct := range []bool{true, false} {
+		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) { return decide(t, direct) })
+		if !errors.Is(err, coord.ErrNoQuorum) {
+			break
+		}
+	}
+	return err
+}
+
 // join adds a new member. While every tenant has more replicas than there are
 // members, this needs no copy. Otherwise it takes a migration. A migration is
 // also needed if members were lost and so few are left that a quorum may not
 // include any of them.
-func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.StorageNode) (coord.TopologyStep, coord.Migration, error) {
+func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.StorageNode, direct bool) (coord.TopologyStep, coord.Migration, error) {
 	factors, err := r.metadata.ReplicationFactors(ctx)
 	if err != nil {
 		return coord.TopologyStep{}, coord.Migration{}, err
 	}
 	members := t.Members()
-	if !slices.ContainsFunc(factors, func(rf int) bool { return rf <= members || members > 0 && members < protocol.Fence(rf, rf) }) &&
+	if direct && !slices.ContainsFunc(factors, func(rf int) bool { return rf <= members || members > 0 && members < protocol.Fence(rf, rf) }) &&
 		n.CleanupEpoch == 0 && topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil {
 		return coord.TopologyStep{Next: topology.WithMember(t, n), LeastReplicas: members + 1}, coord.Migration{}, nil
 	}

@@ -91,7 +91,7 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 	switch {
 	case older == nil || n == nil || n.UUID != p.Node.UUID: // another coordinator was faster
 		return *t, cluster.ErrUnchanged
-	case other != nil && other.Status == coord.MigrationPending && topology.LostNode(other) == "":
+	case other != nil && other.Status == coord.MigrationPending && !topology.Rebuilds(other):
 		return topology.Fail(t, other.ID, "the disk of the node is an older copy; try again", m.CreatedAt)
 	case other != nil:
 		return *t, cluster.ErrUnchanged
@@ -106,6 +106,10 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 // only while the other nodes can rebuild it. Done is false if the disk is no
 // older copy after all.
 func (r *Rebalancer) clear(ctx context.Context, v *cluster.View, next *coord.Migration) (done bool, err error) {
+	// A node that has restarted since an earlier attempt is not reached by its former UUID.
+	if who, err := r.cluster.Identify(ctx, *next.Joining); err == nil && who.UUID == next.Joining.UUID {
+		return true, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	factors, err := r.metadata.ReplicationFactors(ctx)

@@ -31,7 +31,7 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 	if err != nil {
 		return coord.Plan{}, fmt.Errorf("plan: %w", err)
 	}
-	p := planning{r: r, v: v, factors: factors, lost: topology.LostNode(next.Current()), after: after, nodes: map[string]*coord.PlanNode{}, moves: map[[2]string]*coord.PlanMove{}}
+	p := planning{r: r, v: v, factors: factors, m: next.Current(), after: after, nodes: map[string]*coord.PlanNode{}, moves: map[[2]string]*coord.PlanMove{}}
 	for _, r := range []*ring.Ring{v.Ring, after} {
 		for _, n := range r.Nodes() {
 			p.nodes[n.ID] = &coord.PlanNode{ID: n.ID}
@@ -78,8 +78,8 @@ func (r *Rebalancer) plannedTopology(t *coord.Topology, req coord.PlanRequest, f
 type planning struct {
 	r       *Rebalancer
 	v       *cluster.View
-	factors []int  // replication factors in use, in ascending order
-	lost    string // the node that nothing can be copied from, or ""
+	factors []int // replication factors in use, in ascending order
+	m       *coord.Migration
 	after   *ring.Ring
 	made    coord.Plan
 	nodes   map[string]*coord.PlanNode
@@ -168,7 +168,7 @@ func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster
 // is not lost.
 func (p *planning) source(nodes []ring.Node, at []uint32) string {
 	for _, n := range at {
-		if nodes[n].ID != p.lost {
+		if !topology.Lost(p.m, nodes[n].ID) {
 			return nodes[n].ID
 		}
 	}

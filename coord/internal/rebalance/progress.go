@@ -17,6 +17,9 @@ func checkpointName(m *coord.Migration) string {
 	if mutant.Planted == mutant.SharedCheckpoint {
 		return "migration"
 	}
+	if m.Attempt != 0 {
+		return fmt.Sprintf("migration/%s/%d/%d", m.ID, m.Joint, m.Attempt)
+	}
 	return fmt.Sprintf("migration/%s/%d", m.ID, m.Joint)
 }
 
@@ -54,7 +57,6 @@ func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	r.cluster.PublishTopology(ctx, r.cluster.View())
 	r.notify()
 	return nil
 }

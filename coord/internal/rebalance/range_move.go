@@ -41,7 +41,7 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	var moved []rangeMove
 	for _, r := range ring.Ranges(v.Ring, from, next, to) {
 		s := rangeMove{r.Span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
-		if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, topology.LostNode(m)) }) {
+		if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, m) }) {
 			moved = append(moved, s)
 		}
 	}
@@ -49,13 +49,13 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 }
 
 // moves reports whether the keys of a tenant with rf replicas move.
-func (s *rangeMove) moves(rf int, lost string) bool {
+func (s *rangeMove) moves(rf int, m *coord.Migration) bool {
 	old, new := cluster.First(s.old, rf), cluster.First(s.new, rf)
 	if len(old) != len(new) {
 		return true
 	}
 	for _, p := range old {
-		if p.Node.ID == lost || !cluster.Contains(new, p) {
+		if topology.Lost(m, p.Node.ID) || !cluster.Contains(new, p) {
 			return true
 		}
 	}
@@ -66,7 +66,7 @@ func (s *rangeMove) moves(rf int, lost string) bool {
 func (s *rangeMove) asked(m *coord.Migration) []*cluster.Peer {
 	var all []*cluster.Peer
 	for _, p := range append(slices.Clone(s.old), s.new...) {
-		if !cluster.Contains(all, p) && (p.Node.ID != topology.LostNode(m) || cluster.Contains(s.new, p)) {
+		if !cluster.Contains(all, p) && (!topology.Lost(m, p.Node.ID) || cluster.Contains(s.new, p)) {
 			all = append(all, p)
 		}
 	}
@@ -88,7 +88,7 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 	for _, rf := range factors {
 		old, have, left := cluster.First(s.old, rf), 0, 0
 		for _, p := range old {
-			if p.Node.ID != topology.LostNode(m) {
+			if !topology.Lost(m, p.Node.ID) {
 				left++
 			}
 		}
@@ -96,14 +96,14 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 		if m.AcceptLoss {
 			need = min(need, 1)
 		}
-		if m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Older == 0 {
+		if m.AcceptLoss || len(m.AlsoLost) > 0 || m.Kind == coord.MigrationReplace && m.Older == 0 {
 			need = min(need, left) // what had no other replica is lost already
 		}
 		if mutant.Planted == mutant.CopyFromOne {
 			need = 1
 		}
 		for _, p := range old {
-			if p.Node.ID != topology.LostNode(m) && responded(p) {
+			if !topology.Lost(m, p.Node.ID) && responded(p) {
 				have++
 			}
 		}

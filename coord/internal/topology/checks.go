@@ -25,10 +25,19 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 	if who.ID != n.ID {
 		return fmt.Errorf("%w: the node at %s is %q, not %q", coord.ErrNodeInUse, n.Address(), who.ID, n.ID)
 	}
+	if who.Cluster != "" && who.Cluster != t.Cluster {
+		return ForeignNodeError(n, who.Cluster)
+	}
 	for _, m := range t.Nodes {
 		if m.ID != n.ID && m.UUID == who.UUID {
 			return fmt.Errorf("%w: data directory %s belongs to node %q", coord.ErrNodeInUse, who.UUID, m.ID)
 		}
 	}
 	return nil
+}
+
+// ForeignNodeError returns ErrNodeInUse for a node that holds the catalog of another cluster.
+func ForeignNodeError(n coord.StorageNode, cluster string) error {
+	return fmt.Errorf("%w: node %q belongs to cluster %s, which the metadata store does not know;"+
+		" if the store was lost, keep the node's data and run: coordinator recover %s", coord.ErrNodeInUse, n.ID, cluster, n.Address())
 }

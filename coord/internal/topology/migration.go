@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -9,20 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
-
-// LostNode returns the id of the node whose data is lost, or "". This node has
-// no vote among the replicas before the change.
-func LostNode(m *coord.Migration) string {
-	if mutant.Planted == mutant.ReplacementVotes && m.Kind == coord.MigrationReplace {
-		return ""
-	}
-	if m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force {
-		return m.Node
-	}
-	return ""
-}
 
 // ResizesKeyspace reports whether the migration changes the replicas of a
 // keyspace. A migration from an older release contains only the tenant's id.
@@ -37,6 +23,9 @@ func ResizesKeyspace(m *coord.Migration, keyspace string) bool {
 func NextVersion(t *coord.Topology) coord.Topology {
 	n := *t
 	n.Version++
+	if n.Cluster == "" {
+		n.Cluster = uuid.NewString()
+	}
 	n.Nodes = slices.Clone(t.Nodes)
 	n.Gone = slices.Clone(t.Gone)
 	n.Migrations = slices.Clone(t.Migrations)
@@ -111,8 +100,7 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	case coord.MigrationRemove:
 		n.Status = coord.NodeDraining
 	case coord.MigrationReplace:
-		n.UUID, n.Host, n.Port, n.CleanupEpoch = m.Joining.UUID, m.Joining.Host, m.Joining.Port, 0
-		n.Generation, n.Zone = 0, cmp.Or(m.Joining.Zone, n.Zone)
+		seat(&next, m.Joining)
 	}
 	return next, nil
 }
@@ -145,6 +133,10 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 			markForCleanup(&next, func(*coord.StorageNode) bool { return true })
 		}
 	}
+	for _, id := range m.AlsoLost {
+		other := Replacement(&next, id)
+		other.Status, other.StartedAt, other.EndedAt = coord.MigrationCompleted, m.StartedAt, now
+	}
 	forgetEndedMigrations(&next)
 	return next, resize, nil
 }
@@ -161,7 +153,7 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 	switch {
 	case m.EndedAt.IsZero() && m.Force:
 		return coord.Topology{}, fmt.Errorf("%w: migration %s was forced and cannot be cancelled", coord.ErrMigrationConflict, id)
-	case m.Status == coord.MigrationPending:
+	case m.Status == coord.MigrationPending && !Lost(t.Current(), m.Node):
 		next := NextVersion(t)
 		m := next.Migration(id)
 		m.Status, m.EndedAt = coord.MigrationCancelled, now
@@ -170,9 +162,9 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 		}
 		forgetEndedMigrations(&next)
 		return next, nil
-	case m.Status != coord.MigrationInProgress:
+	case !m.EndedAt.IsZero():
 		return coord.Topology{}, fmt.Errorf("%w: migration %s has ended (%s)", coord.ErrMigrationConflict, id, m.Status)
-	case LostNode(m) != "":
+	case Rebuilds(m):
 		return coord.Topology{}, fmt.Errorf("%w: migration %s rebuilds what a lost node held and cannot be cancelled", coord.ErrMigrationConflict, id)
 	}
 	next, ended, err := endMigration(t, coord.MigrationCancelled, now)

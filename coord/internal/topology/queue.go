@@ -26,7 +26,7 @@ func urgency(m *coord.Migration) int {
 	switch {
 	case m.Kind == coord.MigrationReplace:
 		return 2
-	case LostNode(m) != "":
+	case Rebuilds(m):
 		return 1
 	}
 	return 0

@@ -219,8 +219,8 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 		add(v.Members, diskLeaves)
 		add(v.NextMembers, diskJoins)
 	}
-	if v.Migration != nil && topology.LostNode(v.Migration) != "" {
-		if p := v.Peers[topology.LostNode(v.Migration)]; p != nil && r.disks[diskKey(p.Node.UUID)] != 0 {
+	for _, p := range v.Members {
+		if topology.Lost(v.Migration, p.Node.ID) && r.disks[diskKey(p.Node.UUID)] != 0 {
 			r.disks[diskKey(p.Node.UUID)] = diskJoins // empty, until it is rebuilt
 		}
 	}

@@ -65,6 +65,9 @@ type Cluster struct {
 	network     network
 	clients     clients
 
+	metadataPath  string
+	emptyMetadata Dump
+
 	mu       sync.Mutex
 	nodes    []*Node
 	log      []string
@@ -148,8 +151,10 @@ func (c *Cluster) report() error {
 
 func (c *Cluster) open(dir string) {
 	var err error
-	c.Metadata, err = sqlite.Open(c.ctx, sqlite.Options{Path: filepath.Join(dir, "metadata.db")})
+	c.metadataPath = filepath.Join(dir, "metadata.db")
+	c.Metadata, err = sqlite.Open(c.ctx, sqlite.Options{Path: c.metadataPath})
 	c.Must(err)
+	c.emptyMetadata = c.DumpMetadata()
 	c.idempotency, err = badger.OpenIdempotency(badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency"), TTL: IdempotencyTTL})
 	c.Must(err)
 	for range c.config.Nodes {

@@ -73,8 +73,9 @@ func (co *Coordinator) Start() {
 		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,
 		RepairInterval: RepairInterval, CleanupDelay: time.Second,
 		Events: coord.Events{
-			Background:     func(what string, err error) { c.Logf("%s: %s: %v", co.ID, what, err) },
-			ClockCorrected: func(by time.Duration) { c.Logf("%s corrects its clock by %v", co.ID, by) },
+			Background:       func(what string, err error) { c.Logf("%s: %s: %v", co.ID, what, err) },
+			MetadataRestored: func(r coord.Recovery) { c.Logf("%s restores the metadata store: %+v", co.ID, r) },
+			ClockCorrected:   func(by time.Duration) { c.Logf("%s corrects its clock by %v", co.ID, by) },
 		},
 	}
 	if c.config.Options != nil {

@@ -25,7 +25,7 @@ func expectNoStaleRead(c *cluster.Cluster, keys []string) {
 var rebuildWaitsForIntactReplica = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
 	keys := missWrites(c, n3, 3, "v")
-	n2.SetReach(cluster.Rejected)
+	n2.Intercept(cluster.OnlyCatalog{Replica: n2.Store()})
 	n3.SetReach(cluster.Up)
 	n1.LoseDisk()
 	m := c.Add(n1)
@@ -35,7 +35,7 @@ var rebuildWaitsForIntactReplica = scenario{cluster.Config{Options: withoutHeali
 	c.Must(err)
 	expect(c, "status of the rebuild", state.Status, coord.MigrationInProgress)
 	expect(c, "the rebuild says what it waits for", strings.Contains(state.Waiting, n2.ID), true)
-	c.Heal()
+	n2.Restart()
 	c.Await(m)
 	n2.Crash()
 	expectValues(c, keys, "v")
@@ -133,5 +133,88 @@ func TestWritesAvoidStalledDisk(t *testing.T) {
 		c.Start(cluster.Registers(3, 4), cluster.Counter(2))
 		time.Sleep(3 * time.Second)
 		c.Verify()
+	}}.run(t)
+}
+
+// restartsWhenCleared is a node that crashes before it responds to Clear.
+type restartsWhenCleared struct {
+	coord.Replica
+	cleared chan struct{}
+}
+
+func (r restartsWhenCleared) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+	_, err := r.Replica.Clear(ctx, below, uuid)
+	close(r.cleared)
+	<-ctx.Done()
+	return false, errors.Join(err, ctx.Err())
+}
+
+func TestClearedDiskIsRebuiltAfterARestart(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n, cleared := c.Node("n1"), make(chan struct{})
+		snapshot, before := n.Snapshot(), c.Topology()
+		n.Revert(snapshot)
+		n.Intercept(restartsWhenCleared{n.Store(), cleared})
+		<-cleared
+		n.Restart()
+		c.AwaitRebuild(*before.Node(n.ID))
+	}}.run(t)
+}
+
+// awaitWayOut waits until a migration names a command.
+func awaitWayOut(c *cluster.Cluster, m coord.Migration, command string) {
+	c.Until("the migration names "+command, func() bool {
+		state, err := c.LeaseHolder().Engine().Migration(c.Context(), m.ID)
+		return err == nil && strings.Contains(state.Waiting, command)
+	})
+}
+
+var lostDisksAreRebuiltTogether = scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
+	keys := c.Fill("k", 40, "v")
+	c.Converge()
+	n1, n2 := c.Node("n1"), c.Node("n2")
+	n1.LoseDisk()
+	n2.LoseDisk()
+	first, second := c.Add(n1), c.Add(n2)
+	expect(c, "the migration of a repeated addition", c.Add(n2).ID, second.ID)
+	awaitWayOut(c, first, "coordinator node add -accept-data-loss n1 n1:1")
+	_, err := c.Engine().AcceptLostDisks(c.Context(), "n2")
+	c.Must(err)
+	expectValues(c, keys, "v")
+	c.Await(first)
+	c.Await(second)
+	c.Converge()
+	expectValues(c, keys, "v")
+}}
+
+func TestLostDisksAreRebuiltTogether(t *testing.T) { lostDisksAreRebuiltTogether.run(t) }
+
+func TestRebuildCanDoWithoutADeadSource(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		keys := c.Fill("k", 20, "v")
+		c.Converge()
+		c.Node("n2").Crash()
+		c.Node("n1").LoseDisk()
+		m := c.Add(c.Node("n1"))
+		awaitWayOut(c, m, "coordinator node add -accept-data-loss")
+		_, err := c.Engine().AcceptLostDisks(c.Context(), "n1")
+		c.Must(err)
+		c.Await(m)
+		expectValues(c, keys, "v")
+	}}.run(t)
+}
+
+func TestDiskIsLostAgainDuringItsRebuild(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		keys, n1, n2 := c.Fill("k", 20, "v"), c.Node("n1"), c.Node("n2")
+		n2.Intercept(cluster.OnlyCatalog{Replica: n2.Store()})
+		n1.LoseDisk()
+		m := c.Add(n1)
+		c.AwaitStatus(m, coord.MigrationInProgress)
+		n1.LoseDisk()
+		expect(c, "migration", c.Add(n1).ID, m.ID)
+		n2.Restart()
+		c.Await(m)
+		expect(c, "keys on n1", len(n1.Contents()), len(keys))
 	}}.run(t)
 }

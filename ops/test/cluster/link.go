@@ -158,11 +158,10 @@ func (l *link) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
 	})
 }
 
-func (l *link) Adopt(ctx context.Context, epoch uint64, topology []byte) error {
-	_, err := exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (any, error) {
-		return nil, r.Adopt(ctx, epoch, topology)
+func (l *link) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.CatalogResponse, error) {
+		return r.Catalog(ctx, req)
 	})
-	return err
 }
 
 func (l *link) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {

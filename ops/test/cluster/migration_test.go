@@ -212,8 +212,10 @@ func TestQueuedMigrationsAreCancelledOrFail(t *testing.T) {
 		ctx, e, n4 := c.Context(), c.Engine(), c.Node("n4")
 		keys := c.Fill("k", 20, "v")
 		// The rebuild lacks its sources, so the other migrations queue behind it.
-		c.Node("n2").SetReach(cluster.Rejected)
-		c.Node("n3").SetReach(cluster.Rejected)
+		sources := []*cluster.Node{c.Node("n2"), c.Node("n3")}
+		for _, n := range sources {
+			n.Intercept(cluster.OnlyCatalog{Replica: n.Store()})
+		}
 		n4.LoseDisk()
 		rebuild := c.Add(n4)
 		c.AwaitStatus(rebuild, coord.MigrationInProgress)
@@ -226,7 +228,9 @@ func TestQueuedMigrationsAreCancelledOrFail(t *testing.T) {
 		c.Must(e.CancelMigration(ctx, addition.ID))
 		c.AwaitStatus(addition, coord.MigrationCancelled)
 
-		c.Heal()
+		for _, n := range sources {
+			n.Intercept(n.Store())
+		}
 		c.Await(resize)
 		c.AwaitStatus(removal, coord.MigrationFailed) // the tenant needs all four nodes by now
 		c.Converge()

@@ -173,6 +173,17 @@ func (n *Node) Intercept(wrapper coord.Replica) {
 	}
 }
 
+// OnlyCatalog is a wrapper for Intercept that lets migrations begin, but serves no data.
+type OnlyCatalog struct{ coord.Replica }
+
+// Do fails every call.
+func (OnlyCatalog) Do(call *coord.Call) { call.Finish(coord.ErrReplicaUnavailable) }
+
+// Scan always fails.
+func (OnlyCatalog) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+}
+
 // Contents lists everything that the node holds, including tombstones. The
 // node must be running, and its disk must not be stalled.
 func (n *Node) Contents() (items []coord.ScanItem) {

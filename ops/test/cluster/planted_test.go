@@ -39,6 +39,9 @@ func TestPlantedBugs(t *testing.T) {
 		{"OwnClock", mutant.OwnClock, coordinatorUsesMedianClock},
 		{"ProposalUnreported", mutant.ProposalUnreported, watchSeesUpdates},
 		{"TokenAhead", mutant.TokenAhead, tokenCoversOnlySentChanges},
+		{"StoreTrusted", mutant.StoreTrusted, olderMetadataIsRestored},
+		{"RebuildsWaitForEachOther", mutant.RebuildsWaitForEachOther, lostDisksAreRebuiltTogether},
+		{"AbsenceDeletes", mutant.AbsenceDeletes, unrecordedKeyspaceIsKept},
 		{"GapsIgnored", mutant.GapsIgnored, watchResyncsAfterGap},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

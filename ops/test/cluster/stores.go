@@ -117,6 +117,16 @@ func (l metadataLink) SetTopology(ctx context.Context, step coord.TopologyStep) 
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.SetTopology(ctx, step) })
 }
 
+func (l metadataLink) TenantRecords(ctx context.Context, from string, limit int) ([]coord.TenantRecord, error) {
+	return query(ctx, l.storeLink, func(ctx context.Context) ([]coord.TenantRecord, error) {
+		return l.store.TenantRecords(ctx, from, limit)
+	})
+}
+
+func (l metadataLink) Restore(ctx context.Context, r coord.Restoration) error {
+	return l.exec(ctx, func(ctx context.Context) error { return l.store.Restore(ctx, r) })
+}
+
 func (l metadataLink) Checkpoint(ctx context.Context, name string) ([]byte, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) ([]byte, error) {
 		return l.store.Checkpoint(ctx, name)

@@ -14,7 +14,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 	const (
 		contract  = ".coord coord/mutant ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
-		knowledge = decisions + " coord/internal/cluster"
+		knowledge = decisions + " coord/internal/catalog coord/internal/cluster"
 		tools     = contract + " rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
 	)
 	// The first line that matches a package applies.
@@ -23,7 +23,8 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/mutant", ""},
 		{"coord/internal/protocol", contract},
 		{"coord/internal/topology", contract},
-		{"coord/internal/cluster", decisions},
+		{"coord/internal/catalog", decisions},
+		{"coord/internal/cluster", decisions + " coord/internal/catalog"},
 		{"coord/internal/handoff", knowledge},
 		{"coord/internal/gc", knowledge},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
@@ -49,7 +50,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		"github.com/urfave/cli":              "ops/cli",
 		"github.com/VictoriaMetrics/metrics": "ops/internal/telemetry/metrics",
 		"go.opentelemetry.io":                "ops/internal/telemetry/tracing rpc/client", // the client only reads the span of its caller
-		"database/sql":                       "backends/sqlite",
+		"database/sql":                       "backends/sqlite ops/test/cluster",
 	}
 	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, module+"...").Output()
 	if err != nil {

@@ -28,7 +28,7 @@ var File_coordinatorpb_legacypb_legacy_proto protoreflect.FileDescriptor
 
 const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
-	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xd0\x1d\n" +
+	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xc2\x1e\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -51,7 +51,8 @@ const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\x0fGetTenantLimits\x12-.pairdb.coordinator.v1.GetTenantLimitsRequest\x1a..pairdb.coordinator.v1.GetTenantLimitsResponse\x12p\n" +
 	"\x0fSetTenantLimits\x12-.pairdb.coordinator.v1.SetTenantLimitsRequest\x1a..pairdb.coordinator.v1.SetTenantLimitsResponse\x12m\n" +
 	"\x0eAddStorageNode\x12,.pairdb.coordinator.v1.AddStorageNodeRequest\x1a-.pairdb.coordinator.v1.AddStorageNodeResponse\x12v\n" +
-	"\x11RemoveStorageNode\x12/.pairdb.coordinator.v1.RemoveStorageNodeRequest\x1a0.pairdb.coordinator.v1.RemoveStorageNodeResponse\x12s\n" +
+	"\x11RemoveStorageNode\x12/.pairdb.coordinator.v1.RemoveStorageNodeRequest\x1a0.pairdb.coordinator.v1.RemoveStorageNodeResponse\x12p\n" +
+	"\x0fRecoverMetadata\x12-.pairdb.coordinator.v1.RecoverMetadataRequest\x1a..pairdb.coordinator.v1.RecoverMetadataResponse\x12s\n" +
 	"\x10AcceptOlderDisks\x12..pairdb.coordinator.v1.AcceptOlderDisksRequest\x1a/.pairdb.coordinator.v1.AcceptOlderDisksResponse\x12a\n" +
 	"\n" +
 	"ApplyZones\x12(.pairdb.coordinator.v1.ApplyZonesRequest\x1a).pairdb.coordinator.v1.ApplyZonesResponse\x12s\n" +
@@ -90,55 +91,57 @@ var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.SetTenantLimitsRequest)(nil),          // 18: pairdb.coordinator.v1.SetTenantLimitsRequest
 	(*coordinatorpb.AddStorageNodeRequest)(nil),           // 19: pairdb.coordinator.v1.AddStorageNodeRequest
 	(*coordinatorpb.RemoveStorageNodeRequest)(nil),        // 20: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 21: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*coordinatorpb.ApplyZonesRequest)(nil),               // 22: pairdb.coordinator.v1.ApplyZonesRequest
-	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 23: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 24: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*coordinatorpb.ListMigrationsRequest)(nil),           // 25: pairdb.coordinator.v1.ListMigrationsRequest
-	(*coordinatorpb.CancelMigrationRequest)(nil),          // 26: pairdb.coordinator.v1.CancelMigrationRequest
-	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 27: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*coordinatorpb.RepairReplicasRequest)(nil),           // 28: pairdb.coordinator.v1.RepairReplicasRequest
-	(*coordinatorpb.GetStatusRequest)(nil),                // 29: pairdb.coordinator.v1.GetStatusRequest
-	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 30: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*coordinatorpb.ExplainRequest)(nil),                  // 31: pairdb.coordinator.v1.ExplainRequest
-	(*coordinatorpb.BeginBackupRequest)(nil),              // 32: pairdb.coordinator.v1.BeginBackupRequest
-	(*coordinatorpb.ExportVersionsRequest)(nil),           // 33: pairdb.coordinator.v1.ExportVersionsRequest
-	(*coordinatorpb.ImportVersionsRequest)(nil),           // 34: pairdb.coordinator.v1.ImportVersionsRequest
-	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 35: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 36: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 37: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 38: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 39: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 40: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*coordinatorpb.PipelineResponse)(nil),                // 41: pairdb.coordinator.v1.PipelineResponse
-	(*coordinatorpb.BatchWriteResponse)(nil),              // 42: pairdb.coordinator.v1.BatchWriteResponse
-	(*coordinatorpb.BatchReadResponse)(nil),               // 43: pairdb.coordinator.v1.BatchReadResponse
-	(*coordinatorpb.ListKeysResponse)(nil),                // 44: pairdb.coordinator.v1.ListKeysResponse
-	(*coordinatorpb.ScanKeysResponse)(nil),                // 45: pairdb.coordinator.v1.ScanKeysResponse
-	(*coordinatorpb.WatchKeysResponse)(nil),               // 46: pairdb.coordinator.v1.WatchKeysResponse
-	(*coordinatorpb.CreateTenantResponse)(nil),            // 47: pairdb.coordinator.v1.CreateTenantResponse
-	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 48: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*coordinatorpb.GetTenantResponse)(nil),               // 49: pairdb.coordinator.v1.GetTenantResponse
-	(*coordinatorpb.ListTenantsResponse)(nil),             // 50: pairdb.coordinator.v1.ListTenantsResponse
-	(*coordinatorpb.DeleteTenantResponse)(nil),            // 51: pairdb.coordinator.v1.DeleteTenantResponse
-	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 52: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 53: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 54: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 55: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 56: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*coordinatorpb.ApplyZonesResponse)(nil),              // 57: pairdb.coordinator.v1.ApplyZonesResponse
-	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 58: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 59: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*coordinatorpb.ListMigrationsResponse)(nil),          // 60: pairdb.coordinator.v1.ListMigrationsResponse
-	(*coordinatorpb.CancelMigrationResponse)(nil),         // 61: pairdb.coordinator.v1.CancelMigrationResponse
-	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 62: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*coordinatorpb.RepairReplicasResponse)(nil),          // 63: pairdb.coordinator.v1.RepairReplicasResponse
-	(*coordinatorpb.GetStatusResponse)(nil),               // 64: pairdb.coordinator.v1.GetStatusResponse
-	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 65: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*coordinatorpb.ExplainResponse)(nil),                 // 66: pairdb.coordinator.v1.ExplainResponse
-	(*coordinatorpb.BeginBackupResponse)(nil),             // 67: pairdb.coordinator.v1.BeginBackupResponse
-	(*coordinatorpb.ExportVersionsResponse)(nil),          // 68: pairdb.coordinator.v1.ExportVersionsResponse
-	(*coordinatorpb.ImportVersionsResponse)(nil),          // 69: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.RecoverMetadataRequest)(nil),          // 21: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 22: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*coordinatorpb.ApplyZonesRequest)(nil),               // 23: pairdb.coordinator.v1.ApplyZonesRequest
+	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 24: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 25: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*coordinatorpb.ListMigrationsRequest)(nil),           // 26: pairdb.coordinator.v1.ListMigrationsRequest
+	(*coordinatorpb.CancelMigrationRequest)(nil),          // 27: pairdb.coordinator.v1.CancelMigrationRequest
+	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 28: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*coordinatorpb.RepairReplicasRequest)(nil),           // 29: pairdb.coordinator.v1.RepairReplicasRequest
+	(*coordinatorpb.GetStatusRequest)(nil),                // 30: pairdb.coordinator.v1.GetStatusRequest
+	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 31: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*coordinatorpb.ExplainRequest)(nil),                  // 32: pairdb.coordinator.v1.ExplainRequest
+	(*coordinatorpb.BeginBackupRequest)(nil),              // 33: pairdb.coordinator.v1.BeginBackupRequest
+	(*coordinatorpb.ExportVersionsRequest)(nil),           // 34: pairdb.coordinator.v1.ExportVersionsRequest
+	(*coordinatorpb.ImportVersionsRequest)(nil),           // 35: pairdb.coordinator.v1.ImportVersionsRequest
+	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 36: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 37: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 38: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 39: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 40: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 41: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*coordinatorpb.PipelineResponse)(nil),                // 42: pairdb.coordinator.v1.PipelineResponse
+	(*coordinatorpb.BatchWriteResponse)(nil),              // 43: pairdb.coordinator.v1.BatchWriteResponse
+	(*coordinatorpb.BatchReadResponse)(nil),               // 44: pairdb.coordinator.v1.BatchReadResponse
+	(*coordinatorpb.ListKeysResponse)(nil),                // 45: pairdb.coordinator.v1.ListKeysResponse
+	(*coordinatorpb.ScanKeysResponse)(nil),                // 46: pairdb.coordinator.v1.ScanKeysResponse
+	(*coordinatorpb.WatchKeysResponse)(nil),               // 47: pairdb.coordinator.v1.WatchKeysResponse
+	(*coordinatorpb.CreateTenantResponse)(nil),            // 48: pairdb.coordinator.v1.CreateTenantResponse
+	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 49: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*coordinatorpb.GetTenantResponse)(nil),               // 50: pairdb.coordinator.v1.GetTenantResponse
+	(*coordinatorpb.ListTenantsResponse)(nil),             // 51: pairdb.coordinator.v1.ListTenantsResponse
+	(*coordinatorpb.DeleteTenantResponse)(nil),            // 52: pairdb.coordinator.v1.DeleteTenantResponse
+	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 53: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 54: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 55: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 56: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 57: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 58: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*coordinatorpb.ApplyZonesResponse)(nil),              // 59: pairdb.coordinator.v1.ApplyZonesResponse
+	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 60: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 61: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*coordinatorpb.ListMigrationsResponse)(nil),          // 62: pairdb.coordinator.v1.ListMigrationsResponse
+	(*coordinatorpb.CancelMigrationResponse)(nil),         // 63: pairdb.coordinator.v1.CancelMigrationResponse
+	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 64: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*coordinatorpb.RepairReplicasResponse)(nil),          // 65: pairdb.coordinator.v1.RepairReplicasResponse
+	(*coordinatorpb.GetStatusResponse)(nil),               // 66: pairdb.coordinator.v1.GetStatusResponse
+	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 67: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*coordinatorpb.ExplainResponse)(nil),                 // 68: pairdb.coordinator.v1.ExplainResponse
+	(*coordinatorpb.BeginBackupResponse)(nil),             // 69: pairdb.coordinator.v1.BeginBackupResponse
+	(*coordinatorpb.ExportVersionsResponse)(nil),          // 70: pairdb.coordinator.v1.ExportVersionsResponse
+	(*coordinatorpb.ImportVersionsResponse)(nil),          // 71: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	0,  // 0: proto.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
@@ -162,57 +165,59 @@ var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	18, // 18: proto.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
 	19, // 19: proto.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
 	20, // 20: proto.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	21, // 21: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	22, // 22: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	23, // 23: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	24, // 24: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	25, // 25: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	26, // 26: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	27, // 27: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	28, // 28: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	29, // 29: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	30, // 30: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	31, // 31: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	32, // 32: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	33, // 33: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	34, // 34: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	35, // 35: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	36, // 36: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	37, // 37: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	38, // 38: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	39, // 39: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	40, // 40: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	41, // 41: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	42, // 42: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	43, // 43: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	44, // 44: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	45, // 45: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	46, // 46: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	47, // 47: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	48, // 48: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	49, // 49: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	50, // 50: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	51, // 51: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	52, // 52: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	53, // 53: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	54, // 54: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	55, // 55: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	56, // 56: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	57, // 57: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	58, // 58: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	59, // 59: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	60, // 60: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	61, // 61: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	62, // 62: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	63, // 63: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	64, // 64: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	65, // 65: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	66, // 66: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	67, // 67: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	68, // 68: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	69, // 69: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	35, // [35:70] is the sub-list for method output_type
-	0,  // [0:35] is the sub-list for method input_type
+	21, // 21: proto.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	22, // 22: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	23, // 23: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	24, // 24: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	25, // 25: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	26, // 26: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	27, // 27: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	28, // 28: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	29, // 29: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	30, // 30: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	31, // 31: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	32, // 32: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	33, // 33: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	34, // 34: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	35, // 35: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	36, // 36: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	37, // 37: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	38, // 38: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	39, // 39: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	40, // 40: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	41, // 41: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	42, // 42: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	43, // 43: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	44, // 44: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	45, // 45: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	46, // 46: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	47, // 47: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	48, // 48: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	49, // 49: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	50, // 50: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	51, // 51: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	52, // 52: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	53, // 53: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	54, // 54: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	55, // 55: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	56, // 56: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	57, // 57: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	58, // 58: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	59, // 59: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	60, // 60: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	61, // 61: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	62, // 62: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	63, // 63: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	64, // 64: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	65, // 65: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	66, // 66: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	67, // 67: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	68, // 68: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	69, // 69: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	70, // 70: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	71, // 71: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	36, // [36:72] is the sub-list for method output_type
+	0,  // [0:36] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

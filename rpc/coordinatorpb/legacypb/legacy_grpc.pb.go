@@ -44,6 +44,7 @@ const (
 	CoordinatorService_SetTenantLimits_FullMethodName         = "/proto.CoordinatorService/SetTenantLimits"
 	CoordinatorService_AddStorageNode_FullMethodName          = "/proto.CoordinatorService/AddStorageNode"
 	CoordinatorService_RemoveStorageNode_FullMethodName       = "/proto.CoordinatorService/RemoveStorageNode"
+	CoordinatorService_RecoverMetadata_FullMethodName         = "/proto.CoordinatorService/RecoverMetadata"
 	CoordinatorService_AcceptOlderDisks_FullMethodName        = "/proto.CoordinatorService/AcceptOlderDisks"
 	CoordinatorService_ApplyZones_FullMethodName              = "/proto.CoordinatorService/ApplyZones"
 	CoordinatorService_ListStorageNodes_FullMethodName        = "/proto.CoordinatorService/ListStorageNodes"
@@ -85,6 +86,7 @@ type CoordinatorServiceClient interface {
 	SetTenantLimits(ctx context.Context, in *coordinatorpb.SetTenantLimitsRequest, opts ...grpc.CallOption) (*coordinatorpb.SetTenantLimitsResponse, error)
 	AddStorageNode(ctx context.Context, in *coordinatorpb.AddStorageNodeRequest, opts ...grpc.CallOption) (*coordinatorpb.AddStorageNodeResponse, error)
 	RemoveStorageNode(ctx context.Context, in *coordinatorpb.RemoveStorageNodeRequest, opts ...grpc.CallOption) (*coordinatorpb.RemoveStorageNodeResponse, error)
+	RecoverMetadata(ctx context.Context, in *coordinatorpb.RecoverMetadataRequest, opts ...grpc.CallOption) (*coordinatorpb.RecoverMetadataResponse, error)
 	AcceptOlderDisks(ctx context.Context, in *coordinatorpb.AcceptOlderDisksRequest, opts ...grpc.CallOption) (*coordinatorpb.AcceptOlderDisksResponse, error)
 	ApplyZones(ctx context.Context, in *coordinatorpb.ApplyZonesRequest, opts ...grpc.CallOption) (*coordinatorpb.ApplyZonesResponse, error)
 	ListStorageNodes(ctx context.Context, in *coordinatorpb.ListStorageNodesRequest, opts ...grpc.CallOption) (*coordinatorpb.ListStorageNodesResponse, error)
@@ -340,6 +342,16 @@ func (c *coordinatorServiceClient) RemoveStorageNode(ctx context.Context, in *co
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) RecoverMetadata(ctx context.Context, in *coordinatorpb.RecoverMetadataRequest, opts ...grpc.CallOption) (*coordinatorpb.RecoverMetadataResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.RecoverMetadataResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_RecoverMetadata_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) AcceptOlderDisks(ctx context.Context, in *coordinatorpb.AcceptOlderDisksRequest, opts ...grpc.CallOption) (*coordinatorpb.AcceptOlderDisksResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.AcceptOlderDisksResponse)
@@ -523,6 +535,7 @@ type CoordinatorServiceServer interface {
 	SetTenantLimits(context.Context, *coordinatorpb.SetTenantLimitsRequest) (*coordinatorpb.SetTenantLimitsResponse, error)
 	AddStorageNode(context.Context, *coordinatorpb.AddStorageNodeRequest) (*coordinatorpb.AddStorageNodeResponse, error)
 	RemoveStorageNode(context.Context, *coordinatorpb.RemoveStorageNodeRequest) (*coordinatorpb.RemoveStorageNodeResponse, error)
+	RecoverMetadata(context.Context, *coordinatorpb.RecoverMetadataRequest) (*coordinatorpb.RecoverMetadataResponse, error)
 	AcceptOlderDisks(context.Context, *coordinatorpb.AcceptOlderDisksRequest) (*coordinatorpb.AcceptOlderDisksResponse, error)
 	ApplyZones(context.Context, *coordinatorpb.ApplyZonesRequest) (*coordinatorpb.ApplyZonesResponse, error)
 	ListStorageNodes(context.Context, *coordinatorpb.ListStorageNodesRequest) (*coordinatorpb.ListStorageNodesResponse, error)
@@ -608,6 +621,9 @@ func (UnimplementedCoordinatorServiceServer) AddStorageNode(context.Context, *co
 }
 func (UnimplementedCoordinatorServiceServer) RemoveStorageNode(context.Context, *coordinatorpb.RemoveStorageNodeRequest) (*coordinatorpb.RemoveStorageNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveStorageNode not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) RecoverMetadata(context.Context, *coordinatorpb.RecoverMetadataRequest) (*coordinatorpb.RecoverMetadataResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecoverMetadata not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) AcceptOlderDisks(context.Context, *coordinatorpb.AcceptOlderDisksRequest) (*coordinatorpb.AcceptOlderDisksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcceptOlderDisks not implemented")
@@ -1024,6 +1040,24 @@ func _CoordinatorService_RemoveStorageNode_Handler(srv interface{}, ctx context.
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_RecoverMetadata_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.RecoverMetadataRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).RecoverMetadata(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_RecoverMetadata_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).RecoverMetadata(ctx, req.(*coordinatorpb.RecoverMetadataRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_AcceptOlderDisks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(coordinatorpb.AcceptOlderDisksRequest)
 	if err := dec(in); err != nil {
@@ -1340,6 +1374,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveStorageNode",
 			Handler:    _CoordinatorService_RemoveStorageNode_Handler,
+		},
+		{
+			MethodName: "RecoverMetadata",
+			Handler:    _CoordinatorService_RecoverMetadata_Handler,
 		},
 		{
 			MethodName: "AcceptOlderDisks",

@@ -964,8 +964,8 @@ type DescribeResponse struct {
 	DiskUsedFraction float64                `protobuf:"fixed64,4,opt,name=disk_used_fraction,json=diskUsedFraction,proto3" json:"disk_used_fraction,omitempty"`
 	Bytes            int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`           // estimate
 	Epoch            uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`           // the highest that the node knows
-	Topology         []byte                 `protobuf:"bytes,7,opt,name=topology,proto3" json:"topology,omitempty"`      // the newest that the node was given
 	Generation       uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"` // of the disk
+	Cluster          string                 `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`        // whose catalog the node holds
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1042,18 +1042,18 @@ func (x *DescribeResponse) GetEpoch() uint64 {
 	return 0
 }
 
-func (x *DescribeResponse) GetTopology() []byte {
-	if x != nil {
-		return x.Topology
-	}
-	return nil
-}
-
 func (x *DescribeResponse) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *DescribeResponse) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
 }
 
 type SizesRequest struct {
@@ -1735,28 +1735,31 @@ func (x *SpanChecksums) GetChecksum() []uint64 {
 	return nil
 }
 
-type AdoptRequest struct {
+// TopologyStamp identifies a topology.
+type TopologyStamp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Topology      []byte                 `protobuf:"bytes,2,opt,name=topology,proto3" json:"topology,omitempty"` // may be empty
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Ring          uint64                 `protobuf:"fixed64,4,opt,name=ring,proto3" json:"ring,omitempty"` // hash of what decides the quorums of keys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *AdoptRequest) Reset() {
-	*x = AdoptRequest{}
+func (x *TopologyStamp) Reset() {
+	*x = TopologyStamp{}
 	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *AdoptRequest) String() string {
+func (x *TopologyStamp) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*AdoptRequest) ProtoMessage() {}
+func (*TopologyStamp) ProtoMessage() {}
 
-func (x *AdoptRequest) ProtoReflect() protoreflect.Message {
+func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1768,46 +1771,71 @@ func (x *AdoptRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use AdoptRequest.ProtoReflect.Descriptor instead.
-func (*AdoptRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
+func (*TopologyStamp) Descriptor() ([]byte, []int) {
 	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
-func (x *AdoptRequest) GetEpoch() uint64 {
+func (x *TopologyStamp) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *TopologyStamp) GetEpoch() uint64 {
 	if x != nil {
 		return x.Epoch
 	}
 	return 0
 }
 
-func (x *AdoptRequest) GetTopology() []byte {
+func (x *TopologyStamp) GetVersion() uint64 {
 	if x != nil {
-		return x.Topology
+		return x.Version
 	}
-	return nil
+	return 0
 }
 
-type AdoptResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	StaleEpoch    uint64                 `protobuf:"varint,1,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // as in ScanResponse
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+func (x *TopologyStamp) GetRing() uint64 {
+	if x != nil {
+		return x.Ring
+	}
+	return 0
 }
 
-func (x *AdoptResponse) Reset() {
-	*x = AdoptResponse{}
+// TenantRecord is the latest state of a tenant id.
+type TenantRecord struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Id                  string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Generation          uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // how many tenants with this id were deleted before
+	Deleted             bool                   `protobuf:"varint,3,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	ReplicationFactor   int32                  `protobuf:"varint,4,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
+	Since               uint64                 `protobuf:"varint,5,opt,name=since,proto3" json:"since,omitempty"`                          // epoch of the replication factor
+	CreatedAt           int64                  `protobuf:"varint,6,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"` // Unix seconds
+	UpdatedAt           int64                  `protobuf:"varint,7,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
+	OperationsPerSecond int64                  `protobuf:"zigzag64,8,opt,name=operations_per_second,json=operationsPerSecond,proto3" json:"operations_per_second,omitempty"` // limits: 0 is the configuration's, -1 none
+	BytesPerSecond      int64                  `protobuf:"zigzag64,9,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	Concurrency         int64                  `protobuf:"zigzag64,10,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
+	StoredBytes         int64                  `protobuf:"zigzag64,11,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *TenantRecord) Reset() {
+	*x = TenantRecord{}
 	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *AdoptResponse) String() string {
+func (x *TenantRecord) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*AdoptResponse) ProtoMessage() {}
+func (*TenantRecord) ProtoMessage() {}
 
-func (x *AdoptResponse) ProtoReflect() protoreflect.Message {
+func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1819,16 +1847,278 @@ func (x *AdoptResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use AdoptResponse.ProtoReflect.Descriptor instead.
-func (*AdoptResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
+func (*TenantRecord) Descriptor() ([]byte, []int) {
 	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
-func (x *AdoptResponse) GetStaleEpoch() uint64 {
+func (x *TenantRecord) GetId() string {
 	if x != nil {
-		return x.StaleEpoch
+		return x.Id
+	}
+	return ""
+}
+
+func (x *TenantRecord) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
 	}
 	return 0
+}
+
+func (x *TenantRecord) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
+}
+
+func (x *TenantRecord) GetReplicationFactor() int32 {
+	if x != nil {
+		return x.ReplicationFactor
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetCreatedAt() int64 {
+	if x != nil {
+		return x.CreatedAt
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetUpdatedAt() int64 {
+	if x != nil {
+		return x.UpdatedAt
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetOperationsPerSecond() int64 {
+	if x != nil {
+		return x.OperationsPerSecond
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetBytesPerSecond() int64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetConcurrency() int64 {
+	if x != nil {
+		return x.Concurrency
+	}
+	return 0
+}
+
+func (x *TenantRecord) GetStoredBytes() int64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+type CatalogRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // of the node that is meant; empty: any
+	Uuid          string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`                   // likewise
+	Stamp         *TopologyStamp         `protobuf:"bytes,3,opt,name=stamp,proto3" json:"stamp,omitempty"`                 // of the caller's topology
+	Topology      []byte                 `protobuf:"bytes,4,opt,name=topology,proto3" json:"topology,omitempty"`           // that of stamp, or empty; kept if it is later than the node's
+	Tenants       []*TenantRecord        `protobuf:"bytes,5,rep,name=tenants,proto3" json:"tenants,omitempty"`             // at most 1000; each is kept unless the node's is later
+	From          string                 `protobuf:"bytes,6,opt,name=from,proto3" json:"from,omitempty"`                   // the lowest id of the records to return
+	Limit         int32                  `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`                // how many, at most 1000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatalogRequest) Reset() {
+	*x = CatalogRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatalogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatalogRequest) ProtoMessage() {}
+
+func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
+func (*CatalogRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *CatalogRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *CatalogRequest) GetUuid() string {
+	if x != nil {
+		return x.Uuid
+	}
+	return ""
+}
+
+func (x *CatalogRequest) GetStamp() *TopologyStamp {
+	if x != nil {
+		return x.Stamp
+	}
+	return nil
+}
+
+func (x *CatalogRequest) GetTopology() []byte {
+	if x != nil {
+		return x.Topology
+	}
+	return nil
+}
+
+func (x *CatalogRequest) GetTenants() []*TenantRecord {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *CatalogRequest) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *CatalogRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type CatalogResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Uuid          string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`      // the highest that the node knows
+	Stamp         *TopologyStamp         `protobuf:"bytes,4,opt,name=stamp,proto3" json:"stamp,omitempty"`       // of the node's topology
+	Topology      []byte                 `protobuf:"bytes,5,opt,name=topology,proto3" json:"topology,omitempty"` // empty if the caller's is the same or later
+	Tenants       []*TenantRecord        `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Checksum      uint64                 `protobuf:"fixed64,7,opt,name=checksum,proto3" json:"checksum,omitempty"`   // of all records
+	Unrecorded    []string               `protobuf:"bytes,8,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"` // up to 100 keyspaces that have keys but no record
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatalogResponse) Reset() {
+	*x = CatalogResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatalogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatalogResponse) ProtoMessage() {}
+
+func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
+func (*CatalogResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *CatalogResponse) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *CatalogResponse) GetUuid() string {
+	if x != nil {
+		return x.Uuid
+	}
+	return ""
+}
+
+func (x *CatalogResponse) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *CatalogResponse) GetStamp() *TopologyStamp {
+	if x != nil {
+		return x.Stamp
+	}
+	return nil
+}
+
+func (x *CatalogResponse) GetTopology() []byte {
+	if x != nil {
+		return x.Topology
+	}
+	return nil
+}
+
+func (x *CatalogResponse) GetTenants() []*TenantRecord {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *CatalogResponse) GetChecksum() uint64 {
+	if x != nil {
+		return x.Checksum
+	}
+	return 0
+}
+
+func (x *CatalogResponse) GetUnrecorded() []string {
+	if x != nil {
+		return x.Unrecorded
+	}
+	return nil
 }
 
 // LowWaterMark is the highest timestamp of all tombstones that the node has
@@ -1844,7 +2134,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1856,7 +2146,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1869,7 +2159,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -1897,7 +2187,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +2199,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +2212,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -1956,7 +2246,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1968,7 +2258,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1981,7 +2271,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -2008,7 +2298,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2310,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2323,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -2059,7 +2349,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2361,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2374,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -2108,7 +2398,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +2410,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +2423,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -2184,7 +2474,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2196,7 +2486,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2209,7 +2499,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -2261,7 +2551,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2563,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2576,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -2334,7 +2624,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2636,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2649,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -2385,7 +2675,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2687,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2700,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -2496,18 +2786,18 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xe0\x01\n" +
+	"\x0fDescribeRequest\"\xe4\x01\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
 	"\x04keys\x18\x03 \x01(\x03R\x04keys\x12,\n" +
 	"\x12disk_used_fraction\x18\x04 \x01(\x01R\x10diskUsedFraction\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x14\n" +
-	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\btopology\x18\a \x01(\fR\btopology\x12\x1e\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x1e\n" +
 	"\n" +
 	"generation\x18\b \x01(\x04R\n" +
-	"generation\",\n" +
+	"generation\x12\x18\n" +
+	"\acluster\x18\t \x01(\tR\aclusterJ\x04\b\a\x10\b\",\n" +
 	"\fSizesRequest\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"%\n" +
 	"\rSizesResponse\x12\x14\n" +
@@ -2558,13 +2848,48 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\rSpanChecksums\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x03(\rR\bkeyspace\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\x03R\x04keys\x12\x1a\n" +
-	"\bchecksum\x18\x03 \x03(\x06R\bchecksum\"@\n" +
-	"\fAdoptRequest\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\btopology\x18\x02 \x01(\fR\btopology\"0\n" +
-	"\rAdoptResponse\x12\x1f\n" +
-	"\vstale_epoch\x18\x01 \x01(\x04R\n" +
-	"staleEpoch\"B\n" +
+	"\bchecksum\x18\x03 \x03(\x06R\bchecksum\"m\n" +
+	"\rTopologyStamp\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x12\n" +
+	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xfe\x02\n" +
+	"\fTenantRecord\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\adeleted\x18\x03 \x01(\bR\adeleted\x12-\n" +
+	"\x12replication_factor\x18\x04 \x01(\x05R\x11replicationFactor\x12\x14\n" +
+	"\x05since\x18\x05 \x01(\x04R\x05since\x12\x1d\n" +
+	"\n" +
+	"created_at\x18\x06 \x01(\x03R\tcreatedAt\x12\x1d\n" +
+	"\n" +
+	"updated_at\x18\a \x01(\x03R\tupdatedAt\x122\n" +
+	"\x15operations_per_second\x18\b \x01(\x12R\x13operationsPerSecond\x12(\n" +
+	"\x10bytes_per_second\x18\t \x01(\x12R\x0ebytesPerSecond\x12 \n" +
+	"\vconcurrency\x18\n" +
+	" \x01(\x12R\vconcurrency\x12!\n" +
+	"\fstored_bytes\x18\v \x01(\x12R\vstoredBytes\"\xf6\x01\n" +
+	"\x0eCatalogRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
+	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x126\n" +
+	"\x05stamp\x18\x03 \x01(\v2 .pairdb.storage.v1.TopologyStampR\x05stamp\x12\x1a\n" +
+	"\btopology\x18\x04 \x01(\fR\btopology\x129\n" +
+	"\atenants\x18\x05 \x03(\v2\x1f.pairdb.storage.v1.TenantRecordR\atenants\x12\x12\n" +
+	"\x04from\x18\x06 \x01(\tR\x04from\x12\x14\n" +
+	"\x05limit\x18\a \x01(\x05R\x05limit\"\x9f\x02\n" +
+	"\x0fCatalogResponse\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
+	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x126\n" +
+	"\x05stamp\x18\x04 \x01(\v2 .pairdb.storage.v1.TopologyStampR\x05stamp\x12\x1a\n" +
+	"\btopology\x18\x05 \x01(\fR\btopology\x129\n" +
+	"\atenants\x18\x06 \x03(\v2\x1f.pairdb.storage.v1.TenantRecordR\atenants\x12\x1a\n" +
+	"\bchecksum\x18\a \x01(\x06R\bchecksum\x12\x1e\n" +
+	"\n" +
+	"unrecorded\x18\b \x03(\tR\n" +
+	"unrecorded\"B\n" +
 	"\fLowWaterMark\x12\x14\n" +
 	"\x05range\x18\x01 \x01(\rR\x05range\x12\x1c\n" +
 	"\ttimestamp\x18\x02 \x01(\x10R\ttimestamp\"|\n" +
@@ -2633,14 +2958,14 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x10CODE_LARGE_VALUE\x10\x05\x12\x13\n" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
-	"\vCODE_OUTBID\x10\b2\xb6\x06\n" +
+	"\vCODE_OUTBID\x10\b2\xbc\x06\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12J\n" +
 	"\x05Sizes\x12\x1f.pairdb.storage.v1.SizesRequest\x1a .pairdb.storage.v1.SizesResponse\x12G\n" +
 	"\x04Scan\x12\x1e.pairdb.storage.v1.ScanRequest\x1a\x1f.pairdb.storage.v1.ScanResponse\x12V\n" +
-	"\tChecksums\x12#.pairdb.storage.v1.ChecksumsRequest\x1a$.pairdb.storage.v1.ChecksumsResponse\x12J\n" +
-	"\x05Adopt\x12\x1f.pairdb.storage.v1.AdoptRequest\x1a .pairdb.storage.v1.AdoptResponse\x12M\n" +
+	"\tChecksums\x12#.pairdb.storage.v1.ChecksumsRequest\x1a$.pairdb.storage.v1.ChecksumsResponse\x12P\n" +
+	"\aCatalog\x12!.pairdb.storage.v1.CatalogRequest\x1a\".pairdb.storage.v1.CatalogResponse\x12M\n" +
 	"\x06Floors\x12 .pairdb.storage.v1.FloorsRequest\x1a!.pairdb.storage.v1.FloorsResponse\x12P\n" +
 	"\aAdvance\x12!.pairdb.storage.v1.AdvanceRequest\x1a\".pairdb.storage.v1.AdvanceResponse\x12P\n" +
 	"\aChanges\x12!.pairdb.storage.v1.ChangesRequest\x1a\".pairdb.storage.v1.ChangesResponse\x12J\n" +
@@ -2659,7 +2984,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                 // 0: pairdb.storage.v1.Kind
 	(Intent)(0),               // 1: pairdb.storage.v1.Intent
@@ -2685,18 +3010,20 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*ChecksumsRequest)(nil),  // 21: pairdb.storage.v1.ChecksumsRequest
 	(*ChecksumsResponse)(nil), // 22: pairdb.storage.v1.ChecksumsResponse
 	(*SpanChecksums)(nil),     // 23: pairdb.storage.v1.SpanChecksums
-	(*AdoptRequest)(nil),      // 24: pairdb.storage.v1.AdoptRequest
-	(*AdoptResponse)(nil),     // 25: pairdb.storage.v1.AdoptResponse
-	(*LowWaterMark)(nil),      // 26: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),     // 27: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),    // 28: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),    // 29: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),   // 30: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),    // 31: pairdb.storage.v1.ChangesRequest
-	(*ChangesResponse)(nil),   // 32: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),         // 33: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),      // 34: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),     // 35: pairdb.storage.v1.ClearResponse
+	(*TopologyStamp)(nil),     // 24: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),      // 25: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),    // 26: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),   // 27: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),      // 28: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),     // 29: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),    // 30: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),    // 31: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),   // 32: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),    // 33: pairdb.storage.v1.ChangesRequest
+	(*ChangesResponse)(nil),   // 34: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),         // 35: pairdb.storage.v1.KeyChange
+	(*ClearRequest)(nil),      // 36: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),     // 37: pairdb.storage.v1.ClearResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -2719,34 +3046,38 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	9,  // 17: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
 	18, // 18: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
 	23, // 19: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	26, // 20: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	26, // 21: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	33, // 22: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	3,  // 23: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	11, // 24: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	13, // 25: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	16, // 26: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	21, // 27: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	24, // 28: pairdb.storage.v1.StorageService.Adopt:input_type -> pairdb.storage.v1.AdoptRequest
-	27, // 29: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	29, // 30: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	31, // 31: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	34, // 32: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	4,  // 33: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 34: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	14, // 35: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	19, // 36: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	22, // 37: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	25, // 38: pairdb.storage.v1.StorageService.Adopt:output_type -> pairdb.storage.v1.AdoptResponse
-	28, // 39: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	30, // 40: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	32, // 41: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	35, // 42: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	33, // [33:43] is the sub-list for method output_type
-	23, // [23:33] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	24, // 20: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	25, // 21: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	24, // 22: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	25, // 23: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	28, // 24: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	28, // 25: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	35, // 26: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	3,  // 27: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	11, // 28: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	13, // 29: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	16, // 30: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	21, // 31: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	26, // 32: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	29, // 33: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	31, // 34: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	33, // 35: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	36, // 36: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	4,  // 37: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 38: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	14, // 39: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	19, // 40: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	22, // 41: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	27, // 42: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	30, // 43: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	32, // 44: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	34, // 45: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	37, // 46: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	37, // [37:47] is the sub-list for method output_type
+	27, // [27:37] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -2760,7 +3091,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,7 +26,7 @@ const (
 	StorageService_Sizes_FullMethodName     = "/pairdb.storage.v1.StorageService/Sizes"
 	StorageService_Scan_FullMethodName      = "/pairdb.storage.v1.StorageService/Scan"
 	StorageService_Checksums_FullMethodName = "/pairdb.storage.v1.StorageService/Checksums"
-	StorageService_Adopt_FullMethodName     = "/pairdb.storage.v1.StorageService/Adopt"
+	StorageService_Catalog_FullMethodName   = "/pairdb.storage.v1.StorageService/Catalog"
 	StorageService_Floors_FullMethodName    = "/pairdb.storage.v1.StorageService/Floors"
 	StorageService_Advance_FullMethodName   = "/pairdb.storage.v1.StorageService/Advance"
 	StorageService_Changes_FullMethodName   = "/pairdb.storage.v1.StorageService/Changes"
@@ -55,8 +55,8 @@ type StorageServiceClient interface {
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(ctx context.Context, in *ChecksumsRequest, opts ...grpc.CallOption) (*ChecksumsResponse, error)
-	// Adopt gives the node a topology and its epoch.
-	Adopt(ctx context.Context, in *AdoptRequest, opts ...grpc.CallOption) (*AdoptResponse, error)
+	// Catalog changes and reads the node's copy of the topology and the tenant records.
+	Catalog(ctx context.Context, in *CatalogRequest, opts ...grpc.CallOption) (*CatalogResponse, error)
 	// Floors raises the low-water marks of ranges and returns all of them.
 	Floors(ctx context.Context, in *FloorsRequest, opts ...grpc.CallOption) (*FloorsResponse, error)
 	// Advance raises the generation of the disk if anything has changed on it.
@@ -128,10 +128,10 @@ func (c *storageServiceClient) Checksums(ctx context.Context, in *ChecksumsReque
 	return out, nil
 }
 
-func (c *storageServiceClient) Adopt(ctx context.Context, in *AdoptRequest, opts ...grpc.CallOption) (*AdoptResponse, error) {
+func (c *storageServiceClient) Catalog(ctx context.Context, in *CatalogRequest, opts ...grpc.CallOption) (*CatalogResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(AdoptResponse)
-	err := c.cc.Invoke(ctx, StorageService_Adopt_FullMethodName, in, out, cOpts...)
+	out := new(CatalogResponse)
+	err := c.cc.Invoke(ctx, StorageService_Catalog_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -200,8 +200,8 @@ type StorageServiceServer interface {
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error)
-	// Adopt gives the node a topology and its epoch.
-	Adopt(context.Context, *AdoptRequest) (*AdoptResponse, error)
+	// Catalog changes and reads the node's copy of the topology and the tenant records.
+	Catalog(context.Context, *CatalogRequest) (*CatalogResponse, error)
 	// Floors raises the low-water marks of ranges and returns all of them.
 	Floors(context.Context, *FloorsRequest) (*FloorsResponse, error)
 	// Advance raises the generation of the disk if anything has changed on it.
@@ -234,8 +234,8 @@ func (UnimplementedStorageServiceServer) Scan(context.Context, *ScanRequest) (*S
 func (UnimplementedStorageServiceServer) Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Checksums not implemented")
 }
-func (UnimplementedStorageServiceServer) Adopt(context.Context, *AdoptRequest) (*AdoptResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Adopt not implemented")
+func (UnimplementedStorageServiceServer) Catalog(context.Context, *CatalogRequest) (*CatalogResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Catalog not implemented")
 }
 func (UnimplementedStorageServiceServer) Floors(context.Context, *FloorsRequest) (*FloorsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Floors not implemented")
@@ -348,20 +348,20 @@ func _StorageService_Checksums_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
-func _StorageService_Adopt_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(AdoptRequest)
+func _StorageService_Catalog_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CatalogRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(StorageServiceServer).Adopt(ctx, in)
+		return srv.(StorageServiceServer).Catalog(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: StorageService_Adopt_FullMethodName,
+		FullMethod: StorageService_Catalog_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(StorageServiceServer).Adopt(ctx, req.(*AdoptRequest))
+		return srv.(StorageServiceServer).Catalog(ctx, req.(*CatalogRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -462,8 +462,8 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _StorageService_Checksums_Handler,
 		},
 		{
-			MethodName: "Adopt",
-			Handler:    _StorageService_Adopt_Handler,
+			MethodName: "Catalog",
+			Handler:    _StorageService_Catalog_Handler,
 		},
 		{
 			MethodName: "Floors",

@@ -14,6 +14,16 @@ func (p *Page) Engine(read func() coord.Counters) {
 	p.Gauge("coordinator_watches", "Clients that watch keys.", func() float64 { return float64(read().Watches) })
 	p.Counter("coordinator_watch_resyncs_total", "Watches that began again with all keys, because changes may have been missed.",
 		func() uint64 { return read().WatchResyncs })
+	p.Counter("coordinator_metadata_restorations_total", "Times that the metadata store had gone back in time, and was restored from the storage nodes.",
+		func() uint64 { return read().Catalog.Restorations })
+	p.Gauge("coordinator_metadata_diverged", "1 while the metadata store contradicts the storage nodes, so that changes are rejected.", func() float64 {
+		if read().Catalog.Diverged != nil {
+			return 1
+		}
+		return 0
+	})
+	p.Gauge("coordinator_unrecorded_keyspaces", "Keyspaces on storage nodes that have neither a tenant nor a recorded deletion.",
+		func() float64 { return float64(len(read().Catalog.Unrecorded)) })
 	p.add(family{"coordinator_cache_entries", "gauge", "Entries in a cache.", func(w *writer) {
 		w.sample("coordinator_cache_entries", `cache="tenant"`, float64(read().CachedTenants))
 	}})

@@ -1,0 +1,94 @@
+package sqlstore
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// tenantRecords selects the records of tenants and of deletions from an id on. It is one
+// statement, so that it cannot miss a tenant that is deleted meanwhile.
+const tenantRecords = `SELECT * FROM (
+		SELECT id, coalesce(generation, 0), replication_factor, since, created_at, updated_at,
+			operations_per_second, bytes_per_second, concurrency, stored_bytes
+		FROM tenants LEFT JOIN tenant_generations USING (id) WHERE id >= $1 ORDER BY id LIMIT $2
+	) AS existing UNION ALL SELECT * FROM (
+		SELECT id, generation - 1, 0 AS a, 0 AS b, 0 AS c, 0 AS d, 0 AS e, 0 AS f, 0 AS g, 0 AS h FROM tenant_generations AS counted
+		WHERE id >= $1 AND NOT EXISTS (SELECT 1 FROM tenants WHERE id = counted.id) ORDER BY id LIMIT $2
+	) AS deleted ORDER BY 1 LIMIT $2`
+
+func scanTenantRecord(row Row) (r coord.TenantRecord, err error) {
+	err = row.Scan(&r.ID, &r.Generation, &r.ReplicationFactor, &r.Since, &r.CreatedAt, &r.UpdatedAt,
+		&r.Limits.OperationsPerSecond, &r.Limits.BytesPerSecond, &r.Limits.Concurrency, &r.Limits.StoredBytes)
+	r.Deleted = r.ReplicationFactor == 0
+	return r, err
+}
+
+// TenantRecords implements coord.Metadata.
+func (s *Store) TenantRecords(ctx context.Context, from string, limit int) (records []coord.TenantRecord, err error) {
+	err = s.read(ctx, "list tenant records", func(tx Tx) (err error) {
+		records, err = list(tx, scanTenantRecord, tenantRecords, from, max(limit, 0))
+		return err
+	})
+	return records, err
+}
+
+// Restore implements coord.Metadata. No tenant is created or deleted meanwhile.
+func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
+	return s.replaceTopology(ctx, "restore the catalog", r.Replaces, &r.Topology, func(tx Tx) error {
+		ids := make([][]any, len(r.Tenants))
+		for i, record := range r.Tenants {
+			ids[i] = []any{record.ID, 1}
+		}
+		stored := make(map[string]coord.TenantRecord, len(ids))
+		if err := tx(tenantRecords, ids, func(_ int, row Row) error {
+			record, err := scanTenantRecord(row)
+			stored[record.ID] = record
+			return err
+		}); err != nil {
+			return err
+		}
+		return restoreTenants(tx, r.Tenants, stored)
+	})
+}
+
+// maxRestoredDeletions limits how many keyspaces of one id are purged again. The keys of
+// older ones are still dropped by the cleanup after a topology change.
+const maxRestoredDeletions = 100
+
+func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord.TenantRecord) error {
+	var replaced, tenants, generations, keyspaces [][]any
+	for _, r := range records {
+		old := stored[r.ID]
+		if !r.After(old) {
+			continue
+		}
+		replaced = append(replaced, []any{r.ID})
+		if l := r.Limits; !r.Deleted {
+			tenants = append(tenants, []any{r.ID, r.ReplicationFactor, r.CreatedAt, r.UpdatedAt,
+				l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes, coord.TenantKeyspace(r.ID, r.Generation), r.Since})
+		}
+		if r.Deletions() > 0 {
+			generations = append(generations, []any{r.ID, r.Deletions()})
+		}
+		for g := r.Deletions() - min(r.Deletions()-old.Deletions(), maxRestoredDeletions); g < r.Deletions(); g++ {
+			keyspaces = append(keyspaces, []any{coord.TenantKeyspace(r.ID, g)})
+		}
+	}
+	for _, step := range []struct {
+		statement string
+		lists     [][]any
+	}{
+		{"DELETE FROM tenants WHERE id = $1", replaced},
+		{`INSERT INTO tenants (id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second,
+			concurrency, stored_bytes, keyspace, since) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, tenants},
+		{"INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET generation = $2", generations},
+		{"INSERT INTO deleted_keyspaces (keyspace) VALUES ($1) ON CONFLICT DO NOTHING", keyspaces},
+	} {
+		if err := tx(step.statement, step.lists, nil); err != nil {
+			return fmt.Errorf("restore tenants: %w", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,163 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Options configures a Catalog.
+type Options struct {
+	Store coord.Metadata
+	// Call passes a request to a storage node, which need not be a member.
+	Call func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
+	// Interval is the longest time between two comparisons of the whole catalog.
+	Interval time.Duration
+	// Restored is called after the store was brought up to date.
+	Restored func(coord.Recovery)
+	// Report receives the errors of background work.
+	Report func(ctx context.Context, what string, err error)
+}
+
+// Catalog is a metadata store whose topology and tenants are checked against the storage
+// nodes. Everything else passes through. It is safe for concurrent use.
+type Catalog struct {
+	coord.Metadata
+	options Options
+	memory  memory
+
+	wake         chan struct{} // capacity 1
+	escalation   chan struct{} // capacity 1: held while a request compares the whole catalog
+	restorations atomic.Uint64
+	outage       atomic.Bool // the store did not respond to the last lease renewal
+}
+
+// New returns a Catalog. Loaded is the topology that was just read from the store.
+func New(loaded coord.Topology, options Options) *Catalog {
+	c := &Catalog{Metadata: options.Store, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
+	c.memory.seen = state{topology: loaded, tenants: map[string]coord.TenantRecord{}}
+	c.memory.replicated = map[string]bool{}
+	return c
+}
+
+// retryMin is the first pause after a comparison that did not reach a majority, and
+// retryMax the longest.
+const (
+	retryMin = 100 * time.Millisecond
+	retryMax = 2 * time.Second
+)
+
+// Run compares the whole catalog at once, after every reconnection to the store, and
+// periodically, until ctx ends.
+func (c *Catalog) Run(ctx context.Context) {
+	for retry := retryMin; ; {
+		err := c.compareAll(ctx)
+		pause := c.options.Interval
+		if err == nil {
+			retry = retryMin
+		} else {
+			pause, retry = min(retry, pause), min(2*retry, retryMax)
+		}
+		// Outages of nodes and of the store are reported where they are noticed first.
+		if errors.Is(err, coord.ErrDiverged) || !errors.Is(err, coord.ErrNoQuorum) && !errors.Is(err, coord.ErrMetadataUnavailable) {
+			c.options.Report(ctx, "compare the metadata store with the storage nodes", err)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		case <-c.wake:
+		}
+	}
+}
+
+func (c *Catalog) compareAll(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	r, err := c.compare(ctx, everything, thorough)
+	if err != nil {
+		return err
+	}
+	return r.majority(&r.stored.topology, false)
+}
+
+// Compare makes Run compare the whole catalog now.
+func (c *Catalog) Compare() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// AcquireLease implements coord.Metadata. Every coordinator calls it all the time, so it
+// shows when the store is back, possibly as another server.
+func (c *Catalog) AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error) {
+	held, err := c.Metadata.AcquireLease(ctx, name, holder, ttl)
+	if c.outage.Swap(err != nil) && err == nil {
+		c.Compare()
+	}
+	return held, err
+}
+
+// Stats returns the result of the comparisons. It does no I/O.
+func (c *Catalog) Stats() coord.CatalogStats {
+	c.memory.mu.Lock()
+	defer c.memory.mu.Unlock()
+	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded}
+}
+
+// memory is what this coordinator has seen in the store. It is one more copy of the catalog.
+type memory struct {
+	mu         sync.Mutex
+	seen       state
+	offered    coord.TopologyStamp // the last topology that was offered to the nodes
+	replicated map[string]bool     // ids whose record in seen is on a majority
+	complete   bool                // seen has covered a majority's whole catalog
+	diverged   error
+	unrecorded []string
+}
+
+// recall returns a copy of the part of the memory that is in a scope.
+func (m *memory) recall(s scope) state {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	known := state{topology: m.seen.topology, tenants: map[string]coord.TenantRecord{}}
+	if s.all {
+		for _, r := range m.seen.tenants {
+			known.learn(r)
+		}
+	} else {
+		known.learn(m.seen.tenants[s.tenant])
+	}
+	return known
+}
+
+// note remembers a round that has found nothing newer than the store.
+func (m *memory) note(r *round) {
+	stamp, replicated := r.stored.topology.Stamp(), r.majority(&r.stored.topology, false) == nil
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if seen := m.seen.topology.Stamp(); !seen.After(stamp) {
+		m.seen.topology, m.offered = r.stored.topology, stamp
+	}
+	for id, record := range r.stored.tenants {
+		if seen := m.seen.tenants[id]; !seen.After(record) {
+			m.seen.tenants[id], m.replicated[id] = record, replicated || seen == record && m.replicated[id]
+		}
+	}
+	if r.scope.all {
+		m.complete, m.unrecorded = m.complete || replicated, r.unrecorded()
+	}
+	m.diverged = nil
+}
+
+func (m *memory) diverge(err error) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.diverged = err
+	return err
+}

@@ -1,0 +1,196 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+const (
+	// compareTimeout limits a comparison in the background.
+	compareTimeout = 30 * time.Second
+	// maxSteps limits how often a comparison begins again because something has changed.
+	maxSteps = 20
+)
+
+// comparison collects what others know beyond the store.
+type comparison struct {
+	known   state
+	reached []reply // the last round's
+}
+
+// compare returns a round in which neither a node nor this coordinator knew more than the
+// store, and restores the store first if necessary. The round may lack a majority.
+//
+// Knowing more proves a loss only if the store is read afterwards, because another
+// coordinator may just have changed both.
+func (c *Catalog) compare(ctx context.Context, s scope, p patience) (*round, error) {
+	return c.converge(ctx, s, p, comparison{known: c.memory.recall(s)})
+}
+
+func (c *Catalog) converge(ctx context.Context, s scope, p patience, k comparison) (*round, error) {
+	for range maxSteps {
+		restorations := c.restorations.Load()
+		stored, err := c.load(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		foreign := k.known.topology.Stamp().Foreign(stored.topology.Stamp())
+		switch lost := foreign || k.known.ahead(&stored); {
+		case lost && !s.all:
+			err = c.escalate(ctx, p, k, restorations)
+			k = comparison{known: c.memory.recall(s)}
+		case foreign && len(k.known.tenants) == 0: // no data depends on the former cluster
+			k.known.topology = stored.topology
+		case foreign && len(stored.tenants) > 0:
+			return nil, c.memory.diverge(fmt.Errorf("%w: it holds cluster %s, but this coordinator has served cluster %s;"+
+				" check the metadata block of the configuration, and restart the coordinator", coord.ErrDiverged, stored.topology.Cluster, k.known.topology.Cluster))
+		case lost:
+			_, err = c.restore(ctx, k.restoration(&stored), &stored)
+		default:
+			var r *round
+			if r, err = c.exchange(ctx, s, stored, p); err != nil {
+				return nil, err
+			}
+			if err := k.absorb(r); err != nil {
+				if now, failed := c.Metadata.Topology(ctx); failed != nil || now.Version != stored.topology.Version {
+					continue // a node has seen an epoch that was issued during the round
+				}
+				return nil, c.memory.diverge(err)
+			}
+			if !k.known.ahead(&stored) {
+				c.memory.note(r)
+				return r, nil
+			}
+		}
+		if err != nil && !errors.Is(err, coord.ErrMigrationConflict) {
+			return nil, err
+		}
+	}
+	return nil, fmt.Errorf("%w: the catalog changed %d times while it was compared", coord.ErrMetadataUnavailable, maxSteps)
+}
+
+// escalate compares the whole catalog, because a part of it was lost. All requests may notice
+// that at once, so it does nothing if there has been a restoration meanwhile.
+func (c *Catalog) escalate(ctx context.Context, p patience, part comparison, restorations uint64) error {
+	c.Compare() // it goes on even if the request gives up
+	select {
+	case c.escalation <- struct{}{}:
+		defer func() { <-c.escalation }()
+	case <-ctx.Done():
+		return fmt.Errorf("%w: it is being restored from the storage nodes: %w", coord.ErrMetadataUnavailable, ctx.Err())
+	}
+	if c.restorations.Load() != restorations {
+		return nil
+	}
+	k := comparison{known: c.memory.recall(everything), reached: part.reached}
+	if part.known.topology.Stamp().After(k.known.topology.Stamp()) {
+		k.known.topology = part.known.topology
+	}
+	for _, r := range part.known.tenants {
+		k.known.learn(r)
+	}
+	_, err := c.converge(ctx, everything, p, k)
+	return err
+}
+
+// absorb adds the replies of a round to what is known. It fails with ErrDiverged.
+func (k *comparison) absorb(r *round) error {
+	k.reached = r.replies
+	if mutant.Planted == mutant.StoreTrusted {
+		return nil
+	}
+	candidates := []*coord.Topology{&r.stored.topology, &k.known.topology}
+	var epoch uint64
+	for _, reply := range r.replies {
+		for _, record := range reply.tenants {
+			k.known.learn(record)
+		}
+		if epoch = max(epoch, reply.Epoch); reply.topology != nil {
+			candidates = append(candidates, reply.topology)
+		}
+	}
+	newest, conflict := newestOf(candidates)
+	if newest.Epoch > r.stored.topology.Epoch || !conflict && epoch <= newest.Epoch {
+		k.known.topology = *newest // its own members are asked next
+		return nil
+	}
+	// The epoch has two rings, or a node has seen a higher one that no reply explains.
+	for _, t := range candidates {
+		ring := t.Stamp()
+		have, need := r.count(t, true, func(r *reply) bool { return r.err == nil && r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring) })
+		if t.Epoch == newest.Epoch && have >= max(need, 1) {
+			winner, _ := newestOf(slices.DeleteFunc(slices.Clone(candidates), func(o *coord.Topology) bool { return o.Stamp().Conflicts(ring) }))
+			k.known.topology = topology.Reissued(winner, epoch)
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, and no majority confirms either;"+
+		" start the nodes that are down, or choose the ring of some nodes with: coordinator recover HOST:PORT...", coord.ErrDiverged, newest.Epoch, epoch)
+}
+
+// newestOf returns the newest topology, and whether another one conflicts with it.
+func newestOf(candidates []*coord.Topology) (newest *coord.Topology, conflict bool) {
+	stamps := make([]coord.TopologyStamp, len(candidates))
+	at := 0
+	for i, t := range candidates {
+		if stamps[i] = t.Stamp(); stamps[i].After(stamps[at]) {
+			at = i
+		}
+	}
+	return candidates[at], slices.ContainsFunc(stamps, stamps[at].Conflicts)
+}
+
+// restoration returns what brings a stored state up to what is known.
+func (k *comparison) restoration(stored *state) coord.Restoration {
+	t := &k.known.topology
+	if old := stored.topology.Stamp(); !t.Stamp().After(old) && !t.Stamp().Foreign(old) {
+		t = &stored.topology
+	}
+	next := topology.Restored(t, max(stored.topology.Version, k.known.topology.Version))
+	for _, r := range k.reached {
+		// A node that has moved has told only the store.
+		if n := next.Node(r.NodeID); n != nil && n.UUID == r.UUID {
+			n.Host, n.Port = r.node.Host, r.node.Port
+		}
+	}
+	for _, m := range next.Migrations {
+		// A node may have the epoch that ends a resize without the tenant's new record.
+		record := k.known.tenants[m.Tenant]
+		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&
+			record.Covers(m.Keyspace) && !record.Buries(m.Keyspace) {
+			record.ReplicationFactor, record.Since = m.To, m.Joint+1
+			k.known.learn(record)
+		}
+	}
+	return coord.Restoration{Replaces: stored.topology.Version, Topology: next, Tenants: k.known.beyond(stored)}
+}
+
+// restore writes a restoration to the store, and makes it known.
+func (c *Catalog) restore(ctx context.Context, r coord.Restoration, stored *state) (coord.Recovery, error) {
+	if err := c.Metadata.Restore(ctx, r); err != nil {
+		return coord.Recovery{}, err
+	}
+	c.restorations.Add(1)
+	done := summary(&r, stored)
+	c.options.Restored(done)
+	return done, nil
+}
+
+func summary(r *coord.Restoration, stored *state) coord.Recovery {
+	s := coord.Recovery{Cluster: r.Topology.Cluster, StoredEpoch: stored.topology.Epoch, Epoch: r.Topology.Epoch, Needed: true}
+	for _, record := range r.Tenants {
+		if record.Deleted {
+			s.Deletions++
+		} else {
+			s.Tenants++
+		}
+	}
+	return s
+}

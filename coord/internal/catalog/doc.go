@@ -1,0 +1,23 @@
+// Package catalog replicates the topology and the tenant records from the metadata store
+// to the storage nodes, and restores the store from them if it goes back in time.
+//
+// The invariants:
+//
+//   - A coordinator offers an epoch or a tenant to the nodes before it uses it. So the
+//     nodes that acknowledge a write also know where it belongs.
+//   - A new epoch or tenant record is decided only after a majority of the members has
+//     shown that it knows nothing newer than the store, and holds what the store has.
+//   - Records only move forward: a tenant is removed by a later record that says so,
+//     never by absence.
+//
+// Tenant "shop" is created, and nodes A and B store its record. Last night's dump
+// replaces the store. Any majority of {A,B,C} includes A or B, so the next change finds
+// the record and writes it back first. This is a majority register with write-back
+// (Attiya, Bar-Noy and Dolev, 1995), whose writers are ordered by the store. Majorities of
+// successive epochs intersect, because an epoch changes at most one member (Ongaro,
+// "Consensus: Bridging Theory and Practice", 2014, section 4.1).
+//
+// If an epoch was issued twice, the ring that a majority holds is issued again with a higher
+// epoch. Without such a majority the catalog has diverged: changes fail until more nodes
+// respond, or an operator chooses with Recover.
+package catalog

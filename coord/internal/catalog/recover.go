@@ -1,0 +1,103 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// Recover fills an empty or older store from storage nodes, of which only Host and Port
+// need to be set. All of them must respond. The newest topology among them is used, even
+// if the store has another ring at that epoch. With plan, nothing is changed.
+func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
+	k, epoch, err := c.survey(ctx, nodes)
+	if err != nil {
+		return coord.Recovery{}, err
+	}
+	stored, err := c.load(ctx, everything)
+	if err != nil {
+		return coord.Recovery{}, err
+	}
+	found, old := k.known.topology.Stamp(), stored.topology.Stamp()
+	switch {
+	case found.Foreign(old) && len(stored.tenants) > 0:
+		return coord.Recovery{}, fmt.Errorf("%w: the nodes belong to cluster %s, but the metadata store has tenants of cluster %s; use an empty store",
+			coord.ErrMigrationConflict, found.Cluster, old.Cluster)
+	case found.Conflicts(old), epoch > found.Epoch && (found.Foreign(old) || epoch > old.Epoch):
+		k.known.topology = topology.Reissued(&k.known.topology, epoch)
+	}
+	restoration := k.restoration(&stored)
+	result := summary(&restoration, &stored)
+	result.Needed = found.Foreign(old) || k.known.ahead(&stored) || !slices.Equal(restoration.Topology.Nodes, stored.topology.Nodes)
+	result.Nodes = c.probe(ctx, &restoration.Topology)
+	if plan || !result.Needed {
+		return result, nil
+	}
+	if _, err := c.restore(ctx, restoration, &stored); err != nil {
+		return coord.Recovery{}, err
+	}
+	// The other members may know more.
+	_, err = c.compare(ctx, everything, decisive)
+	return result, err
+}
+
+// survey reads the whole catalog of nodes. Epoch is the highest that they have seen.
+func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comparison, epoch uint64, err error) {
+	k.known.tenants = map[string]coord.TenantRecord{}
+	var topologies []*coord.Topology
+	for _, n := range nodes {
+		r, err := c.readNode(ctx, n, everything)
+		if err != nil {
+			return k, 0, &coord.QuorumError{Phase: "read the catalog", Level: coord.All, Need: len(nodes), Have: len(k.reached),
+				Replicas: []coord.ReplicaError{{Node: n.Address(), Err: err}}}
+		}
+		if k.reached = append(k.reached, r); r.topology == nil {
+			continue // a new disk
+		}
+		if topologies = append(topologies, r.topology); r.Stamp.Cluster != topologies[0].Cluster {
+			return k, 0, fmt.Errorf("%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
+				coord.ErrInvalidRequest, n.Address(), r.Stamp.Cluster, topologies[0].Cluster)
+		}
+		epoch = max(epoch, r.Epoch)
+		for _, record := range r.tenants {
+			k.known.learn(record)
+		}
+	}
+	if len(topologies) == 0 {
+		return k, 0, fmt.Errorf("%w: none of the nodes has a catalog; name nodes that were members", coord.ErrInvalidRequest)
+	}
+	newest, conflict := newestOf(topologies)
+	if conflict {
+		return k, 0, fmt.Errorf("%w: the nodes have different rings at epoch %d; name only those that have the right one", coord.ErrInvalidRequest, newest.Epoch)
+	}
+	k.known.topology = *newest
+	return k, epoch, nil
+}
+
+func (c *Catalog) readNode(ctx context.Context, n coord.StorageNode, s scope) (reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, decisive.majority)
+	defer cancel()
+	r, o := reply{node: n}, offer{scope: s, state: new(state)}
+	err := o.read(ctx, &r, c.options.Call)
+	return r, err
+}
+
+// probe returns the nodes of a topology, and whether they respond at their addresses.
+func (c *Catalog) probe(ctx context.Context, t *coord.Topology) []coord.NodeState {
+	states := make([]coord.NodeState, len(t.Nodes))
+	done := make(chan struct{})
+	for i, n := range t.Nodes {
+		go func() {
+			states[i].StorageNode = n
+			_, states[i].Unavailable = c.readNode(ctx, n, onlyTopology)
+			done <- struct{}{}
+		}()
+	}
+	for range states {
+		<-done
+	}
+	return states
+}

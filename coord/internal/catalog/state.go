@@ -1,0 +1,93 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// scope selects tenant records. The topology is in every scope.
+type scope struct {
+	all    bool
+	tenant string // id, unless all is set; empty: none
+}
+
+var (
+	everything   = scope{all: true}
+	onlyTopology = scope{}
+)
+
+// state is one copy of the catalog, within a scope.
+type state struct {
+	topology coord.Topology
+	tenants  map[string]coord.TenantRecord
+}
+
+// learn keeps a record if it is the latest of its id.
+func (s *state) learn(r coord.TenantRecord) {
+	if r.After(s.tenants[r.ID]) {
+		s.tenants[r.ID] = r
+	}
+}
+
+// beyond returns the records of s that are later than those of another state, by id.
+func (s *state) beyond(other *state) []coord.TenantRecord {
+	records := slices.DeleteFunc(slices.Collect(maps.Values(s.tenants)), func(r coord.TenantRecord) bool { return !r.After(other.tenants[r.ID]) })
+	slices.SortFunc(records, func(a, b coord.TenantRecord) int { return strings.Compare(a.ID, b.ID) })
+	return records
+}
+
+// ahead reports whether s knows anything that another state lacks.
+func (s *state) ahead(other *state) bool {
+	return s.topology.Stamp().After(other.topology.Stamp()) || len(s.beyond(other)) > 0
+}
+
+// lister returns up to limit records whose ids are not below from, in the order of their ids.
+type lister func(ctx context.Context, from string, limit int) ([]coord.TenantRecord, error)
+
+// list returns the records in a scope.
+func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRecord, error) {
+	records := map[string]coord.TenantRecord{}
+	if !s.all {
+		if s.tenant == "" {
+			return records, nil
+		}
+		first, err := page(ctx, s.tenant, 1)
+		if len(first) > 0 && first[0].ID == s.tenant {
+			records[s.tenant] = first[0]
+		}
+		return records, err
+	}
+	// A page begins with the last record of the one before, because no string that a
+	// database accepts comes directly after an id.
+	for from := ""; ; {
+		next, err := page(ctx, from, coord.MaxCatalogPage)
+		for _, r := range next {
+			records[r.ID], from = r, r.ID
+		}
+		if err != nil || len(next) < coord.MaxCatalogPage {
+			return records, err
+		}
+	}
+}
+
+// load reads the store. The topology does not change while the records are read, so both
+// are from before a resize or restoration, or both from after it.
+func (c *Catalog) load(ctx context.Context, s scope) (stored state, err error) {
+	if stored.topology, err = c.Metadata.Topology(ctx); err != nil {
+		return stored, err
+	}
+	for {
+		if stored.tenants, err = s.list(ctx, c.Metadata.TenantRecords); err != nil || s == onlyTopology {
+			return stored, err
+		}
+		t, newer, err := c.Metadata.NewerTopology(ctx, stored.topology.Version)
+		if err != nil || !newer {
+			return stored, err
+		}
+		stored.topology = t
+	}
+}

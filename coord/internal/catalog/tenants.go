@@ -1,0 +1,128 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// UsableTenant returns a tenant whose keys may be read and written: the nodes have its
+// record, and none that responded has a later one. It fails with a *coord.QuorumError
+// if no node responds.
+func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, error) {
+	for range maxSteps {
+		seen, trusted := c.memory.tenant(id)
+		t, err := c.Metadata.Tenant(ctx, id)
+		if err != nil && !errors.Is(err, coord.ErrTenantNotFound) {
+			return t, err
+		}
+		if trusted && describes(seen, &t) {
+			return t, err
+		}
+		r, failed := c.compare(ctx, scope{tenant: id}, brief)
+		if failed != nil {
+			return coord.Tenant{}, failed
+		}
+		have, need := r.count(&r.stored.topology, false, succeeded)
+		if have < need {
+			c.Compare() // until the others respond
+		}
+		if have == 0 && need > 0 && err == nil {
+			return coord.Tenant{}, r.shortfall(have, need)
+		}
+		if describes(r.stored.tenants[id], &t) && (err != nil || t.AsOf >= r.stored.topology.TenantsEpoch) {
+			return t, err
+		}
+	}
+	return coord.Tenant{}, fmt.Errorf("%w: tenant %q changed %d times while it was read", coord.ErrMetadataUnavailable, id, maxSteps)
+}
+
+// describes reports whether a record agrees with a tenant. The zero tenant was not found.
+func describes(r coord.TenantRecord, t *coord.Tenant) bool {
+	if t.ID == "" {
+		return r.ID == "" || r.Deleted
+	}
+	return r == t.Record()
+}
+
+// tenant returns the record of an id, and whether a majority is known to agree with it.
+// Ids that were never used cost no round, once the whole catalog has been compared.
+func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r = m.seen.tenants[id]
+	return r, m.replicated[id] || r.ID == "" && m.complete
+}
+
+// Record returns the record of a keyspace's tenant id, or the zero record. It does no I/O if
+// the keyspace is known to be deleted.
+func (c *Catalog) Record(ctx context.Context, keyspace string) (coord.TenantRecord, error) {
+	id := coord.TenantOfKeyspace(keyspace)
+	if seen, _ := c.memory.tenant(id); seen.Buries(keyspace) {
+		return seen, nil
+	}
+	stored, err := scope{tenant: id}.list(ctx, c.Metadata.TenantRecords)
+	return stored[id], err
+}
+
+// UnrecordedFactor is the replication factor with which keyspaces without a record are moved.
+const UnrecordedFactor = 3
+
+// ReplicationFactors implements coord.Metadata. It includes UnrecordedFactor while there
+// are such keyspaces.
+func (c *Catalog) ReplicationFactors(ctx context.Context) ([]int, error) {
+	factors, err := c.Metadata.ReplicationFactors(ctx)
+	if at, found := slices.BinarySearch(factors, UnrecordedFactor); err == nil && !found && len(c.Stats().Unrecorded) > 0 {
+		factors = slices.Insert(factors, at, UnrecordedFactor)
+	}
+	return factors, err
+}
+
+// CreateTenant implements coord.Metadata.
+func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (t coord.Tenant, err error) {
+	err = c.changeTenant(ctx, id, func() (err error) {
+		t, err = c.Metadata.CreateTenant(ctx, id, replicationFactor, epoch)
+		return err
+	})
+	return t, err
+}
+
+// SetTenantLimits implements coord.Metadata.
+func (c *Catalog) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (t coord.Tenant, err error) {
+	err = c.changeTenant(ctx, id, func() (err error) {
+		t, err = c.Metadata.SetTenantLimits(ctx, id, change)
+		return err
+	})
+	return t, err
+}
+
+// DeleteTenant implements coord.Metadata.
+func (c *Catalog) DeleteTenant(ctx context.Context, id string) error {
+	return c.changeTenant(ctx, id, func() error { return c.Metadata.DeleteTenant(ctx, id) })
+}
+
+// changeTenant makes a change between two rounds with a majority. The first shows that the
+// store has the latest record, and the second replicates the new one.
+func (c *Catalog) changeTenant(ctx context.Context, id string, change func() error) error {
+	replicate := func() error {
+		r, err := c.compare(ctx, scope{tenant: id}, decisive)
+		if err != nil {
+			return err
+		}
+		return r.majority(&r.stored.topology, false)
+	}
+	if err := replicate(); err != nil {
+		return err
+	}
+	if err := change(); err != nil {
+		return err
+	}
+	if err := replicate(); err != nil {
+		c.Compare()
+		return fmt.Errorf("tenant %q was changed, but too few storage nodes know it yet: %w", id, err)
+	}
+	return nil
+}

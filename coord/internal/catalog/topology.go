@@ -1,0 +1,126 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Topology implements coord.Metadata. It never returns an older topology than before.
+func (c *Catalog) Topology(ctx context.Context) (coord.Topology, error) {
+	seen, offered := c.memory.stamps()
+	t, err := c.Metadata.Topology(ctx)
+	if err != nil {
+		return t, err
+	}
+	return c.admit(ctx, t, seen, offered)
+}
+
+// NewerTopology implements coord.Metadata.
+func (c *Catalog) NewerTopology(ctx context.Context, version uint64) (coord.Topology, bool, error) {
+	seen, offered := c.memory.stamps()
+	t, newer, err := c.Metadata.NewerTopology(ctx, version)
+	if err == nil && newer {
+		t, err = c.admit(ctx, t, seen, offered)
+	}
+	return t, newer && err == nil, err
+}
+
+func (m *memory) stamps() (seen, offered coord.TopologyStamp) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.seen.topology.Stamp(), m.offered
+}
+
+// remember keeps a topology if it is the newest.
+func (m *memory) remember(t *coord.Topology) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t.Stamp().After(m.seen.topology.Stamp()) {
+		m.seen.topology = *t
+	}
+}
+
+// admit returns a topology from the store, or a newer one, once the nodes were offered its
+// epoch. Seen and offered are the stamps in memory before it was read.
+func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coord.TopologyStamp) (coord.Topology, error) {
+	if stamp := t.Stamp(); (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
+		c.memory.remember(&t)
+		return t, nil
+	}
+	r, err := c.compare(ctx, onlyTopology, brief)
+	if err != nil {
+		return coord.Topology{}, err
+	}
+	return r.stored.topology, nil
+}
+
+// SetTopology implements coord.Metadata. A step to a new epoch fails with a
+// *coord.QuorumError unless a majority of the members responds. Other steps, such as the
+// new address of a node, may be what lets them respond.
+func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) error {
+	seen, _ := c.memory.stamps()
+	s, p := onlyTopology, brief
+	if step.Next.Epoch != seen.Epoch {
+		s, p = everything, decisive
+	}
+	r, err := c.compare(ctx, s, p)
+	if err != nil {
+		return err
+	}
+	// The step is outdated if the store has just been restored.
+	if now := r.stored.topology; now.Version != step.Next.Version-1 {
+		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
+	} else if s.all {
+		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)], now.Migrations...) // both may name lost nodes
+		if err := r.majority(&now, true); err != nil {
+			return err
+		}
+	}
+	if err := c.Metadata.SetTopology(ctx, step); err != nil {
+		return err
+	}
+	c.memory.remember(&step.Next)
+	if s = onlyTopology; step.Resize != nil {
+		s = scope{tenant: step.Resize.Tenant}
+	}
+	if r, err = c.compare(ctx, s, p); err != nil || r.majority(&r.stored.topology, true) != nil {
+		c.Compare() // the step has been taken, and the nodes get it later
+	}
+	return nil
+}
+
+// AskNodes returns a topology of at least an epoch from the first of the nodes that has one.
+// It does not need the store.
+func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch uint64) (coord.Topology, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	seen, _ := c.memory.stamps()
+	o := offer{stamp: coord.TopologyStamp{Cluster: seen.Cluster}}
+	replies := make(chan reply, len(nodes))
+	for _, n := range nodes {
+		go func() {
+			r := reply{node: n}
+			r.err = o.read(ctx, &r, c.options.Call)
+			replies <- r
+		}()
+	}
+	var found *coord.Topology
+	failure := fmt.Errorf("no storage node has sent the topology of epoch %d", epoch)
+	for range nodes {
+		if r := <-replies; found == nil && r.topology != nil && r.topology.Epoch >= epoch {
+			found = r.topology
+			cancel()
+		} else {
+			failure = errors.Join(failure, r.err)
+		}
+	}
+	c.Compare() // the store may have gone back
+	if found == nil {
+		return coord.Topology{}, failure
+	}
+	c.memory.remember(found)
+	return *found, nil
+}

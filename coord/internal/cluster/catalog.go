@@ -1,0 +1,48 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
+)
+
+// Catalog returns the metadata store, checked against the storage nodes. Nothing may read or
+// change tenants or the topology without it.
+func (c *Cluster) Catalog() *catalog.Catalog { return c.catalog }
+
+// callCatalog calls a node through its peer, or through a connection of its own if the view
+// has none at that address.
+func (c *Cluster) callCatalog(ctx context.Context, n coord.StorageNode, req coord.CatalogRequest) (coord.CatalogResponse, error) {
+	if p := c.view.Load().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
+		return p.Replica.Catalog(ctx, req)
+	}
+	replica, err := c.options.Connect(n)
+	if err != nil {
+		return coord.CatalogResponse{}, fmt.Errorf("connect to the node at %s: %w", n.Address(), err)
+	}
+	defer replica.Close()
+	return replica.Catalog(ctx, req)
+}
+
+// catalogRestored discards what may have been read from a store that had gone back.
+func (c *Cluster) catalogRestored(r coord.Recovery) {
+	c.tenants.invalidateAll()
+	select {
+	case c.restored <- struct{}{}:
+	default:
+	}
+	if f := c.events.MetadataRestored; f != nil {
+		f(r)
+	}
+}
+
+// Recover fills an empty or older metadata store from storage nodes (see catalog.Catalog.Recover).
+func (c *Cluster) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
+	r, err := c.catalog.Recover(ctx, nodes, plan)
+	if err == nil && !plan {
+		err = c.Refresh(ctx)
+	}
+	return r, err
+}

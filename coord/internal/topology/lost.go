@@ -1,0 +1,95 @@
+package topology
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// Rebuilds reports whether a migration rebuilds the data of a lost node.
+func Rebuilds(m *coord.Migration) bool {
+	if mutant.Planted == mutant.ReplacementVotes && m.Kind == coord.MigrationReplace {
+		return false
+	}
+	return m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force
+}
+
+// Lost reports whether a migration, which may be nil, treats the data of a node as lost.
+// Such a node has no vote among the replicas before the change.
+func Lost(m *coord.Migration, id string) bool {
+	return m != nil && Rebuilds(m) && (m.Node == id || slices.Contains(m.AlsoLost, id))
+}
+
+// seat gives a member's place to the data directory that replaces its own.
+func seat(t *coord.Topology, joining *coord.StorageNode) {
+	n := t.Node(joining.ID)
+	n.UUID, n.Host, n.Port, n.CleanupEpoch = joining.UUID, joining.Host, joining.Port, 0
+	n.Generation, n.Zone = 0, cmp.Or(joining.Zone, n.Zone)
+}
+
+// restart gives the migration in progress a new epoch, so that no phase of an operation
+// counts responses by two rules, and begins its copy again.
+func restart(t *coord.Topology) {
+	t.Epoch++
+	t.Current().Attempt = t.Version
+}
+
+// Replacement returns the unfinished migration that replaces the disk of a node, or nil.
+func Replacement(t *coord.Topology, id string) *coord.Migration {
+	return Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Kind == coord.MigrationReplace })
+}
+
+// WithReplacement returns t with another address or another empty disk for a node whose
+// replacement has not ended.
+func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topology {
+	next := NextVersion(t)
+	m := Replacement(&next, joining.ID)
+	if m.Joining.UUID != joining.UUID {
+		m.Older = 0 // there is nothing to clear
+	}
+	if m.Joining = &joining; Lost(next.Current(), joining.ID) {
+		seat(&next, &joining)
+		restart(&next)
+	}
+	return next
+}
+
+// AcceptLostDisks returns t with consent that the rebuild of a node uses what is left.
+//
+// A rebuild needs a survivor of every former quorum, and so waits for ever if another
+// member of a quorum has lost its disk too. It therefore takes over the replacements that
+// wait behind it, and fills their disks at the same time. If there are none, one replica of
+// each range is enough from now on.
+func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.Topology, err error) {
+	own := Replacement(t, id)
+	switch current := t.Current(); {
+	case own == nil || own.Older != 0 && own != current:
+		return next, fmt.Errorf("%w: no rebuild of an empty disk of node %q is waiting", coord.ErrMigrationConflict, id)
+	case current == nil:
+		if next, err = Begin(t, own.ID, now); err != nil {
+			return next, err
+		}
+	case !Rebuilds(current):
+		return next, fmt.Errorf("%w: another migration is in progress; first run: coordinator migration cancel %s", coord.ErrMigrationConflict, current.ID)
+	case current != own && Lost(current, id):
+		return *t, nil
+	default:
+		next = NextVersion(t)
+	}
+	m := next.Current()
+	before := len(m.AlsoLost)
+	Unfinished(&next, func(waiting *coord.Migration) bool {
+		if mutant.Planted != mutant.RebuildsWaitForEachOther && waiting.Kind == coord.MigrationReplace && waiting.Older == 0 && !Lost(m, waiting.Node) {
+			m.AlsoLost = append(slices.Clip(m.AlsoLost), waiting.Node)
+			seat(&next, waiting.Joining)
+		}
+		return false
+	})
+	m.AcceptLoss = m.AcceptLoss || len(m.AlsoLost) == before
+	restart(&next)
+	return next, nil
+}

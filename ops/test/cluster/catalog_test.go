@@ -1,0 +1,233 @@
+package cluster_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// restartOn starts all coordinators again after a fault of the metadata store, so that only
+// the storage nodes remember what it held.
+func restartOn(c *cluster.Cluster, fault func()) {
+	for _, co := range c.Coordinators {
+		co.Crash()
+	}
+	fault()
+	for _, co := range c.Coordinators {
+		co.Start()
+	}
+}
+
+func putInto(c *cluster.Cluster, tenant, value string) {
+	_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: tenant, Key: "k", Value: []byte(value)})
+	c.Must(err)
+}
+
+func getFrom(c *cluster.Cluster, tenant string) string {
+	found, err := c.Engine().Read(c.Context(), coord.ReadRequest{Tenant: tenant, Key: "k"})
+	if err != nil {
+		return err.Error()
+	}
+	return string(found.Value)
+}
+
+func createTenant(c *cluster.Cluster, id string, replicationFactor int) {
+	_, err := c.Engine().CreateTenant(c.Context(), id, replicationFactor)
+	c.Must(err)
+	putInto(c, id, "v")
+}
+
+func restorations(e *engine.Coordinator) int64 { return int64(e.Counters().Catalog.Restorations) }
+
+// changeEverything makes one change of each kind after a dump, and returns the dump.
+func changeEverything(c *cluster.Cluster) cluster.Dump {
+	createTenant(c, "deleted", 3)
+	createTenant(c, "again", 3)
+	c.Fill("k", 30, "old")
+	dump := c.DumpMetadata()
+	createTenant(c, "new", 1)
+	_, err := c.Engine().SetTenantLimits(c.Context(), "new", coord.LimitsChange{Concurrency: new(int64(7))})
+	c.Must(errors.Join(err, c.Engine().DeleteTenant(c.Context(), "deleted"), c.Engine().DeleteTenant(c.Context(), "again")))
+	createTenant(c, "again", 3)
+	putInto(c, "again", "second")
+	c.Await(c.Add(c.NewNode()))
+	c.Await(c.Resize(2))
+	c.Fill("k", 30, "v")
+	return dump
+}
+
+func expectEverything(c *cluster.Cluster) {
+	expect(c, "a tenant that was created again", getFrom(c, "again"), "second")
+	expect(c, "a new tenant", getFrom(c, "new"), "v")
+	expect(c, "a deleted tenant is gone", strings.Contains(getFrom(c, "deleted"), "tenant not found"), true)
+	limited, err := c.Engine().Tenant(c.Context(), "new")
+	c.Must(err)
+	expect(c, "limit", limited.Limits.Concurrency, 7)
+	c.Await(c.Add(c.NewNode()))
+	c.Converge()
+	expect(c, "members", len(c.Members()), 5)
+	expect(c, "a new tenant after a migration", getFrom(c, "new"), "v")
+	expectValues(c, c.Fill("other", 1, "v"), "v")
+	for i := range 30 {
+		expect(c, "value", c.Get(fmt.Sprint("k", i)), "v")
+	}
+}
+
+var olderMetadataIsRestored = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	dump := changeEverything(c)
+	expect(c, "restorations without a loss", total(c, restorations), 0)
+	restartOn(c, func() { c.RevertMetadata(dump) })
+	expectEverything(c)
+	expect(c, "restorations", total(c, restorations), 1)
+}}
+
+func TestOlderMetadataIsRestored(t *testing.T) { olderMetadataIsRestored.run(t) }
+
+func TestRunningCoordinatorsRefillTheStore(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		changeEverything(c)
+		c.EmptyMetadata()
+		expectEverything(c)
+	}}.run(t)
+}
+
+func TestRecoverFillsAnEmptyStore(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		changeEverything(c)
+		restartOn(c, c.EmptyMetadata)
+		e, n1 := c.Engine(), c.Node("n1")
+		_, err := e.AddNode(c.Context(), n1.Registration())
+		expect(c, "joining names the way out", strings.Contains(fmt.Sprint(err), "coordinator recover n1:1"), true)
+		// A node from the configuration starts another cluster.
+		_, err = e.RegisterNode(c.Context(), n1.Registration())
+		c.Must(err)
+		_, err = e.CreateTenant(c.Context(), cluster.Tenant, 1)
+		expectError(c, "create a tenant on the nodes of another cluster", err, coord.ErrNoQuorum)
+
+		nodes, before := []coord.StorageNode{{Host: "n2", Port: 1}}, c.Topology().Version
+		plan, err := e.Recover(c.Context(), nodes, true)
+		c.Must(err)
+		expect(c, "plan", fmt.Sprint(plan.Needed, plan.Tenants, plan.Deletions, len(plan.Nodes)), "true 3 1 4")
+		expect(c, "version after the plan", c.Topology().Version, before)
+		_, err = e.Recover(c.Context(), nodes, false)
+		c.Must(err)
+		again, err := e.Recover(c.Context(), nodes, false)
+		c.Must(err)
+		expect(c, "a second recovery is needed", again.Needed, false)
+		expectEverything(c)
+	}}.run(t)
+}
+
+// Only n1 and n2 know the tenant, and n3 agrees with the older store.
+func TestChangesWaitForAMajority(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		dump := c.DumpMetadata()
+		c.Node("n3").Crash()
+		createTenant(c, "shop", 3)
+		restartOn(c, func() {
+			c.RevertMetadata(dump)
+			c.Node("n1").SetReach(cluster.Silent)
+			c.Node("n2").Crash()
+			c.Node("n3").Start()
+		})
+		_, err := c.Engine().CreateTenant(c.Context(), "shop", 1)
+		expectError(c, "create a tenant", err, coord.ErrNoQuorum)
+		joined, epoch := c.Add(c.NewNode()), c.Topology().Epoch
+		time.Sleep(10 * time.Second)
+		expect(c, "epoch", c.Topology().Epoch, epoch)
+		c.Heal()
+		c.Await(joined)
+		expect(c, "value", getFrom(c, "shop"), "v")
+	}}.run(t)
+}
+
+// Each node has another ring at the same epoch, as after two losses of the store.
+func TestDivergedCatalogRejectsChanges(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		keys := c.Fill("k", 10, "v")
+		restartOn(c, func() {
+			for i, n := range c.Nodes() {
+				ring := c.Topology()
+				ring.Epoch++
+				ring.Nodes[0].VirtualNodes += i
+				encoded, err := ring.Encode()
+				c.Must(err)
+				_, err = n.Store().Catalog(c.Context(), coord.CatalogRequest{Stamp: ring.Stamp(), Topology: encoded})
+				c.Must(err)
+			}
+		})
+		_, err := c.Engine().CreateTenant(c.Context(), "shop", 3)
+		expectError(c, "create a tenant", err, coord.ErrDiverged)
+		expect(c, "the status names the way out", strings.Contains(fmt.Sprint(c.Engine().Status(c.Context()).Catalog.Diverged), "coordinator recover"), true)
+		_, err = c.Engine().Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
+		expectError(c, "recover from nodes that disagree", err, coord.ErrInvalidRequest)
+		_, err = c.Engine().Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}}, false)
+		c.Must(err)
+		createTenant(c, "shop", 3)
+		expectValues(c, keys, "v")
+	}}.run(t)
+}
+
+// The keys come from a time when no node stored tenant records.
+var unrecordedKeyspaceIsKept = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	keys := c.Fill("k", 30, "v")
+	c.Converge()
+	for _, n := range c.Nodes() {
+		for _, item := range n.Contents() {
+			done := make(received)
+			n.Store().Do(&coord.Call{
+				Kind: coord.CallApply, Intent: coord.IntentRepair, Caller: done, Keyspace: "shop", Key: item.Position.Key,
+				Token: ring.KeyToken("shop", item.Position.Key), Version: coord.Version{Head: item.Head, Value: []byte("v")},
+			})
+			<-done
+		}
+	}
+	c.Until("the status names the keyspace", func() bool {
+		return slices.Equal(c.Engine().Status(c.Context()).Catalog.Unrecorded, []string{"shop"})
+	})
+	for _, old := range c.Nodes() {
+		c.Await(c.Add(c.NewNode()))
+		c.Await(c.Remove(old, coord.Removal{}))
+	}
+	createTenant(c, "shop", 3)
+	for _, key := range keys {
+		_, err := c.Engine().Read(c.Context(), coord.ReadRequest{Tenant: "shop", Key: key})
+		c.Must(err)
+	}
+}}
+
+func TestUnrecordedKeyspaceIsKept(t *testing.T) { unrecordedKeyspaceIsKept.run(t) }
+
+// The store loses the only tenant while a migration waits, so the copy finds nothing to move.
+func TestCopyBeginsAgainAfterARestoration(t *testing.T) {
+	scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1, Coordinators: 1}, func(c *cluster.Cluster) {
+		keys, n2 := c.Fill("k", 30, "v"), c.NewNode()
+		n2.Intercept(rejectsWrites{n2.Store()})
+		m := c.Add(n2)
+		c.AwaitStatus(m, coord.MigrationInProgress)
+		dump := c.DumpMetadata()
+		dump["tenants"] = nil
+		c.RevertMetadata(dump)
+		time.Sleep(10 * time.Second)
+		n2.Restart()
+		c.Await(m)
+		expectValues(c, keys, "v")
+	}}.run(t)
+}
+
+func TestIdleClusterLeavesTheTopologyAlone(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		time.Sleep(90 * time.Second)
+		version := c.Topology().Version
+		time.Sleep(150 * time.Second)
+		expect(c, "version", c.Topology().Version, version)
+	}}.run(t)
+}

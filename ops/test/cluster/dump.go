@@ -1,0 +1,82 @@
+package cluster
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing/synctest"
+)
+
+// Dump is the content of the metadata store at one moment: the rows of each table.
+type Dump map[string][][]any
+
+// DumpMetadata copies the metadata store.
+func (c *Cluster) DumpMetadata() Dump {
+	dump := Dump{}
+	c.inMetadata(func(tx *sql.Tx) error {
+		tables, err := selectRows(tx, "SELECT name FROM sqlite_schema WHERE type = 'table'")
+		for _, table := range tables {
+			if err == nil {
+				name := table[0].(string)
+				dump[name], err = selectRows(tx, "SELECT * FROM "+name)
+			}
+		}
+		return err
+	})
+	return dump
+}
+
+// RevertMetadata makes the metadata store go back to a dump. Running coordinators
+// are not told.
+func (c *Cluster) RevertMetadata(dump Dump) {
+	c.Logf("the metadata store goes back")
+	c.inMetadata(func(tx *sql.Tx) (err error) {
+		for table, rows := range dump {
+			_, failed := tx.Exec("DELETE FROM " + table)
+			err = errors.Join(err, failed)
+			for _, row := range rows {
+				_, failed := tx.Exec(fmt.Sprintf("INSERT INTO %s VALUES (%s)", table, strings.Join(slices.Repeat([]string{"?"}, len(row)), ",")), row...)
+				err = errors.Join(err, failed)
+			}
+		}
+		return err
+	})
+}
+
+// EmptyMetadata makes the metadata store go back to the moment of its creation.
+func (c *Cluster) EmptyMetadata() { c.RevertMetadata(c.emptyMetadata) }
+
+func (c *Cluster) inMetadata(f func(*sql.Tx) error) {
+	synctest.Wait() // no other transaction is open
+	db, err := sql.Open("sqlite", "file:"+c.metadataPath+"?_txlock=immediate&_busy_timeout=5000")
+	c.Must(err)
+	defer db.Close()
+	tx, err := db.Begin()
+	c.Must(err)
+	c.Must(errors.Join(f(tx), tx.Commit()))
+}
+
+func selectRows(tx *sql.Tx, query string) (all [][]any, err error) {
+	rows, err := tx.Query(query)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	columns, err := rows.Columns()
+	for err == nil && rows.Next() {
+		row, places := make([]any, len(columns)), make([]any, len(columns))
+		for i := range row {
+			places[i] = &row[i]
+		}
+		err = rows.Scan(places...)
+		for i, value := range row {
+			if blob, ok := value.([]byte); ok && blob == nil {
+				row[i] = []byte{} // nil would be stored as NULL
+			}
+		}
+		all = append(all, row)
+	}
+	return all, errors.Join(err, rows.Err())
+}
