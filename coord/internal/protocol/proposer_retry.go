@@ -53,6 +53,7 @@ func (c *proposer) release(fx *Effects) {
 // must use the same ring.
 func (c *proposer) restart(now Instant, fx *Effects) {
 	c.stale = true
+	c.proposals, c.rejected, c.waiting = quorumCall{}, 0, 0 // they index the former targets
 	if c.stage < proposerDecided && c.stage != proposerIdle {
 		c.round(now, fx)
 	}

@@ -69,6 +69,23 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 	}
 }
 
+// The ring shrinks while a decision waits for its idempotency record.
+func TestHintsDoNotUseFormerTargets(t *testing.T) {
+	wall := func() time.Time { return time.Unix(1000, 0) }
+	key := replicasOf(1, "n1", "n2", "n3", "n4")
+	c := proposer{ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{}, stage: proposerDecided, applied: -1}
+	c.version.Timestamp = 1
+	c.proposals.fail(3, coord.ErrReplicaUnavailable)
+	var fx Effects
+	key = replicasOf(2, "n1", "n2", "n3")
+	c.restart(0, &fx)
+	c.proceed(0, &fx)
+	c.hint(&fx)
+	for _, hint := range fx.Hints(&key) {
+		t.Errorf("a hint for %s, which has missed nothing", hint.Node)
+	}
+}
+
 // A replica rejects a proposal after a majority has accepted it, and before the decision is
 // recorded. It must get a hint.
 func TestLateRejectionLeavesAHint(t *testing.T) {

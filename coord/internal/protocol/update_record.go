@@ -100,6 +100,7 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 		e.respondFrom(&record)
 		record.State = coord.RecordDone
 		k.record, c.stage = record, proposerEnded
+		c.hinted = FirstN(len(c.Targets)) // what its own rounds have found may not be committed
 	default:
 		c.hold, c.cleared, c.attempts = true, false, nil
 		if record.State == coord.RecordAssigned {
