@@ -25,9 +25,9 @@ func (in *invocation) dumpCommand() *cli.Command {
 	return &cli.Command{
 		Name: "dump", Usage: "Print all keys and values of a tenant as JSON lines",
 		Description: `The command load reads these lines. They are in the order of the keys' tokens.
-Each value is read at -consistency. A dump is not a snapshot: it may include
-writes made during the dump, and omits keys deleted during it. With -out the
-file appears when it is complete.`,
+Each value is read at -consistency, and keeps the time when it expires. A dump
+is not a snapshot: it may include writes made during the dump, and omits keys
+deleted during it. With -out the file appears when it is complete.`,
 		Flags: in.flags("tenant consistency", prefixFlag(&opts.Prefix), concurrencyFlag(&opts.Concurrency),
 			&cli.StringFlag{Name: "out", Aliases: []string{"o"}, Destination: &output, Usage: "write to `FILE` instead of standard output"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
@@ -55,7 +55,10 @@ func (in *invocation) loadCommand() *cli.Command {
 {"key":"...","value_base64":"..."}. With - as FILE, load reads standard input.
 If a key occurs twice, the later line wins. Writes that fail because of overload
 or a missing quorum are retried. Loading the same file again is safe if nobody
-else writes the same keys.`,
+else writes the same keys.
+
+A line with "expires_at_ms" expires at this time, in milliseconds since 1970. It
+is written at least at consistency quorum.`,
 		Flags: in.flags("tenant consistency idempotency-key", concurrencyFlag(&opts.Concurrency),
 			&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
@@ -103,28 +106,49 @@ func (in *invocation) importFlags(opts *bulk.ImportOptions, uses string, own ...
 
 func (in *invocation) importRedisCommand() *cli.Command {
 	var opts bulk.ImportOptions
-	var db int
+	var source bulk.RedisSource
 	return &cli.Command{
 		Name: "redis", ArgsUsage: "FILE|ADDR", Usage: "Import strings from a Redis server or its RDB file",
 		Description: `Reads an RDB file, or a running server at HOST:PORT, redis://HOST:PORT or
-rediss://HOST:PORT (with TLS). $REDIS_PASSWORD is the server's password. Works
-with Redis, Valkey and KeyDB. Of a Redis Cluster, import each primary.
+rediss://USER@HOST:PORT (with TLS). $REDIS_PASSWORD is the password. Works with
+Redis, Valkey and KeyDB. The user needs only +@read, and +select for -db.
+
+Given any node of a Redis Cluster, all primaries are read. That also needs
++cluster|slots and +cluster|nodes. A replica that is not synchronised, and the
+base of an append-only file, are rejected unless -partial is given.
 
 Values keep the time when they expire. Lists, hashes and other types are
 counted, but not imported. Existing keys keep their values, unless -overwrite is
 given. If an import was interrupted, run the command again to continue it.`,
-		Flags: in.importFlags(&opts, "tenant", &cli.IntFlag{Name: "db", Destination: &db, Usage: "`NUMBER` of the database to import", Validator: func(n int) error {
+		Flags: in.importFlags(&opts, "tenant", &cli.IntFlag{Name: "db", Destination: &source.DB, Usage: "`NUMBER` of the database to import", Validator: func(n int) error {
 			if n < 0 {
 				return errors.New("must not be negative")
 			}
 			return nil
-		}}),
+		}},
+			&cli.BoolFlag{Name: "partial", Destination: &source.Partial, Usage: "read only this file or server, even if it has only a part of the data"},
+			sourceFileFlag("source-ca", &source.CA, "PEM `FILE`: use TLS for Redis and trust these certificate authorities"),
+			sourceFileFlag("source-cert", &source.Cert, "PEM `FILE`: client certificate for Redis; needs -source-key"),
+			sourceFileFlag("source-key", &source.Key, "PEM `FILE`: private key of -source-cert")),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
 			opts.Tenant, opts.Consistency = in.tenant, in.consistency
-			source := bulk.RedisSource{Location: in.args[0], Password: os.Getenv("REDIS_PASSWORD"), DB: db}
+			if (source.Cert == "") != (source.Key == "") {
+				return wrongUsage("-source-cert and -source-key need each other")
+			}
+			source.Location, source.Password = in.args[0], os.Getenv("REDIS_PASSWORD")
 			return in.imported(bulk.ImportRedis(ctx, conn, source, opts, in.reporter()))
 		}),
 	}
+}
+
+// sourceFileFlag rejects an empty path, which would silently disable TLS.
+func sourceFileFlag(name string, path *string, usage string) cli.Flag {
+	return &cli.StringFlag{Name: name, Destination: path, Usage: usage, Validator: func(path string) error {
+		if path == "" {
+			return errors.New("must not be empty")
+		}
+		return nil
+	}}
 }
 
 func (in *invocation) importPairDBCommand() *cli.Command {

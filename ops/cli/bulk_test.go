@@ -113,6 +113,26 @@ error: not everything was imported: 0 damaged, 1 not written
 	}
 }
 
+func TestImportOfAPart(t *testing.T) {
+	s := newStore()
+	addr, base := withTenants(s.server()).start(t), filepath.Join(t.TempDir(), "appendonly.aof.2.base.rdb")
+	if err := os.Rename(rdbFile(t, "a"), base); err != nil {
+		t.Fatal(err)
+	}
+	if o := run(t, addr, "", "import", "redis", base); o.code != 1 || !strings.Contains(o.stderr, "(-partial imports it as it is)") || len(s.all()) > 0 {
+		t.Errorf("%+v", o)
+	}
+	o := run(t, addr, "", "import", "redis", "-partial", "-json", base)
+	if o.code != 0 || !strings.HasPrefix(o.stderr, "warning: this is the base of an append-only file") || !strings.Contains(o.out, `"warnings"`) || len(s.all()) != 1 {
+		t.Errorf("%+v", o)
+	}
+	for _, flag := range []string{"-source-ca=", "-source-cert=c", "-source-key=k"} {
+		if o := run(t, addr, "", "import", "redis", flag, "127.0.0.1:1"); o.code != ExitUsage {
+			t.Errorf("%s: %+v", flag, o)
+		}
+	}
+}
+
 func TestImportWithoutSource(t *testing.T) {
 	addr := withTenants(newStore().server()).start(t)
 	for _, args := range [][]string{{"redis", "no-such-file"}, {"pairdb", "no-such-folder"}, {"pairdb", t.TempDir()}} {
@@ -184,6 +204,34 @@ func TestDumpAndLoadRoundTrip(t *testing.T) {
 	if read, written := source.pipelined.Load(), target.pipelined.Load(); read != 16 || written < 14 {
 		t.Errorf("%d reads and %d writes were pipelined, want 16 and nearly as many", read, written)
 	}
+}
+
+func TestDumpAndLoadKeepTheExpiry(t *testing.T) {
+	const lines = `{"key":"a","value":"1","expires_at_ms":4102444800123}
+{"key":"b","value":"2"}
+`
+	srv := newStore().server()
+	read, write := srv.read, srv.write
+	var written sync.Map
+	srv.write = func(ctx context.Context, q *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
+		if (q.GetExpiresAtMs() == 0) != (q.GetConsistency() == "one") {
+			t.Errorf("wrong consistency: %v", q)
+		}
+		written.Store(q.GetKey(), q.GetExpiresAtMs())
+		return write(ctx, q)
+	}
+	srv.read = func(ctx context.Context, q *pb.ReadKeyValueRequest) (*pb.ReadKeyValueResponse, error) {
+		r, err := read(ctx, q)
+		if expires, ok := written.Load(q.GetKey()); ok && err == nil {
+			r.ExpiresAtMs = expires.(int64)
+		}
+		return r, err
+	}
+	addr := srv.start(t)
+	if o := run(t, addr, lines, "load", "-consistency", "one", "-"); o.code != 0 {
+		t.Fatalf("%+v", o)
+	}
+	run(t, addr, "", "dump").expect(t, 0, lines, "")
 }
 
 func TestDumpKeepsOrderAndSkipsDeletedKeys(t *testing.T) {

@@ -109,7 +109,7 @@ func (s *server) respond(ctx context.Context, op *pb.PipelineOperation) *pb.Pipe
 	if op.GetKind() == pb.PipelineOperation_KIND_READ {
 		var r *pb.ReadKeyValueResponse
 		r, err = s.read(ctx, &pb.ReadKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey(), Consistency: op.GetConsistency()})
-		a.Value = r.GetValue()
+		a.Value, a.ExpiresAtMs = r.GetValue(), r.GetExpiresAtMs()
 	} else {
 		_, err = s.write(ctx, &pb.WriteKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey(), Value: op.GetValue(),
 			Consistency: op.GetConsistency(), IdempotencyKey: op.GetIdempotencyKey(), TtlSeconds: op.GetTtlSeconds(),

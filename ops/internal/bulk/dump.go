@@ -25,8 +25,8 @@ type DumpOptions struct {
 	Concurrency int    // reads in flight, at least 1
 }
 
-// Dump writes the keys and values of a tenant as JSON lines, in token order, and
-// returns the totals. It is not a snapshot.
+// Dump writes the keys, values and expiry times of a tenant as JSON lines, in token
+// order, and returns the totals. It is not a snapshot.
 func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (*progress.Tally, error) {
 	d := &dumper{conn: conn, opts: opts}
 	d.Start = time.Now()
@@ -73,8 +73,7 @@ type dumper struct {
 type slot chan dumped
 
 type dumped struct {
-	key    string
-	value  []byte
+	Entry
 	absent bool
 	err    error
 }
@@ -116,10 +115,12 @@ func (d *dumper) list(ctx context.Context, slots chan<- slot) error {
 }
 
 func (d *dumper) read(ctx context.Context, key string) dumped {
-	out := dumped{key: key}
+	out := dumped{Entry: Entry{Key: key}}
 	out.err = d.conn.Retry(ctx, func(ctx context.Context) error {
 		found, err := d.conn.Pipelined.Read(ctx, client.ReadRequest{Key: key, Tenant: d.opts.Tenant, Level: client.Level(d.opts.Consistency)})
-		out.value = found.Value
+		if out.Value = found.Value; !found.ExpiresAt.IsZero() {
+			out.Expires = found.ExpiresAt.UnixMilli()
+		}
 		return err
 	})
 	if errors.Is(out.err, client.ErrKeyNotFound) {
@@ -134,19 +135,19 @@ func (d *dumper) print(slots <-chan slot, w io.Writer) error {
 		r := <-s
 		switch {
 		case r.err != nil:
-			return fmt.Errorf("read %q: %w", r.key, r.err)
+			return fmt.Errorf("read %q: %w", r.Key, r.err)
 		case r.absent:
 			continue
 		}
 		line.Reset()
-		if err := encodeRecord(&line, r.key, r.value); err != nil {
-			return fmt.Errorf("print %q: %w", r.key, err)
+		if err := encodeRecord(&line, r.Entry); err != nil {
+			return fmt.Errorf("print %q: %w", r.Key, err)
 		}
 		if _, err := w.Write(line.Bytes()); err != nil {
 			return fmt.Errorf("write the dump: %w", err)
 		}
 		d.Records.Add(1)
-		d.Bytes.Add(int64(len(r.key) + len(r.value)))
+		d.Bytes.Add(weight(&r.Entry))
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,7 @@ type importJob struct {
 	conn     *remote.Conn
 	reporter progress.Reporter
 	opts     ImportOptions
+	partial  bool // an incomplete source is accepted
 
 	ctx     context.Context // of the import
 	stop    context.CancelCauseFunc
@@ -40,8 +42,9 @@ type importJob struct {
 	memory  *semaphore.Weighted // bytes of entries that were read but not yet written
 	kept    atomic.Int64
 	// Only the reader of the source changes these.
-	damaged int64
-	skipped map[string]*Skipped // by kind
+	damaged  int64
+	skipped  map[string]*Skipped // by kind
+	warnings []string
 }
 
 // Skipped counts entries of a kind that are not imported.
@@ -62,6 +65,8 @@ type ImportResult struct {
 	Failed  int64               `json:"failed"` // keys that could not be written
 	Bytes   int64               `json:"bytes"`
 	Seconds float64             `json:"seconds"`
+	// Warnings say why the source may have been only a part of the data.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 func (i *importJob) String() string { return fmt.Sprintf("%s, %d kept", &i.Tally, i.kept.Load()) }
@@ -92,7 +97,7 @@ func (i *importJob) run(ctx context.Context, tenants []string, read func(context
 	hide()
 	result := &ImportResult{
 		Written: i.Records.Load(), Kept: i.kept.Load(), Skipped: i.skipped, Damaged: i.damaged, Failed: i.Failed.Load(),
-		Bytes: i.Bytes.Load(), Seconds: time.Since(i.Start).Seconds(),
+		Bytes: i.Bytes.Load(), Seconds: time.Since(i.Start).Seconds(), Warnings: i.warnings,
 	}
 	return result, i.failure(ctx, err)
 }
@@ -135,6 +140,23 @@ func (i *importJob) Add(e Entry) error {
 func (i *importJob) Damaged(where string, err error) {
 	i.damaged++
 	i.reporter.Printf("damaged: %s: %s", where, human.OneLine(err.Error()))
+}
+
+// Incomplete rejects a source that is only a part of the data, unless that is accepted.
+func (i *importJob) Incomplete(reason error) error {
+	if !i.partial {
+		return fmt.Errorf("%w (-partial imports it as it is)", reason)
+	}
+	i.Warn(reason.Error())
+	return nil
+}
+
+// Warn prints a warning, once.
+func (i *importJob) Warn(text string) {
+	if !slices.Contains(i.warnings, text) {
+		i.warnings = append(i.warnings, text)
+		i.reporter.Printf("warning: %s", text)
+	}
 }
 
 // Skipped counts entries that are not imported.

@@ -19,27 +19,29 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// RedisSource is a Redis database.
-type RedisSource struct {
-	Location string // an RDB file, HOST:PORT, or a redis:// or rediss:// URL
-	Password string // of a server
-	DB       int
-}
-
 // ImportRedis imports the strings of a Redis database into opts.Tenant, which must exist.
 // Once writing has begun, it returns a result even with an error.
 func ImportRedis(ctx context.Context, conn *remote.Conn, source RedisSource, opts ImportOptions, reporter progress.Reporter) (*ImportResult, error) {
-	i := &importJob{conn: conn, opts: opts, reporter: reporter}
+	i := &importJob{conn: conn, opts: opts, reporter: reporter, partial: source.Partial}
 	f, err := os.Open(source.Location)
 	if errors.Is(err, fs.ErrNotExist) && isAddress(source.Location) {
 		return i.run(ctx, []string{opts.Tenant}, func(ctx context.Context) error {
-			return ReadRedis(ctx, source.Location, source.Password, source.DB, i)
+			return ReadRedis(ctx, source, i)
 		})
 	}
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+	if source.CA != "" || source.Cert != "" {
+		return nil, fmt.Errorf("%s is a file, but -source-ca and -source-cert are for a server", source.Location)
+	}
+	// A replica may keep the snapshot of its primary as the base, so that only the name tells.
+	if strings.HasSuffix(source.Location, ".base.rdb") {
+		if err := i.Incomplete(errAppendOnly); err != nil {
+			return nil, fmt.Errorf("%s: %w", source.Location, err)
+		}
+	}
 	return i.run(ctx, []string{opts.Tenant}, func(ctx context.Context) error {
 		if err := ReadRDB(ctxio.Reader(ctx, f), source.DB, i); err != nil {
 			return fmt.Errorf("%s: %w", source.Location, err)

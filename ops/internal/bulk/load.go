@@ -73,9 +73,8 @@ type loader struct {
 }
 
 type loadRecord struct {
+	Entry
 	line   int
-	key    string
-	value  []byte
 	weight int64 // of memory
 }
 
@@ -120,17 +119,17 @@ func (l *loader) read(ctx context.Context, input *lines, queues []chan loadRecor
 		case len(line) == 0:
 			continue
 		}
-		key, value, err := decodeRecord(line)
+		e, err := decodeRecord(line)
 		if err != nil {
 			l.fail(input.number, err)
 			continue
 		}
-		r := loadRecord{input.number, key, value, int64(len(key) + len(value))}
+		r := loadRecord{e, input.number, weight(&e)}
 		if err := l.memory.Acquire(ctx, r.weight); err != nil {
 			return err
 		}
 		select {
-		case queues[maphash.String(l.seed, key)%uint64(len(queues))] <- r:
+		case queues[maphash.String(l.seed, r.Key)%uint64(len(queues))] <- r:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -142,7 +141,13 @@ func (l *loader) write(ctx context.Context, r loadRecord) {
 		return
 	}
 	request := client.WriteRequest{
-		Tenant: l.opts.Tenant, Level: client.Level(l.opts.Consistency), Key: r.key, Value: r.value, IdempotencyKey: l.opts.IdempotencyKey,
+		Tenant: l.opts.Tenant, Level: client.Level(l.opts.Consistency), Key: r.Key, Value: r.Value, IdempotencyKey: l.opts.IdempotencyKey,
+	}
+	if r.Expires != 0 {
+		request.ExpiresAt = time.UnixMilli(r.Expires)
+		if request.Level == client.One { // the API rejects it together with a time of expiry
+			request.Level = client.Quorum
+		}
 	}
 	if err := l.conn.Retry(ctx, func(ctx context.Context) error {
 		_, err := l.conn.Pipelined.Write(ctx, request)

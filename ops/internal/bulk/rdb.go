@@ -28,13 +28,25 @@ const (
 	rdbEnd       = 255
 )
 
+// maxAuxBytes limits the auxiliary fields that are looked at.
+const maxAuxBytes = 64
+
+// appendOnlyAdvice is the way to import an append-only file.
+const appendOnlyAdvice = "start a server with the append-only files, and import from the server"
+
+var errAppendOnly = errors.New("this is the base of an append-only file, without the changes since its last rewrite; " + appendOnlyAdvice)
+
+// clusterFile is the warning about the file of a cluster's node. It names only the slots
+// that have keys, and so does not tell whether there are other nodes.
+const clusterFile = "the file is of one node of a cluster; import the files of all primaries, or the running cluster"
+
 // ReadRDB passes the strings in database db of an RDB file to a sink. It reads the files of
-// Redis up to 8.4, Valkey and KeyDB. In files of newer versions it fails at the first type
-// that it does not know; the entries before it have been passed on.
+// Redis up to 8.8, Valkey up to 9.1 and KeyDB. In files of newer versions it fails at the
+// first type that it does not know; the entries before it have been passed on.
 //
 // An RDB file has one checksum, at its end. If that is wrong, all entries have been passed
 // on, and any of them may be wrong.
-func ReadRDB(r io.Reader, db int, to Sink) error {
+func ReadRDB(r io.Reader, db int, to RedisSink) error {
 	f := &rdbFile{r: bufio.NewReaderSize(r, 64<<10), sum: ^uint64(0)}
 	if err := f.header(); err != nil {
 		return err
@@ -51,11 +63,14 @@ func ReadRDB(r io.Reader, db int, to Sink) error {
 			f.read(b[:])
 			expires = int64(int32(binary.LittleEndian.Uint32(b[:]))) * 1000
 		case rdbAux: // KeyDB also puts them between an expiry and its key
-			f.skipAs("tt")
+			if err := f.aux(to); err != nil {
+				return err
+			}
 		case rdbSizes:
 			f.skipAs("ll")
 		case rdbSlot:
 			f.skipAs("lll")
+			to.Warn(clusterFile)
 		case rdbIdle:
 			f.skipAs("l")
 		case rdbFrequency:
@@ -96,9 +111,27 @@ func (f *rdbFile) header() error {
 	if !ok {
 		digits, ok = strings.CutPrefix(f.name, "VALKEY")
 	}
+	if b[0] == '*' || b[0] == '#' || strings.HasPrefix(f.name, "file ") {
+		return errors.New("this is not an RDB file; if it is an append-only file or its manifest, " + appendOnlyAdvice)
+	}
 	var err error
 	if f.version, err = strconv.Atoi(digits); !ok || err != nil {
 		return errors.New("this is not an RDB file: it begins with neither REDIS nor VALKEY and a version")
+	}
+	return nil
+}
+
+// aux reads an auxiliary field.
+func (f *rdbFile) aux(to RedisSink) error {
+	name, _ := f.text(maxAuxBytes) // longer ones are of no interest
+	value, _ := f.text(maxAuxBytes)
+	switch string(name) {
+	case "aof-base", "aof-preamble": // since Redis 7, and before
+		if string(value) == "1" {
+			return to.Incomplete(errAppendOnly)
+		}
+	case "slot-info":
+		to.Warn(clusterFile)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -31,12 +32,15 @@ func TestReadRDB(t *testing.T) {
 		"redis-7.0.15.rdb": {}, "valkey-8.0.1.rdb": {},
 		"redis-7.4.1.rdb":                  {"hash": 1}, // with fields that expire
 		"keydb-2024-04-active-replica.rdb": {"set": 1},  // with members that expire
+		"redis-8.6.2.rdb":                  {"hash": 1, "stream": 1, "module value": 1},
+		"redis-8.8.0.rdb":                  {"hash": 1, "stream": 1, "module value": 1, "array": 2},
+		"valkey-9.1.0.rdb":                 {"hash": 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := readFile(t, "rdb", name)
 			f := newFound()
-			if err := ReadRDB(bytes.NewReader(file), 0, f); err != nil || len(f.damaged) > 0 {
-				t.Errorf("%v, damaged: %v", err, f.damaged)
+			if err := ReadRDB(bytes.NewReader(file), 0, f); err != nil || len(f.damaged)+len(f.warnings) > 0 {
+				t.Errorf("%v, damaged: %v, warnings: %q", err, f.damaged, f.warnings)
 			}
 			skipped := map[string]int64{"list": 1, "set": 2, "sorted set": 1, "hash": 1, "stream": 1, "key of database 3": 1}
 			others := int64(14)
@@ -51,6 +55,31 @@ func TestReadRDB(t *testing.T) {
 			}
 			f.expect(t, map[string]string{":in-database-3": "yes"}, map[string]int64{"key of database 0": others})
 		})
+	}
+}
+
+func TestRDBOfAClusterNode(t *testing.T) {
+	for _, name := range []string{"redis-8.8.0-cluster.rdb", "valkey-9.1.0-cluster.rdb"} {
+		f := newFound()
+		if err := ReadRDB(bytes.NewReader(readFile(t, "rdb", name)), 0, f); err != nil || !slices.Contains(f.warnings, clusterFile) {
+			t.Errorf("%s: %v, warnings: %q", name, err, f.warnings)
+		}
+		f.expect(t, sample(), map[string]int64{"list": 1, "set": 2, "sorted set": 1, "hash": 2, "stream": 1})
+	}
+}
+
+func TestAppendOnlyFilesAreRejected(t *testing.T) {
+	const rest = "\xc0\x01\x00\x01a\x01b\xff\x00\x00\x00\x00\x00\x00\x00\x00"
+	for _, file := range []string{
+		"REDIS0010\xfa\x08aof-base" + rest,
+		"REDIS0009\xfa\x0caof-preamble" + rest + "*2\r\n$3\r\nDEL\r\n$1\r\na\r\n",
+		"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n",
+		"file appendonly.aof.1.base.rdb seq 1 type b\n",
+	} {
+		f := newFound()
+		if err := ReadRDB(strings.NewReader(file), 0, f); err == nil || !strings.Contains(err.Error(), appendOnlyAdvice) || len(f.entries) > 0 {
+			t.Errorf("%q: %d entries, error %v", file, len(f.entries), err)
+		}
 	}
 }
 

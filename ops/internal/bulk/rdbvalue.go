@@ -15,6 +15,7 @@ import (
 //	b  8 bytes
 //	d  a number with a decimal point, as text
 //	m  what a module has stored
+//	a  an array
 //	() a number, and what is in the parentheses that often
 type rdbLayout struct{ name, elements string }
 
@@ -55,6 +56,12 @@ func (f *rdbFile) layout(kind byte) (l rdbLayout, known bool) {
 		l = rdbLayout{"hash", "b(ltt)"}
 	case !valkey && kind == 25:
 		l = rdbLayout{"hash", "bt"}
+	case !valkey && kind == 26:
+		l = rdbLayout{"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb)))ll(t(tll))ll"}
+	case !valkey && kind == 27:
+		l = rdbLayout{"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb))(bb))ll(t(tll))ll"}
+	case !valkey && kind == 28:
+		l = rdbLayout{"array", "a"}
 	}
 	return l, l.name != ""
 }
@@ -75,6 +82,8 @@ func (f *rdbFile) skipAs(elements string) {
 			}
 		case 'm':
 			f.skipModule()
+		case 'a':
+			f.skipArray()
 		case '(':
 			end := i + closing(elements[i:])
 			for n := f.length(); n > 0 && f.err == nil; n-- {
@@ -119,6 +128,25 @@ func (f *rdbFile) skipModule() {
 			f.skipAs("t")
 		default:
 			f.err = fmt.Errorf("a module has stored an element of kind %d", kind)
+		}
+	}
+}
+
+// skipArray skips an optional cursor, and elements that each begin with their index and kind.
+func (f *rdbFile) skipArray() {
+	n := f.length()
+	if f.length() != 0 {
+		f.length()
+	}
+	for ; n > 0 && f.err == nil; n-- {
+		f.length()
+		switch kind := f.length(); kind {
+		case 0, 3:
+			f.skipAs("t")
+		case 1, 2:
+			f.skip(8)
+		default:
+			f.err = fmt.Errorf("an array has an element of kind %d", kind)
 		}
 	}
 }

@@ -17,19 +17,20 @@ const MaxLineBytes = 16 << 20
 // record is a line of a dump: a key and its value, as text if it is
 // valid UTF-8, otherwise in base64.
 type record struct {
-	Key    string  `json:"key"`
-	Value  *string `json:"value,omitempty"`
-	Base64 *string `json:"value_base64,omitempty"`
+	Key     string  `json:"key"`
+	Value   *string `json:"value,omitempty"`
+	Base64  *string `json:"value_base64,omitempty"`
+	Expires int64   `json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
 }
 
-// encodeRecord appends the line of a key and its value, including the newline.
-func encodeRecord(dst *bytes.Buffer, key string, value []byte) error {
-	r := record{Key: key}
-	if utf8.Valid(value) {
-		text := string(value)
+// encodeRecord appends the line of an entry, without its tenant, including the newline.
+func encodeRecord(dst *bytes.Buffer, e Entry) error {
+	r := record{Key: e.Key, Expires: e.Expires}
+	if utf8.Valid(e.Value) {
+		text := string(e.Value)
 		r.Value = &text
 	} else {
-		text := base64.StdEncoding.EncodeToString(value)
+		text := base64.StdEncoding.EncodeToString(e.Value)
 		r.Base64 = &text
 	}
 	encoder := json.NewEncoder(dst)
@@ -38,27 +39,29 @@ func encodeRecord(dst *bytes.Buffer, key string, value []byte) error {
 }
 
 // decodeRecord parses a line.
-func decodeRecord(line []byte) (key string, value []byte, err error) {
+func decodeRecord(line []byte) (Entry, error) {
 	if !utf8.Valid(line) {
-		return "", nil, errors.New("not valid UTF-8")
+		return Entry{}, errors.New("not valid UTF-8")
 	}
 	var r record
 	if err := json.Unmarshal(line, &r); err != nil {
-		return "", nil, fmt.Errorf("not a JSON record: %w", err)
+		return Entry{}, fmt.Errorf("not a JSON record: %w", err)
 	}
 	switch {
 	case r.Key == "":
-		return "", nil, errors.New(`"key" is missing or empty`)
+		return Entry{}, errors.New(`"key" is missing or empty`)
 	case (r.Value == nil) == (r.Base64 == nil):
-		return "", nil, errors.New(`need either "value" or "value_base64"`)
+		return Entry{}, errors.New(`need either "value" or "value_base64"`)
+	case r.Expires < 0:
+		return Entry{}, errors.New(`"expires_at_ms" is negative`)
 	case r.Value != nil:
-		return r.Key, []byte(*r.Value), nil
+		return Entry{Key: r.Key, Value: []byte(*r.Value), Expires: r.Expires}, nil
 	}
-	value, err = base64.StdEncoding.DecodeString(*r.Base64)
+	value, err := base64.StdEncoding.DecodeString(*r.Base64)
 	if err != nil {
-		return "", nil, fmt.Errorf(`"value_base64": %w`, err)
+		return Entry{}, fmt.Errorf(`"value_base64": %w`, err)
 	}
-	return r.Key, value, nil
+	return Entry{Key: r.Key, Value: value, Expires: r.Expires}, nil
 }
 
 var errLineTooLong = fmt.Errorf("longer than %d bytes", MaxLineBytes)

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	driver "github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/logging"
-	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -23,30 +22,16 @@ const (
 	redisInline = 16 << 10
 )
 
-// ReadRedis passes the strings in database db of a running Redis server to a sink. Address is
-// HOST:PORT or a redis:// or rediss:// URL. The password applies if the URL has none. Keys that
-// change in the meantime have their old or their new value, and their old or their new expiry.
-// Keys that are created may be missing. The log of the Redis driver is disabled for the whole process.
-func ReadRedis(ctx context.Context, address, password string, db int, to Sink) error {
-	if !strings.Contains(address, "://") {
-		address = "redis://" + address
-	}
-	options, err := driver.ParseURL(address)
-	if err != nil {
-		return fmt.Errorf("the address of the Redis server: %w", err)
-	}
-	if options.Password == "" {
-		options.Password = password
-	}
-	if db != 0 {
-		options.DB = db
-	}
-	options.DisableIdentity = true
-	options.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
-	driver.SetLogger(&logging.VoidLogger{}) // errors are returned
-	r := &redisServer{client: driver.NewClient(options), to: to}
-	defer r.client.Close()
-	if err := r.otherDatabases(ctx, options.DB); err != nil {
+// redisServer reads one database of one server.
+type redisServer struct {
+	client *driver.Client
+	to     RedisSink
+	old    bool // PEXPIRETIME is not permitted, or the server is older than Redis 7
+}
+
+// readAll passes on all strings.
+func (r *redisServer) readAll(ctx context.Context) error {
+	if err := r.otherDatabases(ctx); err != nil {
 		return err
 	}
 	for cursor := uint64(0); ; {
@@ -68,30 +53,21 @@ func ReadRedis(ctx context.Context, address, password string, db int, to Sink) e
 	}
 }
 
-type redisServer struct {
-	client *driver.Client
-	to     Sink
-	old    bool // the server is older than Redis 7 and has no PEXPIRETIME
-}
-
-// otherDatabases counts the keys of other databases, and finds out what the server supports.
-func (r *redisServer) otherDatabases(ctx context.Context, db int) error {
-	info, err := r.client.Info(ctx, "keyspace").Result()
-	if err != nil {
-		return fmt.Errorf("connect to Redis: %w", err)
+// otherDatabases counts the keys of other databases.
+func (r *redisServer) otherDatabases(ctx context.Context) error {
+	info, err := r.info(ctx)
+	if err == nil && info == nil {
+		r.to.Warn("keys of other databases are not counted, because the server rejects INFO")
 	}
-	for line := range strings.Lines(info) {
-		name, counts, _ := strings.Cut(strings.TrimSpace(line), ":keys=")
-		count, _, _ := strings.Cut(counts, ",")
+	for name, counts := range info {
+		count, _, _ := strings.Cut(strings.TrimPrefix(counts, "keys="), ",")
 		number, isDatabase := strings.CutPrefix(name, "db")
 		n, err := strconv.ParseInt(count, 10, 64)
-		if isDatabase && err == nil && number != strconv.Itoa(db) {
+		if isDatabase && err == nil && number != strconv.Itoa(r.client.Options().DB) {
 			r.to.Skipped("key of database "+number, "", n)
 		}
 	}
-	err = r.client.PExpireTime(ctx, "k").Err()
-	r.old = err != nil && strings.Contains(err.Error(), "unknown command")
-	return nil
+	return err
 }
 
 // redisKey contains the responses about one key.
@@ -126,6 +102,10 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 	if err != nil {
 		return err
 	}
+	if !r.old && slices.ContainsFunc(found, func(k redisKey) bool { return rejected(k.expires.Err()) }) {
+		r.old = true
+		return r.read(ctx, keys, whole)
+	}
 	var empty []string
 	for i, k := range found {
 		// The size does not show whether a value is complete, because other clients can
@@ -148,10 +128,12 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 	return r.read(ctx, empty, true)
 }
 
-// fetch reads keys in one round trip. It returns the server's time if the server is old.
+// fetch reads keys in one round trip. It returns the server's time if the server is old
+// and permits TIME, and otherwise that of this machine.
 func (r *redisServer) fetch(ctx context.Context, keys []string, whole bool) ([]redisKey, time.Time, error) {
 	found := make([]redisKey, len(keys))
 	var now *driver.TimeCmd
+	began := time.Now()
 	_, err := r.client.Pipelined(ctx, func(p driver.Pipeliner) error {
 		if r.old {
 			now = p.Time(ctx)
@@ -165,8 +147,8 @@ func (r *redisServer) fetch(ctx context.Context, keys []string, whole bool) ([]r
 	if reply := driver.Error(nil); err != nil && !errors.As(err, &reply) {
 		return nil, time.Time{}, fmt.Errorf("read from Redis: %w", err)
 	}
-	if now == nil {
-		return found, time.Time{}, nil
+	if now == nil || rejected(now.Err()) {
+		return found, began, nil
 	}
 	return found, now.Val(), now.Err()
 }

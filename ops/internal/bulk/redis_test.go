@@ -56,7 +56,7 @@ func TestReadRedis(t *testing.T) {
 				}
 			}
 			live := newFound()
-			if err := ReadRedis(t.Context(), server.Addr(), "secret", 0, live); err != nil {
+			if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "secret"}, live); err != nil {
 				t.Fatal(err)
 			}
 			skipped := map[string]int64{"list": 2, "set": 4, "sorted set": 2, "hash": 2, "stream": 2, "key of database 5": 1}
@@ -91,7 +91,7 @@ func TestReadRedis(t *testing.T) {
 				t.Errorf("expires at %d", e.Expires)
 			}
 			other := newFound()
-			if err := ReadRedis(t.Context(), "redis://:secret@"+server.Addr()+"/5", "", 0, other); err != nil {
+			if err := ReadRedis(t.Context(), RedisSource{Location: "redis://:secret@" + server.Addr() + "/5"}, other); err != nil {
 				t.Fatal(err)
 			}
 			other.expect(t, map[string]string{":k": "v"}, map[string]int64{"key of database 0": int64(len(want)) + 1 + 12})
@@ -101,7 +101,7 @@ func TestReadRedis(t *testing.T) {
 
 func TestReadRedisFails(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{Password: "secret"})
-	if err := ReadRedis(t.Context(), server.Addr(), "wrong", 0, newFound()); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
+	if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "wrong"}, newFound()); err == nil || !strings.Contains(err.Error(), "WRONGPASS") {
 		t.Error(err)
 	}
 	for i := range 3 {
@@ -111,7 +111,7 @@ func TestReadRedisFails(t *testing.T) {
 	}
 	f := newFound()
 	f.fail = errors.New("full")
-	if err := ReadRedis(t.Context(), server.Addr(), "secret", 0, f); !errors.Is(err, f.fail) || len(f.entries) != 1 {
+	if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "secret"}, f); !errors.Is(err, f.fail) || len(f.entries) != 1 {
 		t.Errorf("%d entries, error %v", len(f.entries), err)
 	}
 }

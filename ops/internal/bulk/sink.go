@@ -18,3 +18,12 @@ type Sink interface {
 	// that of one of them, and may be empty.
 	Skipped(kind, name string, n int64)
 }
+
+// RedisSink also receives what a Redis server or file says about itself.
+type RedisSink interface {
+	Sink
+	// Incomplete reports why the source is only a part of the data. Its error ends the import.
+	Incomplete(reason error) error
+	// Warn reports that something may be missing.
+	Warn(text string)
+}

@@ -8,10 +8,13 @@ import (
 
 // found is a sink that keeps everything.
 type found struct {
-	entries map[string]Entry // by tenant and key
-	damaged map[string]error
-	skipped map[string]int64
-	fail    error // of Add
+	entries  map[string]Entry // by tenant and key
+	damaged  map[string]error
+	skipped  map[string]int64
+	fail     error // of Add
+	warnings []string
+	partial  bool   // accept an incomplete source
+	added    func() // called by Add, unless it is nil
 }
 
 func newFound() *found {
@@ -20,7 +23,20 @@ func newFound() *found {
 
 func (f *found) Add(e Entry) error {
 	f.entries[e.Tenant+":"+e.Key] = e
+	if f.added != nil {
+		f.added()
+	}
 	return f.fail
+}
+
+func (f *found) Warn(text string) { f.warnings = append(f.warnings, text) }
+
+func (f *found) Incomplete(reason error) error {
+	if f.partial {
+		f.Warn(reason.Error())
+		return nil
+	}
+	return reason
 }
 
 func (f *found) Damaged(where string, err error)        { f.damaged[where] = err }

@@ -1,0 +1,203 @@
+package bulk
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	driver "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+	"github.com/redis/go-redis/v9/maintnotifications"
+)
+
+// redisTimeout limits the wait for a response, unless the URL sets read_timeout.
+const redisTimeout = time.Minute
+
+// RedisSource is a Redis database.
+type RedisSource struct {
+	Location string // an RDB file, HOST:PORT, or a redis:// or rediss:// URL
+	Password string // of a server, if the URL has none
+	DB       int
+	// CA, Cert and Key are PEM files for the connection to a server. CA or Cert enables TLS.
+	CA, Cert, Key string
+	// Partial accepts a file or server that says that it has only a part of the data. No
+	// other node of a cluster is read then.
+	Partial bool
+}
+
+// ReadRedis passes the strings of a running Redis server to a sink, or those of all primaries
+// if the server belongs to a cluster. Keys that change in the meantime have their old or their
+// new value, and their old or their new expiry. Keys that are created may be missing. The log
+// of the Redis driver is disabled for the whole process.
+func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
+	options, err := source.options()
+	if err != nil {
+		return err
+	}
+	driver.SetLogger(&logging.VoidLogger{}) // errors are returned
+	r := newRedisServer(*options, to)
+	defer r.client.Close()
+	state, err := r.state(ctx)
+	switch {
+	case err != nil:
+		return err
+	case state.unknown:
+		to.Warn("the server responds to neither INFO nor HELLO, so it may be a replica without data, or one node of a cluster")
+	case state.cluster && !source.Partial:
+		return readCluster(ctx, r, *options)
+	case state.cluster:
+		err = to.Incomplete(errors.New("the server is one node of a cluster"))
+	case state.behind != nil:
+		err = to.Incomplete(state.behind)
+	}
+	if err != nil {
+		return err
+	}
+	if err := r.readAll(ctx); err != nil || source.Partial {
+		return err
+	}
+	after, err := r.state(ctx)
+	if err != nil {
+		return err
+	}
+	if after.behind != nil || after.history != state.history {
+		return errors.New("the server's replication changed during the import, so keys may be missing; run the import again")
+	}
+	return nil
+}
+
+func (s *RedisSource) options() (*driver.Options, error) {
+	address := s.Location
+	if !strings.Contains(address, "://") {
+		address = "redis://" + address
+	}
+	options, err := driver.ParseURL(address)
+	if quoted := (*url.Error)(nil); errors.As(err, &quoted) {
+		err = quoted.Err // without the URL, which may contain a password
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the address of the Redis server: %w", err)
+	}
+	if options.Password == "" {
+		options.Password = s.Password
+	}
+	if s.DB != 0 {
+		options.DB = s.DB
+	}
+	if options.ReadTimeout == 0 {
+		options.ReadTimeout = redisTimeout
+	}
+	options.Protocol, options.DisableIdentity = 2, true
+	options.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
+	if s.CA == "" && s.Cert == "" {
+		return options, nil
+	}
+	if options.TLSConfig == nil {
+		options.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	return options, s.loadCertificates(options.TLSConfig)
+}
+
+func (s *RedisSource) loadCertificates(config *tls.Config) error {
+	if s.CA != "" {
+		text, err := os.ReadFile(s.CA)
+		if err != nil {
+			return fmt.Errorf("read -source-ca: %w", err)
+		}
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(text) {
+			return fmt.Errorf("read -source-ca: %s contains no PEM certificate", s.CA)
+		}
+	}
+	if s.Cert != "" {
+		pair, err := tls.LoadX509KeyPair(s.Cert, s.Key)
+		if err != nil {
+			return fmt.Errorf("read -source-cert and -source-key: %w", err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return nil
+}
+
+var errReconnected = errors.New("the connection broke; run the import again")
+
+// newRedisServer returns a server that is read on one connection. A second one might lead to
+// another process, which would accept the cursor of SCAN and skip keys.
+func newRedisServer(options driver.Options, to RedisSink) *redisServer {
+	var connected atomic.Bool
+	options.PoolSize, options.MinIdleConns, options.ConnMaxIdleTime = 1, 0, -1
+	options.OnConnect = func(context.Context, *driver.Conn) error {
+		if connected.Swap(true) {
+			return errReconnected
+		}
+		return nil
+	}
+	return &redisServer{client: driver.NewClient(&options), to: to}
+}
+
+// redisState is what a server says about the completeness of its data.
+type redisState struct {
+	unknown bool
+	cluster bool
+	behind  error  // why a replica may lack data
+	history string // of a replica; it changes when the data is replaced
+}
+
+// state asks INFO. A user who may only read keys lacks that right, but HELLO needs none.
+func (r *redisServer) state(ctx context.Context) (s redisState, err error) {
+	info, err := r.info(ctx)
+	if err != nil {
+		return s, err
+	}
+	if info != nil {
+		s.cluster = info["cluster_enabled"] == "1"
+		if info["role"] != "slave" {
+			return s, nil
+		}
+		if s.history = info["master_replid"]; info["master_link_status"] != "up" {
+			s.behind = fmt.Errorf("the server is a replica that is not synchronised with its primary; import from the primary, %s:%s",
+				info["master_host"], info["master_port"])
+		}
+		return s, nil
+	}
+	hello := driver.NewMapStringInterfaceCmd(ctx, "hello", 2)
+	if err := r.client.Process(ctx, hello); rejected(err) {
+		return redisState{unknown: true}, nil
+	} else if err != nil {
+		return s, fmt.Errorf("connect to Redis: %w", err)
+	}
+	s.cluster = hello.Val()["mode"] == "cluster"
+	if hello.Val()["role"] == "replica" {
+		s.behind = errors.New("the server is a replica, and only INFO shows whether it is synchronised; import from the primary, or grant the user +info")
+	}
+	return s, nil
+}
+
+// info returns the fields of INFO, or nil if the server rejects the command.
+func (r *redisServer) info(ctx context.Context) (map[string]string, error) {
+	text, err := r.client.Info(ctx).Result()
+	if rejected(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("connect to Redis: %w", err)
+	}
+	fields := map[string]string{}
+	for line := range strings.Lines(text) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
+		fields[name] = value
+	}
+	return fields, nil
+}
+
+// rejected reports whether the server lacks a command, or the user the right to it.
+func rejected(err error) bool {
+	return err != nil && (strings.HasPrefix(err.Error(), "NOPERM") || strings.Contains(err.Error(), "unknown command"))
+}
