@@ -94,7 +94,7 @@ func TestOlderMetadataIsRestored(t *testing.T) { olderMetadataIsRestored.run(t) 
 func TestRunningCoordinatorsRefillTheStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		changeEverything(c)
-		c.EmptyMetadata()
+		c.RevertMetadata(c.EmptyDump())
 		expectEverything(c)
 	}}.run(t)
 }
@@ -102,7 +102,7 @@ func TestRunningCoordinatorsRefillTheStore(t *testing.T) {
 func TestRecoverFillsAnEmptyStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		changeEverything(c)
-		restartOn(c, c.EmptyMetadata)
+		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
 		e, n1 := c.Engine(), c.Node("n1")
 		_, err := e.AddNode(c.Context(), n1.Registration())
 		expect(c, "joining names the way out", strings.Contains(fmt.Sprint(err), "coordinator recover n1:1"), true)

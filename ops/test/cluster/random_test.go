@@ -1,6 +1,8 @@
 package cluster_test
 
 import (
+	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -33,13 +35,18 @@ func randomFaults(seed uint64) func(*cluster.Cluster) {
 	const rounds, minSucceeded = 4, 100
 	return func(c *cluster.Cluster) {
 		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2))}
-		c.Start(cluster.Listings(12), cluster.Registers(4, 6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups())
+		c.Start(cluster.Listings(12), cluster.Registers(4, 6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
 		for range rounds {
 			n.pause(time.Second)
 			await := n.changeTopology()
 			for range 1 + n.rand.IntN(3) {
 				n.injectFault()
+				n.dumps = append(n.dumps, c.DumpMetadata())
 				n.pause(time.Second)
+			}
+			if n.rand.IntN(3) == 0 {
+				n.revertMetadata()
 			}
 			c.Heal()
 			await()
@@ -54,8 +61,9 @@ func randomFaults(seed uint64) func(*cluster.Cluster) {
 // nemesis chooses faults. It has its own generator, so that a seed selects the
 // same faults under every schedule.
 type nemesis struct {
-	c    *cluster.Cluster
-	rand *rand.Rand
+	c     *cluster.Cluster
+	rand  *rand.Rand
+	dumps []cluster.Dump // of the metadata store, at earlier moments
 }
 
 func oneOf[T any](n *nemesis, from ...T) T { return from[n.rand.IntN(len(from))] }
@@ -92,6 +100,39 @@ func (n *nemesis) injectFault() {
 			}
 		},
 	)()
+}
+
+// revertMetadata makes the metadata store go back, under the faults that are in effect. It then
+// ends them, and does what an operator would do if no node of the older store responds.
+func (n *nemesis) revertMetadata() {
+	c := n.c
+	members, epoch := c.Members(), c.Topology().Epoch
+	forget := n.rand.IntN(2) == 0
+	for _, co := range c.Coordinators {
+		if forget {
+			co.Crash()
+		}
+	}
+	c.RevertMetadata(oneOf(n, n.dumps...))
+	for _, co := range c.Coordinators {
+		if forget {
+			co.Metadata.Set(cluster.Up)
+			co.Start()
+		}
+	}
+	n.pause(2 * time.Second)
+	c.Heal()
+	c.Eventually("the metadata store has caught up", func() error {
+		if c.Topology().Epoch >= epoch {
+			return c.Engine().Refresh(c.Context())
+		}
+		var nodes []coord.StorageNode
+		for _, member := range members {
+			nodes = append(nodes, coord.StorageNode{Host: member.ID, Port: 1})
+		}
+		_, err := c.Engine().Recover(c.Context(), nodes, false)
+		return cmp.Or(err, errors.New("it was recovered just now"))
+	})
 }
 
 // changeTopology starts a change, and returns a function that waits for its end.

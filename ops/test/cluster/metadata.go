@@ -1,12 +1,17 @@
 package cluster
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing/synctest"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 )
 
 // Dump is the content of the metadata store at one moment: the rows of each table.
@@ -45,8 +50,8 @@ func (c *Cluster) RevertMetadata(dump Dump) {
 	})
 }
 
-// EmptyMetadata makes the metadata store go back to the moment of its creation.
-func (c *Cluster) EmptyMetadata() { c.RevertMetadata(c.emptyMetadata) }
+// EmptyDump returns the metadata store at the moment of its creation.
+func (c *Cluster) EmptyDump() Dump { return c.emptyMetadata }
 
 func (c *Cluster) inMetadata(f func(*sql.Tx) error) {
 	synctest.Wait() // no other transaction is open
@@ -79,4 +84,32 @@ func selectRows(tx *sql.Tx, query string) (all [][]any, err error) {
 		all = append(all, row)
 	}
 	return all, errors.Join(err, rows.Err())
+}
+
+// Tenants creates tenants, and writes a key of each, even if its creation has failed. No
+// acknowledged write may be lost.
+func Tenants() Workload {
+	return func(c *Cluster) func() {
+		var written []string
+		c.Client(4*time.Second, func() {
+			id := c.uniqueID()
+			c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
+				_, err := e.CreateTenant(ctx, id, 3)
+				return err
+			})
+			if c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
+				_, err := e.Write(ctx, coord.WriteRequest{Tenant: id, Key: "k", Value: []byte("v")})
+				return err
+			}).outcome == succeeded {
+				written = append(written, id)
+			}
+		})
+		return func() {
+			for _, id := range written {
+				if _, err := c.Engine().Read(c.ctx, coord.ReadRequest{Tenant: id, Key: "k"}); err != nil {
+					c.Errorf("the key of tenant %s: %v", id, err)
+				}
+			}
+		}
+	}
 }
