@@ -376,6 +376,12 @@ func (r *round) judge() {
 			r.t.Errorf("the counter is %q after %d increments, and %d more in doubt", value, r.counted, r.uncertain)
 		}
 	}
+	for _, id := range r.tenants {
+		harness.Eventually(r.t, harness.StartTimeout, func() error {
+			_, err := r.client.Read(context.Background(), client.ReadRequest{Tenant: id, Key: "k"})
+			return err
+		})
+	}
 	for _, w := range r.watches {
 		harness.Eventually(r.t, time.Minute, func() error { return w.knows(values, r.client) })
 	}

@@ -4,6 +4,7 @@ package faults
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // fault is one way in which a server can be disturbed.
@@ -48,6 +50,7 @@ var allFaults = []fault{
 	{name: "pause", roles: anyProcess, strike: suspend},
 	{name: "restart", roles: anyProcess, orderly: true, strike: restartQuickly},
 	{name: "store", roles: anyStore, strike: crash},
+	{name: "standby", roles: []role{rolePostgres}, strike: promoteStandby},
 	{name: "cut", roles: anyServer, strike: cutLink},
 	{name: "slow", roles: anyServer, serving: true, strike: slowLink},
 	{name: "full", roles: []role{roleStorage}, lacks: mountDisks, strike: fillDisk},
@@ -74,6 +77,25 @@ func restartQuickly(s *server, _ func()) {
 	for range 3 {
 		s.restart()
 	}
+}
+
+// promoteStandby replaces Postgres by a standby that has missed a tenant with a key.
+func promoteStandby(s *server, hold func()) {
+	b := s.bed
+	promote := b.postgres.LaggingStandby(s.t)
+	id := fmt.Sprint("tenant-", time.Now().UnixNano())
+	for _, conn := range b.conns {
+		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+		api := pb.NewCoordinatorServiceClient(conn)
+		_, _ = api.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id}) // the write shows whether it exists
+		_, err := api.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: id, Key: "k"})
+		if cancel(); err == nil {
+			b.tenants = append(b.tenants, id)
+			break
+		}
+	}
+	hold()
+	promote()
 }
 
 func cutLink(s *server, hold func()) {

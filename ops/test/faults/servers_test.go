@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -89,6 +90,8 @@ type testbed struct {
 	servers    []*server
 	conns      []*grpc.ClientConn // to the coordinators
 	client     *client.Client
+	postgres   *postgrestest.Server
+	tenants    []string   // with a key "k", and missed by a standby
 	rebuilding sync.Mutex // held while a storage node has no vote
 	shifted    sync.Mutex // held while the clock of a storage node is wrong
 }
@@ -130,6 +133,7 @@ func startTestbed(t *testing.T, faults []fault) *testbed {
 	}
 
 	stores := harness.StartProduction(t)
+	b.postgres = stores.Postgres
 	p := add("postgres", rolePostgres)
 	p.link.LeadTo(stores.Postgres.Address())
 	p.kill, p.start = func() { stores.Postgres.Kill(t) }, func() { stores.Postgres.Start(t) }
