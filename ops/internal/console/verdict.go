@@ -92,6 +92,10 @@ func verdict(f facts) []finding {
 	if f.Running {
 		f.judgeNodes(add)
 		f.judgeClocks(add)
+		if f.Status.Catalog.Diverged != nil {
+			add(bad, "The metadata store contradicts the storage nodes.", "Tenants and nodes cannot be changed, and tenants that this coordinator has not seen yet are rejected.",
+				"`coordinator status` gives the reason and the way out.")
+		}
 	}
 	if f.Insecure {
 		add(warning, "This coordinator is open to everybody.", "Anyone who can reach its ports can read and change all data.",

@@ -254,6 +254,23 @@ groups:
           summary: "Coordinators do not agree on the ring"
           description: "One of them has not received a change for five minutes."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#ringdiffers
+      - alert: MetadataWentBack
+        expr: coordinator_metadata_restorations_total > 0 unless coordinator_metadata_restorations_total offset 1h == coordinator_metadata_restorations_total
+        labels:
+          severity: warning
+        annotations:
+          summary: "The metadata store went back in time"
+          description: "Coordinator {{ $labels.instance }} has restored it from the storage nodes."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#metadatawentback
+      - alert: MetadataDiverged
+        expr: coordinator_metadata_diverged == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The metadata store contradicts the storage nodes"
+          description: "Tenants and nodes cannot be changed."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#metadatadiverged
       - alert: MigrationStuck
         expr: changes(coordinator_migration_keys_moved[30m]) == 0 and coordinator_migration_keys_moved offset 30m >= 0
         labels:

@@ -556,6 +556,42 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="RingDiffers", alertstate="firing"}))
         eval_time: 9m
         exp_samples: []
+  - name: MetadataWentBack fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_metadata_restorations_total{instance="c1:9090", job="coordinator"}'
+        values: '1x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="MetadataWentBack", alertstate="firing"}))
+        eval_time: 2m
+        exp_samples: [{value: 1}]
+  - name: MetadataWentBack is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_metadata_restorations_total{instance="c1:9090", job="coordinator"}'
+        values: '1x70'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="MetadataWentBack", alertstate="firing"}))
+        eval_time: 65m
+        exp_samples: []
+  - name: MetadataDiverged fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_metadata_diverged{instance="c1:9090", job="coordinator"}'
+        values: '0 1x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="MetadataDiverged", alertstate="firing"}))
+        eval_time: 4m
+        exp_samples: [{value: 1}]
+  - name: MetadataDiverged is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_metadata_diverged{instance="c1:9090", job="coordinator"}'
+        values: '1 0x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="MetadataDiverged", alertstate="firing"}))
+        eval_time: 4m
+        exp_samples: []
   - name: MigrationStuck fires
     interval: 1m
     input_series:

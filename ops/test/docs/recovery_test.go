@@ -1,0 +1,151 @@
+//go:build ci || soak
+
+package docs
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// disaster is a cluster to which the page "Disaster recovery" is applied.
+type disaster struct {
+	*testing.T
+	page    string
+	backups string // directory
+	stores  *harness.Production
+
+	coordinator *harness.Process
+	nodes       []*harness.Process
+}
+
+// One cluster suffers each loss of the page in turn, and keeps its keys.
+func TestDisasterRecovery(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/disaster-recovery.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := &disaster{T: t, page: string(page), backups: t.TempDir(), stores: harness.StartProduction(t)}
+	d.startCluster(4)
+	d.run("tenant create default")
+	d.run("put -consistency all sunday yes")
+	d.run("backup -out sunday.backup")
+	d.run("put -consistency all monday yes")
+	d.run("backup -out monday.backup -since sunday.backup")
+
+	losses := map[string]func(){
+		"The metadata store went back in time": func() {
+			d.coordinator.Terminate()
+			d.stores.Postgres.Administer(t, d.stores.Database, "DELETE FROM tenants")
+			d.startCoordinator()
+			harness.Eventually(t, harness.StartTimeout, d.coordinator.Logged("had gone back in time"))
+		},
+		"The metadata store is lost": func() {
+			d.coordinator.Terminate()
+			d.stores.Database = d.stores.Postgres.Database(t)
+			d.startCoordinator()
+		},
+		"One disk":            func() { d.loseDisk(0) },
+		"A majority of disks": func() { d.loseDisk(0); d.loseDisk(1) },
+		"A zone":              d.nodes[2].Kill,
+		"Redis": func() {
+			if _, err := d.stores.Redis.Do(t.Context(), "FLUSHALL"); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"Everything": func() {
+			for _, p := range append(d.nodes, d.coordinator) {
+				p.Kill()
+			}
+			d.stores.Database = d.stores.Postgres.Database(t)
+			d.startCluster(3)
+		},
+	}
+	for _, section := range strings.Split(d.page, "\n## ")[1:] {
+		title, text, _ := strings.Cut(section, "\n")
+		t.Log(title)
+		if losses[title] == nil || !strings.Contains(text, "\n    coordinator ") {
+			t.Fatal("the section has no loss in this test, or no command")
+		}
+		losses[title]()
+		for line := range strings.Lines(text) {
+			if command, ok := strings.CutPrefix(line, "    coordinator "); ok {
+				d.run(command)
+			}
+		}
+		d.awaitHealth()
+	}
+}
+
+func (d *disaster) startCoordinator() {
+	d.coordinator = harness.StartFromText(d.T, d.stores.Config("coordinator-1", "127.0.0.1:0", d.stores.RedisBlock(), ""))
+	harness.Eventually(d.T, harness.StartTimeout, func() error {
+		_, err := d.coordinator.Dial().ListMigrations(d.Context(), &pb.ListMigrationsRequest{})
+		return err
+	})
+}
+
+func (d *disaster) startCluster(nodes int) {
+	d.startCoordinator()
+	d.nodes = make([]*harness.Process, nodes)
+	for i := range d.nodes {
+		d.startNode(i)
+		d.run(fmt.Sprintf("node add -virtual-nodes 8 storage-%d 10.0.0.%[1]d:7001", i+1))
+	}
+}
+
+func (d *disaster) startNode(i int) {
+	d.nodes[i] = harness.StartStorage(d.T, fmt.Sprint("storage-", i+1), d.TempDir(), "-sync=false")
+}
+
+func (d *disaster) loseDisk(i int) {
+	d.nodes[i].Kill()
+	d.startNode(i)
+}
+
+// run runs a command of the page, with the addresses and files of this test.
+func (d *disaster) run(command string) {
+	d.Helper()
+	args := strings.Fields(command)
+	for i, arg := range args {
+		var node int
+		if _, err := fmt.Sscanf(arg, "10.0.0.%d:7001", &node); err == nil {
+			args[i] = d.nodes[node-1].GRPC
+		} else if strings.HasSuffix(arg, ".backup") {
+			args[i] = filepath.Join(d.backups, arg)
+		}
+	}
+	if stdout, stderr, code := d.coordinator.Command(args...); code != 0 {
+		d.Fatalf("%s: exit %d\n%s%s", command, code, stdout, stderr)
+	}
+}
+
+// awaitHealth waits until no migration is left, and all replicas have the keys.
+func (d *disaster) awaitHealth() {
+	d.Helper()
+	client := d.coordinator.Dial()
+	harness.Eventually(d.T, 3*harness.StartTimeout, func() error {
+		list, err := client.ListMigrations(d.Context(), &pb.ListMigrationsRequest{})
+		if err != nil {
+			return err
+		}
+		for _, m := range list.Migrations {
+			if m.Status != "completed" {
+				return fmt.Errorf("migration: %v", m)
+			}
+		}
+		for _, key := range []string{"sunday", "monday"} {
+			if value, err := harness.Read(d.T, client, key, "all"); value != "yes" {
+				return fmt.Errorf("%s is %q: %w", key, value, err)
+			}
+		}
+		_, err = client.WriteKeyValue(d.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "k", IdempotencyKey: "once"})
+		return err
+	})
+}
