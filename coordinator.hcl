@@ -245,7 +245,8 @@ consistency {
   read_timeout  = "3s"
 
   # Whether a read returns before all stale replicas are repaired. A read always waits
-  # until a majority has the value, because that makes reads linearizable.
+  # until a majority has the value, because that makes reads linearizable. If false,
+  # it waits up to 400 ms for the others.
   repair_async = true
 }
 

@@ -38,6 +38,9 @@ type Events struct {
 	// MetadataRestored is called when the metadata store had gone back in time, and was
 	// brought up to date. Recovery.Nodes is not set.
 	MetadataRestored func(Recovery)
+	// Isolated is called with true when the coordinator reaches no majority of the storage
+	// nodes although another one does, and with false when that is no longer known to be so.
+	Isolated func(bool)
 	// Background is called when work fails that no request waits for. What
 	// describes that work.
 	Background func(what string, err error)

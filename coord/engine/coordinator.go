@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/gc"
 	"github.com/pairdb/coordinator/coord/internal/handoff"
+	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/repair"
@@ -72,15 +73,16 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	})
 	c.watches = watch.New(state, c.kv)
 	c.backups = backup.New(state, c.kv, backup.Options{CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
+	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
-		metadata: o.Metadata, report: state.Report,
+		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
 		holder: o.Identity.Writer.ID + "/" + rand.Text(),
 		tasks:  []task{c.rebalancer.Run, c.repairer.Run, c.collector.Run},
 	}
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, c.kv.Run, c.watches.Run, c.lease.run} {
+	for _, run := range []task{state.Run, hints.Run, c.kv.Run, c.watches.Run, detector.Run, c.lease.run} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })

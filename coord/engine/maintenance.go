@@ -22,7 +22,8 @@ const (
 type maintenanceLease struct {
 	metadata coord.Metadata
 	report   func(ctx context.Context, what string, err error)
-	holder   string // unique even among processes with the same node id
+	isolated func() bool // another coordinator can do the tasks, and this one cannot
+	holder   string      // unique even among processes with the same node id
 	tasks    []task
 
 	held    atomic.Bool
@@ -36,14 +37,14 @@ func (l *maintenanceLease) run(ctx context.Context) {
 	defer tick.Stop()
 	defer l.release(context.WithoutCancel(ctx))
 	for renewed := time.Now(); ; {
-		bounded, cancel := context.WithTimeout(ctx, leaseTimeout)
-		owned, err := l.metadata.AcquireLease(bounded, leaseName, l.holder, leaseTTL)
-		cancel()
-		switch {
-		case err == nil && owned:
+		if l.isolated() {
+			if l.held.Load() {
+				l.release(ctx)
+			}
+		} else if owned, err := l.acquire(ctx); err == nil && owned {
 			renewed = time.Now()
 			l.startTasks(ctx)
-		case err == nil || time.Since(renewed) > leaseTTL-leaseRenewal:
+		} else if err == nil || time.Since(renewed) > leaseTTL-leaseRenewal {
 			l.stopTasks()
 		}
 		select {
@@ -52,6 +53,12 @@ func (l *maintenanceLease) run(ctx context.Context) {
 		case <-tick.C:
 		}
 	}
+}
+
+func (l *maintenanceLease) acquire(ctx context.Context) (owned bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
+	defer cancel()
+	return l.metadata.AcquireLease(ctx, leaseName, l.holder, leaseTTL)
 }
 
 func (l *maintenanceLease) release(ctx context.Context) {

@@ -79,6 +79,9 @@ const (
 	ProposalUnreported
 	TokenAhead
 	GapsIgnored
+	WriteBackUnhedged
+	AwaitsSilentNodes
+	IsolationIgnored
 	StoreTrusted
 	AbsenceDeletes
 	RebuildsWaitForEachOther

@@ -106,7 +106,7 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 		}
 		return err
 	}
-	if err := c.startEngine(ctx); err != nil {
+	if err := c.startEngine(ctx, server); err != nil {
 		return err
 	}
 	server.Ready()

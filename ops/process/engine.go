@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
@@ -23,7 +24,7 @@ const (
 
 // startEngine opens the embedded storage nodes, starts the engine and registers
 // the storage nodes of the configuration. The process is ready afterwards.
-func (c *coordinator) startEngine(ctx context.Context) error {
+func (c *coordinator) startEngine(ctx context.Context, server *api.Server) error {
 	messages := new(storage.Messages)
 	measureMessages(&c.metrics.Page, "coordinator", messages)
 	var err error
@@ -67,7 +68,7 @@ func (c *coordinator) startEngine(ctx context.Context) error {
 		HintLifetime:     c.cfg.Maintenance.HintLifetime,
 		IdempotencyTTL:   c.cfg.Idempotency.TTL,
 		TombstoneGrace:   c.cfg.Maintenance.TombstoneGrace,
-		Events:           c.engineEvents(),
+		Events:           c.engineEvents(server),
 	}
 	// The metadata store may be gone again since it was opened.
 	waiting := waitingFor(c.health, c.log)
@@ -91,7 +92,7 @@ func (c *coordinator) startEngine(ctx context.Context) error {
 }
 
 // engineEvents counts the engine's events, and logs those that an operator needs.
-func (c *coordinator) engineEvents() coord.Events {
+func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 	e := c.metrics.Events()
 	count := e.Conflict
 	e.Conflict = func(tenant, key string, winner, loser coord.Head) {
@@ -116,6 +117,15 @@ func (c *coordinator) engineEvents() coord.Events {
 	e.MetadataRestored = func(r coord.Recovery) {
 		c.log.Warn("the metadata store had gone back in time, and was restored from the storage nodes",
 			"stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
+	}
+	e.Isolated = func(isolated bool) {
+		if c.health.Isolated(isolated); isolated {
+			server.NotReady()
+			c.log.Warn("this coordinator reaches no majority of the storage nodes, but another one does; it is not ready, and leaves the maintenance to others")
+		} else {
+			server.Ready()
+			c.log.Info("this coordinator is no longer known to be isolated, and is ready again")
+		}
 	}
 	e.Background = func(what string, err error) { c.log.Warn("background work failed", "what", what, "error", err) }
 	return e

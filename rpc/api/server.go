@@ -180,6 +180,9 @@ func New(opts Options) (*Server, error) {
 // Ready reports to health checks that the gate is open.
 func (s *Server) Ready() { s.report(grpc_health_v1.HealthCheckResponse_SERVING) }
 
+// NotReady reports to health checks that clients should use another coordinator, until Ready.
+func (s *Server) NotReady() { s.report(grpc_health_v1.HealthCheckResponse_NOT_SERVING) }
+
 // report sets the response to health checks, for each service and for the server.
 func (s *Server) report(status grpc_health_v1.HealthCheckResponse_ServingStatus) {
 	s.health.SetServingStatus("", status)

@@ -40,13 +40,14 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 		return coord.BackupStart{}, err
 	}
 	defer s.cluster.End()
-	for ends := time.Now().Add(protocol.RetryLimit); ; {
+	for ends := time.Now().Add(protocol.RequestPatience); ; {
 		v := s.cluster.View()
 		start := coord.BackupStart{
 			Mark: coord.BackupMark{At: s.cluster.Wall(), Epoch: v.Topology.Epoch, Nodes: make(map[string]coord.Moment, len(v.Members))},
 			Full: s.fullReason(v, previous),
 		}
-		pages, errs := cluster.AskEach(v.Members, func(p *cluster.Peer) (coord.ScanPage, error) {
+		majority := cluster.AtLeast(coord.Majority(len(v.Members)))
+		pages, errs := cluster.AskEnough(ctx, v.Members, majority, protocol.RequestPatience, func(ctx context.Context, p *cluster.Peer) (coord.ScanPage, error) {
 			return p.Scan(ctx, coord.ScanRequest{Epoch: v.Topology.Epoch, Span: ring.Span{}, Limit: 1})
 		})
 		stale := (*coord.StaleRingError)(nil)

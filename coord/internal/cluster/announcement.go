@@ -17,6 +17,8 @@ const (
 
 // Coordinators returns the running coordinators of the cluster, ordered by node id.
 func (c *Cluster) Coordinators(ctx context.Context) ([]coord.RunningCoordinator, error) {
+	ctx, cancel := context.WithTimeout(ctx, announcementTimeout)
+	defer cancel()
 	return c.catalog.Coordinators(ctx)
 }
 

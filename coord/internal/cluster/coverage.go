@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord/internal/protocol"
@@ -18,10 +17,16 @@ type coverage struct {
 // Gap returns the replicas of some key that have a majority without any of the nodes that
 // responded, or nil if there is no such key. rf is the tenant's replication factor.
 func (v *View) Gap(rf int, responses []ScanResponse) []*Peer {
-	responded := func(p *Peer) bool {
-		return slices.ContainsFunc(responses, func(a ScanResponse) bool { return a.Peer == p })
+	peers := make([]*Peer, len(responses))
+	for i := range responses {
+		peers[i] = responses[i].Peer
 	}
-	if len(v.Members)-len(responses) <= rf/2 {
+	return v.gap(rf, peers)
+}
+
+func (v *View) gap(rf int, peers []*Peer) []*Peer {
+	responded := func(p *Peer) bool { return Contains(peers, p) }
+	if len(v.Members)-len(peers) <= rf/2 {
 		return nil // too few are missing for any key
 	}
 	var ids strings.Builder

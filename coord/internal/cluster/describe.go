@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -12,12 +13,19 @@ import (
 // describeTimeout is the timeout of a request for a node's description.
 const describeTimeout = 2 * time.Second
 
+// describePatience is how long Nodes waits for the others after the first description. It is
+// longer than for other requests, because a node that misses it is reported as down.
+const describePatience = 750 * time.Millisecond
+
 // Nodes lists the registered nodes by id, and asks each for its current state.
 func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBacklog) []coord.NodeState {
 	v := c.view.Load()
 	states := c.NodeStates(v, backlogs)
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
+	cutoff := time.AfterFunc(describeTimeout, cancel)
+	defer cutoff.Stop()
+	responded := sync.OnceFunc(func() { cutoff.Reset(describePatience) })
 	var all sync.WaitGroup
 	for i := range states {
 		s := &states[i]
@@ -26,10 +34,14 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 		}
 		all.Go(func() {
 			who, err := v.Peers[s.ID].Describe(ctx)
+			if errors.Is(err, context.Canceled) {
+				err = ErrSilent
+			}
 			if err != nil {
 				s.Unavailable = err
 				return
 			}
+			responded()
 			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction
 		})
 	}

@@ -106,12 +106,10 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 		if len(c.view.Load().uncompared()) == 0 {
 			continue
 		}
-		bounded, cancel := context.WithTimeout(ctx, describeTimeout)
 		// Other coordinators may have recorded higher generations. If metadata
 		// does not respond, those that are known must do.
-		_ = c.Refresh(bounded)
-		c.compareDisks(bounded, c.view.Load().uncompared())
-		cancel()
+		_ = c.refreshWithin(ctx, protocol.MaintenancePatience)
+		c.compareDisks(ctx, c.view.Load().uncompared())
 	}
 }
 
@@ -127,6 +125,8 @@ func (v *View) uncompared() (peers []*Peer) {
 }
 
 func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
 	var all sync.WaitGroup
 	for _, p := range peers {
 		all.Go(func() {
@@ -163,12 +163,12 @@ func (c *Cluster) Advance(ctx context.Context, peers []*Peer) error {
 		return nil
 	}
 	now := c.Now()
-	asking, cancel := context.WithTimeout(ctx, BackgroundTimeout)
-	defer cancel()
 	// Another coordinator may have raised them just before. An older copy must not catch up.
-	if err := c.Refresh(asking); err != nil {
+	if err := c.refreshWithin(ctx, BackgroundTimeout); err != nil {
 		return err
 	}
+	asking, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
 	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) { return p.Replica.Advance(asking, p.Disk.Generation(), 0) })
 	for i, p := range peers {
 		if errs[i] == nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -38,14 +37,17 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 	if v.Migration != nil {
 		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return topology.Lost(v.Migration, p.Node.ID) })
 	}
-	scan := func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
+	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
 		req.Since, req.After, req.Limit = since[p.Node.UUID], after, limit
 		return p.Scan(ctx, req)
 	}
 	// Twice the average share of a node is enough for most of them.
 	share := min(2*req.Limit*tenant.ReplicationFactor/max(len(members), 1)+1, req.Limit)
-	pages, errs := AskEach(members, func(p *Peer) (coord.ScanPage, error) { return scan(p, req.After, share) })
+	covered := func(responded []*Peer) bool { return v.gap(tenant.ReplicationFactor, responded) == nil }
+	pages, errs := AskEnough(ctx, members, covered, protocol.RequestPatience, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+		return scan(ctx, p, req.After, share)
+	})
 	failed := &coord.QuorumError{Phase: "list keys", Level: coord.Quorum}
 	var responses []ScanResponse
 	for i, err := range errs {
@@ -73,36 +75,38 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 		})
 		return nil, failed
 	}
-	extendScans(responses, share, req.Limit, scan)
+	extendScans(ctx, responses, share, req.Limit, scan)
 	return responses, nil
 }
 
 // extendScans continues scans that were asked for too few keys, until the responses together
 // cover the first limit keys. If every node sent that many, most of what a large cluster
-// sends would belong to later pages. If a node fails, its response stays as it is, and the
-// page is shorter.
-func extendScans(responses []ScanResponse, asked, limit int, scan func(p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
+// sends would belong to later pages. If a node fails or is silent, its response stays as it is,
+// and the page is shorter.
+func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int, scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
 	for asked < limit {
 		end, more := nthPosition(responses, limit), min(3*asked, limit-asked)
-		var all sync.WaitGroup
-		complete := true
+		var peers []*Peer
+		short := map[*Peer]*coord.ScanPage{}
 		for i := range responses {
 			page := &responses[i].Page
 			// A node that sent less than it was asked for has reached its limit of work.
 			if page.Next == nil || len(page.Items) < asked || end != nil && page.Next.Compare(*end) >= 0 {
 				continue
 			}
-			complete = false
-			all.Go(func() {
-				if rest, err := scan(responses[i].Peer, page.Next, more); err == nil {
-					page.Items, page.Next = append(page.Items, rest.Items...), rest.Next
-				}
-			})
+			peers, short[responses[i].Peer] = append(peers, responses[i].Peer), page
 		}
-		if complete {
+		if len(peers) == 0 {
 			return
 		}
-		all.Wait()
+		rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestPatience, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+			return scan(ctx, p, short[p].Next, more)
+		})
+		for i, p := range peers {
+			if page := short[p]; errs[i] == nil {
+				page.Items, page.Next = append(page.Items, rest[i].Items...), rest[i].Next
+			}
+		}
 		asked += more
 	}
 }

@@ -24,6 +24,10 @@ type Peer struct {
 	P95         atomic.Int64 // the same, estimated
 	Behind      atomic.Bool  // it has a hint backlog, so it may be behind
 
+	// A node with a stalled disk may serve scans but no writes, or the reverse, so each has its own lag.
+	questions Lag // of AskEnough
+	Repairs   Lag // of reads that wait for all replicas
+
 	described atomic.Pointer[coord.NodeDescription] // its last description of itself, or nil
 	Disk      Disk
 }

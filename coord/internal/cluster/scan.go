@@ -5,26 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
-
-// AskEach asks nodes the same thing at the same time, except those that are known
-// to be unavailable. The results are in the order of the peers.
-func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (responses []T, errs []error) {
-	responses, errs = make([]T, len(peers)), make([]error, len(peers))
-	var all sync.WaitGroup
-	for i, p := range peers {
-		if errs[i] = p.Unavailable(); errs[i] == nil {
-			all.Go(func() { responses[i], errs[i] = ask(p) })
-		}
-	}
-	all.Wait()
-	return responses, errs
-}
 
 // Scan asks the node for a page.
 func (p *Peer) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
@@ -39,11 +24,14 @@ type ScanResponse struct {
 }
 
 // ScanAll asks nodes for the same page of a scan. It returns the responses, and the
-// errors of the nodes that did not respond.
-func ScanAll(ctx context.Context, peers []*Peer, req coord.ScanRequest) (responses []ScanResponse, failure error) {
+// errors of the nodes that did not respond. It is for maintenance, and waits for silent nodes
+// only until it has enough responses.
+func ScanAll(ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest) (responses []ScanResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	pages, errs := AskEach(peers, func(p *Peer) (coord.ScanPage, error) { return p.Scan(ctx, req) })
+	pages, errs := AskEnough(ctx, peers, enough, protocol.MaintenancePatience, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+		return p.Scan(ctx, req)
+	})
 	for i, p := range peers {
 		if errs[i] == nil {
 			responses = append(responses, ScanResponse{p, pages[i]})

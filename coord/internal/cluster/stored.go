@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
@@ -21,8 +22,10 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 		keyspaces[i] = tenants[i].Keyspace
 	}
 	v := c.view.Load()
-	responses, errs := AskEach(v.Members, func(p *Peer) ([]int64, error) { return p.Replica.Sizes(ctx, keyspaces) })
 	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
+	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestPatience, func(ctx context.Context, p *Peer) ([]int64, error) {
+		return p.Replica.Sizes(ctx, keyspaces)
+	})
 	sizes := coord.StoredSizes{Bytes: make([]int64, len(tenants)), Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology)}
 	for n, err := range errs {
 		if err != nil {

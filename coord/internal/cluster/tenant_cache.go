@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
 // tenantCache caches a limited number of tenants for a limited time.
@@ -118,6 +119,18 @@ func (t *tenantCache) get(ctx context.Context, id string, atLeast uint64) (*coor
 	case <-ctx.Done():
 		return nil, AbandonError(ctx)
 	}
+}
+
+// carry applies the resizes of a topology to a cached tenant that was read before them. The result
+// is outdated, so it is used only if the metadata store does not respond.
+func (t *tenantCache) carry(id string, to *coord.Topology) {
+	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
+		carried, ok := topology.Resized(to, *old.tenant)
+		if !ok {
+			return old, otter.CancelOp
+		}
+		return cachedTenant{tenant: &carried}, otter.WriteOp
+	})
 }
 
 // extend keeps an outdated tenant in use for a moment, if it is still cached.

@@ -8,17 +8,22 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Tenant reads a tenant from the metadata store. If that does not respond, it
 // returns the last known state. It fails with ErrTenantNotFound.
 func (c *Cluster) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
-	t, err := c.catalog.Tenant(ctx, id)
+	known, cached := c.KnownTenant(id)
+	if !cached {
+		return c.catalog.Tenant(ctx, id)
+	}
+	bounded, cancel := context.WithTimeout(ctx, protocol.RequestPatience)
+	defer cancel()
+	t, err := c.catalog.Tenant(bounded, id)
 	if errors.Is(err, coord.ErrMetadataUnavailable) {
-		if known, ok := c.tenants.cache.GetIfPresent(id); ok {
-			return *known.tenant, nil
-		}
+		return known, nil
 	}
 	return t, err
 }
@@ -87,6 +92,7 @@ func (c *Cluster) AwaitTenant(ctx context.Context, id string, due time.Time) (*V
 	}
 	for {
 		v := c.view.Load()
+		c.tenants.carry(id, &v.Topology)
 		t, err := c.tenants.get(ctx, id, v.Topology.TenantsEpoch)
 		if err != nil {
 			return nil, nil, err

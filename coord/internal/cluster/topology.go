@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -25,10 +28,10 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-interval.C:
-			c.Report(ctx, "refresh topology", c.Refresh(ctx))
+			c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
 			learn.Reset(0)
 		case <-c.restored:
-			c.Report(ctx, "refresh topology", c.Refresh(ctx))
+			c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
 		case <-learn.C:
 			if c.learnUUIDs(ctx) {
 				learn.Reset(learnInterval)
@@ -47,7 +50,7 @@ func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
 		c.tenants.cache.Invalidate(change.Tenant)
 	}
 	if change.Topology || change.Lost {
-		c.Report(ctx, "refresh topology", c.Refresh(ctx))
+		c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
 	}
 }
 
@@ -106,6 +109,14 @@ func (c *Cluster) Refresh(ctx context.Context) error {
 		return err
 	}
 	return c.applyTopology(t)
+}
+
+// refreshWithin is Refresh with a deadline of its own, so that a silent store leaves time for
+// what follows.
+func (c *Cluster) refreshWithin(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return c.Refresh(ctx)
 }
 
 // ErrUnchanged is returned by a decide function if no change is needed.
@@ -175,4 +186,25 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	cancel()
 	asking.Wait()
 	return failure
+}
+
+// CheckRing asks the storage nodes for their epochs, and learns a newer ring if one has it.
+// It is for operations that have too few replicas to make any call, so that none can be
+// rejected for its epoch.
+func (c *Cluster) CheckRing(ctx context.Context) error {
+	v := c.view.Load()
+	asking, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	var newer atomic.Uint64
+	AskEach(slices.Collect(maps.Values(v.Peers)), func(p *Peer) (any, error) {
+		if who, err := p.Replica.Describe(asking); err == nil && who.Epoch > v.Topology.Epoch {
+			newer.Store(who.Epoch)
+			cancel()
+		}
+		return nil, nil
+	})
+	if newer.Load() == 0 {
+		return nil
+	}
+	return c.LearnRing(ctx, newer.Load())
 }

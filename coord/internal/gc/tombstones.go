@@ -42,7 +42,7 @@ func (k *Collector) pass(ctx context.Context) error {
 
 func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluster.ReplicaRange) error {
 	for after := (*coord.Position)(nil); ; {
-		responses, _ := cluster.ScanAll(ctx, s.Replicas, coord.ScanRequest{
+		responses, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), coord.ScanRequest{
 			Epoch: v.Topology.Epoch, Span: s.Span, After: after, DeadFor: k.options.TombstoneGrace, Limit: cluster.ScanPage,
 		})
 		if len(responses) == 0 {

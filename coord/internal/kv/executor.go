@@ -2,6 +2,7 @@ package kv
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -32,6 +33,8 @@ type Executor struct {
 	rings   rings     // operations that wait for a newer ring
 	pool    sync.Pool // of operations
 	futures sync.Pool
+
+	reservesSlowly atomic.Bool // see operation.standAside
 }
 
 // New returns an Executor that passes the versions that replicas miss to hints.
@@ -39,6 +42,7 @@ type Executor struct {
 func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
 	return &Executor{
 		options: options, cluster: c, handoff: hints, env: protocol.NewEnvironment(c.HLC, protocol.MaxHedges),
-		rings: rings{wake: make(chan struct{}, 1)}, pool: sync.Pool{New: func() any { return new(operation) }}, futures: sync.Pool{New: newFuture},
+		rings: rings{wake: make(chan struct{}, 1), doubted: make(chan struct{}, 1)},
+		pool:  sync.Pool{New: func() any { return new(operation) }}, futures: sync.Pool{New: newFuture},
 	}
 }

@@ -21,6 +21,35 @@ func (o *operation) outdate(epoch uint64) {
 	o.x.rings.await(ringWait{o, epoch, o.deadline})
 }
 
+// doubtRing is for an operation that waits for unreachable replicas, because a newer ring may not
+// need them. mu is held.
+func (o *operation) doubtRing() {
+	if epoch := o.x.cluster.View().Topology.Epoch; epoch > o.machine.Plan().Epoch {
+		o.outdate(epoch)
+		return
+	}
+	select {
+	case o.x.rings.doubted <- struct{}{}:
+	default:
+	}
+}
+
+// checkRings looks for a newer ring whenever operations doubt theirs, until ctx ends.
+func (x *Executor) checkRings(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-x.rings.doubted:
+		}
+		x.cluster.Report(ctx, "get a newer ring", x.cluster.CheckRing(ctx))
+		select {
+		case <-ctx.Done():
+		case <-time.After(ringRetryMax):
+		}
+	}
+}
+
 // resume continues an operation with the newer ring that it waited for, unless
 // it has ended. No lock is held. It removes the reference of outdate.
 func (o *operation) resume() {
@@ -79,6 +108,7 @@ type rings struct {
 	mu      sync.Mutex
 	waiting []ringWait
 	wake    chan struct{} // capacity 1
+	doubted chan struct{} // capacity 1; see operation.doubtRing
 }
 
 type ringWait struct {
@@ -131,6 +161,9 @@ const (
 // Run gets newer rings for the operations that wait for one, until ctx
 // ends. Operations still respond by their own deadlines, and are released soon after.
 func (x *Executor) Run(ctx context.Context) {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	checks.Go(func() { x.checkRings(ctx) })
 	pause := ringRetryMin
 	for {
 		v := x.cluster.View()

@@ -43,10 +43,11 @@ type operation struct {
 	began    time.Time // by the wall clock
 	started  protocol.Instant
 	deadline protocol.Instant
-	expires  time.Time        // deadline as wall clock time, for calls
-	limit    protocol.Instant // the caller's own deadline; Never if it is not before deadline
-	trace    *coord.Trace     // nil: not traced
-	waiter   coord.Waiter     // receives the response; nil once it has, and for an update
+	expires  time.Time               // deadline as wall clock time, for calls
+	limit    protocol.Instant        // the caller's own deadline; Never if it is not before deadline
+	queued   *protocol.UpdateRequest // set while an update has its key's turn in the queue
+	trace    *coord.Trace            // nil: not traced
+	waiter   coord.Waiter            // receives the response; nil once it has, and for an update
 
 	peers      []*cluster.Peer // in the order of the replica plan's targets
 	peersBuf   [protocol.MaxTargets]*cluster.Peer
@@ -112,7 +113,7 @@ func (o *operation) place(v *cluster.View) {
 	cluster.Rank(o.peers, o.started, o.level, down[:])
 	targets := o.targetsBuf[:len(o.peers)]
 	for i, peer := range o.peers {
-		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i]}
+		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i], Lag: peer.Repairs.Waited()}
 		o.clocks[i] = peer.NodeClock()
 	}
 	asked := coord.Majority(o.rf)
@@ -142,6 +143,9 @@ func (out *outCall) Done(call *coord.Call) {
 	now := o.x.cluster.Now()
 	took := time.Duration(now - out.sentAt)
 	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.send.Hedge, call.Err)
+	if call.Kind == coord.CallApply && call.Err == nil && took < protocol.RequestPatience {
+		out.peer.Repairs.Clear()
+	}
 	if f := o.x.options.Events.ReplicaCall; f != nil {
 		f(out.peer.Node.ID, call.Kind, took, call.Err)
 	}
@@ -174,7 +178,8 @@ func (o *operation) wake() {
 		return
 	}
 	o.wakeAt = protocol.Never
-	if plan := o.machine.Plan(); plan.Waiting() {
+	if plan := o.machine.Plan(); plan.Waiting() && !o.machine.Responded() {
+		o.doubtRing()
 		// The nodes' clocks are read before the time. If the process is paused
 		// in between, the nodes reject what is sent afterwards as too old.
 		cluster.Revisit(o.peers, plan.Targets, o.clocks[:])

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"crypto/rand"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
@@ -19,7 +20,10 @@ func (o *operation) store(step protocol.StoreStep) {
 	var err error
 	switch step {
 	case protocol.StepReserve:
-		record, err = o.x.options.Idempotency.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, protocol.RecordLease)
+		err = o.standAside(func() (err error) {
+			record, err = o.x.options.Idempotency.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, protocol.RecordLease)
+			return err
+		})
 	case protocol.StepAssignVersion:
 		record, err = o.x.options.Idempotency.AssignVersion(ctx, o.record, a.Attempt, a.Version, a.Response)
 	case protocol.StepComplete:
@@ -42,6 +46,70 @@ func (o *operation) store(step protocol.StoreStep) {
 	}
 	o.refs--
 	o.dispatch()
+}
+
+// reserveWait is how long an update keeps others from its key while it waits for its reservation.
+const reserveWait = 100 * time.Millisecond
+
+// standAside runs a reservation. If that is slow, an update lets the others in its key's queue go
+// first, because they may not need the idempotency store. It has no proposal in flight during a
+// reservation, and has its turn again before standAside returns nil.
+func (o *operation) standAside(reserve func() error) error {
+	if o.kind != opUpdate {
+		return reserve()
+	}
+	x, wait := o.x, reserveWait
+	if x.reservesSlowly.Load() {
+		wait = 0 // otherwise the waits in a queue would add up
+	}
+	left := make(chan *protocol.UpdateRequest, 1)
+	timer := time.AfterFunc(wait, func() {
+		x.reservesSlowly.Store(true)
+		left <- o.passTurn()
+	})
+	began := time.Now()
+	err := reserve()
+	if timer.Stop() {
+		return err
+	}
+	request := <-left
+	if err != nil || request == nil {
+		return err
+	}
+	x.reservesSlowly.Store(time.Since(began) >= reserveWait)
+	return o.awaitTurn(&protocol.UpdateRequest{Request: request.Request, Turn: make(chan struct{})})
+}
+
+// passTurn starts the next update of the key, and returns the request that had the turn. It
+// returns nil if the update has ended.
+func (o *operation) passTurn() *protocol.UpdateRequest {
+	o.mu.Lock()
+	queued := o.queued
+	o.queued = nil
+	o.mu.Unlock()
+	if queued != nil {
+		o.x.nextBatch(queued)
+	}
+	return queued
+}
+
+// awaitTurn waits in the key's queue. The updates before it end by their deadlines.
+func (o *operation) awaitTurn(place *protocol.UpdateRequest) error {
+	first, err := o.x.queue.Join(place)
+	if err != nil {
+		return err
+	}
+	if !first {
+		<-place.Turn
+	}
+	o.mu.Lock()
+	o.queued = place
+	ended := o.machine.Responded()
+	o.mu.Unlock()
+	if ended {
+		o.passTurn()
+	}
+	return nil
 }
 
 // newAttempt names the operation's idempotency record and returns a random id for

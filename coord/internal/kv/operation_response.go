@@ -45,6 +45,8 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 func (o *operation) leaveUpdate() {
 	x := o.x
 	requests, results, err := o.update.Response()
+	queued := o.queued
+	o.queued = nil
 	o.leave()
 	x.noteFailure("change", err)
 	for i, t := range requests {
@@ -54,7 +56,9 @@ func (o *operation) leaveUpdate() {
 			t.End(results[i], nil)
 		}
 	}
-	x.nextBatch(requests[0])
+	if queued != nil {
+		x.nextBatch(queued)
+	}
 }
 
 // callBack passes the response to the waiter. The waiter's reference keeps the
@@ -105,9 +109,21 @@ func (o *operation) noteResponse() {
 	if f := o.x.options.Events.Wait; f != nil && o.machine.Plan().Waited() {
 		f()
 	}
+	if o.kind == opRead {
+		o.noteStragglers()
+	}
 	_, winner, loser := o.machine.Decided()
 	if f := o.x.options.Events.Conflict; f != nil && winner.Exists() {
 		f(o.id, o.key, winner, loser)
+	}
+}
+
+// noteStragglers keeps later reads from waiting for the replicas that this one has waited for in vain.
+func (o *operation) noteStragglers() {
+	for i, p := range o.peers {
+		if waited := o.read.WaitedInVain(i); waited > 0 {
+			p.Repairs.Note(waited)
+		}
 	}
 }
 

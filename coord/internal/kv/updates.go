@@ -56,6 +56,10 @@ func (x *Executor) nextBatch(last *protocol.UpdateRequest) {
 
 // startBatch starts an operation for requests of the same key.
 func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
+	if turn := requests[0].Turn; turn != nil {
+		close(turn)
+		return
+	}
 	x.cluster.Extend()
 	req := &requests[0].Request
 	if v, t, ok := x.cluster.ReadyTenant(req.Tenant); ok {
@@ -82,6 +86,7 @@ func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protoc
 		level = max(level, waiting.Request.Level)
 	}
 	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
+	o.queued = requests[0]
 	o.traceFrom(requests[0].Request.Trace)
 	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(requests[0].Request.IdempotencyKey))
 	o.start()

@@ -39,6 +39,48 @@ func (b *hedgeBudget) take() bool {
 	return true
 }
 
-// SilentAfter is how long a replica with calls in flight may send nothing
-// before others are asked instead.
-const SilentAfter = 20 * time.Millisecond
+// A silent replica must cost little more than one that refuses connections. So every phase
+// hedges until it has enough responses (Dean and Barroso, "The Tail at Scale", 2013), and
+// waits only for a limited time for replicas that its quorum does not need.
+const (
+	// SilentAfter is how long a replica with calls in flight may send nothing
+	// before others are asked instead.
+	SilentAfter = 20 * time.Millisecond
+	// preemptedWait is how long a phase that a replica has preempted waits for the other
+	// replicas, before it competes for a ballot.
+	preemptedWait = 100 * time.Millisecond
+	// RequestPatience is how long a client's request waits for nodes that it can do without.
+	RequestPatience = 400 * time.Millisecond
+	// MaintenancePatience is the same for repairs and migrations, which should not
+	// leave out a node that is only slow.
+	MaintenancePatience = time.Second
+)
+
+// nextHedge returns when a phase that has just hedged does so again. The replicas that it
+// waits for count as silent by then, so that hedge needs no budget.
+func nextHedge(now Instant, hedgeAfter time.Duration) Instant {
+	return now.Add(max(hedgeAfter, SilentAfter))
+}
+
+// countdown is the end of a wait. It is 0 while nothing waits.
+type countdown Instant
+
+// lasts starts a wait of length d unless one has begun, and reports whether it goes on.
+func (c *countdown) lasts(now Instant, d time.Duration) bool {
+	if *c == 0 {
+		*c = countdown(now.Add(d))
+	}
+	if now < Instant(*c) {
+		return true
+	}
+	*c = 0
+	return false
+}
+
+// end returns when the wait is over, or Never.
+func (c countdown) end() Instant {
+	if c == 0 {
+		return Never
+	}
+	return Instant(c)
+}

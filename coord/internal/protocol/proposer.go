@@ -135,6 +135,9 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	case p == PhasePrepare && c.stage == proposerPreparing:
 		if err != nil {
 			c.prepares.fail(i, err)
+			if c.prepares.contested() { // giving up a prepare is cheaper than waiting for a silent replica
+				c.resumeAt = min(c.resumeAt, now.Add(2*c.roundTrip))
+			}
 			c.prepare(now, fx)
 			return
 		}

@@ -84,18 +84,34 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 			c.round(now, fx)
 		}
 	case now < c.resumeAt || c.stage >= proposerDecided || c.stage == proposerIdle:
-	case c.stage == proposerPreparing && !c.hedged:
-		c.hedged = true
-		c.resumeAt = now.Add(c.silence)
-		if i, ok := c.prepares.spare(); ok {
-			c.ask(i, fx)
-			fx.hedged()
-		}
+	case c.stage == proposerPreparing && (!c.hedged || c.prepares.reserves() != 0):
+		c.hedge(now, fx)
+	case c.stage == proposerPreparing && c.prepares.contested():
+		c.lose(&c.prepares, "prepare a change", now, fx)
+	case c.stage == proposerProposing && c.proposals.contested():
+		c.lose(&c.proposals, "change", now, fx)
 	case c.stage == proposerPaused:
 		c.round(now, fx)
 	default: // too many replicas are silent
 		c.silence *= 2
 		c.round(now, fx)
+	}
+}
+
+// hedge asks one more replica for its promise, if there is one.
+func (c *proposer) hedge(now Instant, fx *Effects) {
+	c.hedged = true
+	if i, ok := c.prepares.hedge(); ok {
+		c.ask(i, fx)
+		fx.hedged()
+	}
+	switch {
+	case c.prepares.contested():
+		c.resumeAt = now.Add(2 * c.roundTrip)
+	case c.prepares.reserves() != 0:
+		c.resumeAt = nextHedge(now, c.roundTrip)
+	default:
+		c.resumeAt = now.Add(c.silence)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 // quorumCall asks replicas in order of preference until enough have responded. It
 // first asks as many as are needed, then one more for each that fails, and one
-// more when a response is late.
+// more each time that a response is late.
 type quorumCall struct {
 	tally   tally
 	asked   Set
@@ -109,6 +109,30 @@ func (q *quorumCall) next() (int, bool) {
 
 // spare chooses one more replica and marks it as asked.
 func (q *quorumCall) spare() (int, bool) { return q.ask(q.tally.voters()) }
+
+// reserves returns the unasked voters of the groups that have not agreed yet.
+func (q *quorumCall) reserves() (of Set) {
+	for _, g := range q.tally.groups {
+		if (g.voters & q.tally.yes).size() < g.need {
+			of |= g.voters
+		}
+	}
+	return of & q.unasked()
+}
+
+// hedge chooses one of the reserves and marks it as asked.
+func (q *quorumCall) hedge() (int, bool) { return q.ask(q.reserves()) }
+
+// contested reports whether a replica has rejected a ballot. Unlike preempted, it does
+// not allocate.
+func (q *quorumCall) contested() bool {
+	for left := q.tally.no &^ q.absent; left != 0; left = left.without(left.first()) {
+		if _, ok := errors.AsType[*coord.PreemptedError](q.errs[left.first()]); ok {
+			return true
+		}
+	}
+	return false
+}
 
 func (q *quorumCall) ask(of Set) (int, bool) {
 	left := q.unasked() & of

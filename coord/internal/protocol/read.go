@@ -27,7 +27,11 @@ type Read struct {
 	deadline Instant
 	hedgeAt  Instant
 	hedges   *hedgeBudget
-	overdue  bool // the hedge budget was exhausted; the next hedge needs none
+	overdue  bool // a replica is silent, so the next hedge needs no budget
+	// giveUp ends the stage's wait for silent replicas while it lacks its quorum, and
+	// linger the wait for the remaining ones once it has it.
+	giveUp, linger countdown
+	stragglers     Set // those that linger has waited for in vain
 	// awaitRepair makes the read wait until all stale replicas that it found
 	// are repaired, instead of a majority.
 	awaitRepair bool
@@ -40,6 +44,8 @@ type Read struct {
 	valued Set                    // asked for the value, and not failed yet
 	best   coord.Version          // the highest version found; its value only if value is set
 	value  bool                   // the value of best is known, or best is absent or a tombstone
+	// passedOver is set if a higher version than best was reported too late to be considered.
+	passedOver bool
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
@@ -231,9 +237,13 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 		if r.valued.has(i) && held.Compare(&r.best.Head) >= 0 {
 			r.meet(i, held)
 			r.settle(now, fx)
+			return
 		}
+		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
+		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter)) // it may replace a silent holder
 	case readWritingBack:
-		if r.restores() { // include replicas whose response was not awaited
+		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
+		if r.mode != ModeRead { // include replicas whose response was not awaited
 			r.repairStale(fx)
 		}
 	case readResponded:
@@ -274,10 +284,12 @@ func (r *Read) holders() Set {
 func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
 
 // settleOnce settles a read as soon as its level is met. A read in another mode than ModeRead
-// waits for all replicas first.
+// waits for the other replicas first.
 func (r *Read) settleOnce(now Instant, fx *Effects) {
-	waits := r.mode != ModeRead && r.asks.outstanding() != 0 && !r.hurried
-	if r.stage != readAsking || r.asks.tally.verdict() != won || waits {
+	if r.stage != readAsking || r.asks.tally.verdict() != won {
+		return
+	}
+	if r.mode != ModeRead && !r.hurried && r.lingers(r.asks.outstanding(), now) {
 		return
 	}
 	r.settle(now, fx)
@@ -303,7 +315,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if !r.value {
-		r.stage = readFetching
+		r.enter(readFetching, now)
 		r.fetch(now, fx)
 		return
 	}
@@ -324,9 +336,16 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.respond(fx)
 		return
 	}
-	r.stage = readWritingBack
+	r.enter(readWritingBack, now)
 	r.repairs.tally.yes = r.holders()
 	r.writeBack(now, fx)
+}
+
+// enter begins a stage, with timers of its own.
+func (r *Read) enter(stage readStage, now Instant) {
+	r.stage, r.giveUp, r.linger = stage, 0, 0
+	r.hedgeAt = nextHedge(now, r.hedgeAfter)
+	r.overdue = true
 }
 
 // fetch asks one holder of best for its value.
@@ -427,7 +446,7 @@ func (r *Read) WakeAt() Instant {
 	case r.retry.waits():
 		return min(r.deadline, r.retry.pollAt)
 	}
-	return min(r.deadline, r.hedgeAt)
+	return min(r.deadline, r.hedgeAt, r.giveUp.end(), r.linger.end())
 }
 
 // Wake implements Machine.
@@ -445,34 +464,9 @@ func (r *Read) Wake(now Instant, fx *Effects) {
 			r.poll(now, fx)
 		}
 	case now >= r.hedgeAt:
-		r.hedgeAt = Never
-		if r.restores() {
-			r.hurried = true
-			r.settleOnce(now, fx)
-			return
-		}
-		r.hedgeRead(now, fx)
-	}
-}
-
-// hedgeRead asks one more replica for the value, so that the level can be met
-// without the slow one.
-func (r *Read) hedgeRead(now Instant, fx *Effects) {
-	asking := r.stage == readAsking && r.asks.unasked() != 0
-	fetching := r.stage == readFetching && r.holders()&^r.fetches.asked&^r.fetches.tally.no != 0
-	switch {
-	case !asking && !fetching:
-	case !r.overdue && !r.hedges.take():
-		// As in Write.Wake, a silent replica needs no budget.
-		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
-	case asking:
-		i, _ := r.asks.spare()
-		r.valued = r.valued.With(i)
-		r.call(coord.CallRead, 0, phaseRead, i, fx)
-		fx.hedged()
-	default:
-		r.fetch(now, fx)
-		fx.hedged()
+		r.hedge(now, fx)
+	case now >= min(r.giveUp.end(), r.linger.end()):
+		r.stopWaiting(now, fx)
 	}
 }
 

@@ -8,7 +8,7 @@ type Transfer struct {
 	Restored *coord.Version // nil for an export
 	Version  coord.Version
 	Sent     bool // to at least one replica
-	Complete bool // all replicas have responded
+	Complete bool // all replicas have responded, and none with a higher version
 	// Stale is set if a replica that has responded still lacks the version. A read succeeds
 	// with a quorum.
 	Stale bool
@@ -18,7 +18,7 @@ type Transfer struct {
 func (r *Read) fillTransfer() {
 	t := r.transfer
 	t.Version, t.Sent = r.best, r.repairs.asked != 0 || r.proposer != nil
-	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets))
+	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets)) && !r.passedOver
 	// A proposer leaves hints for the replicas that it misses.
 	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0
 }

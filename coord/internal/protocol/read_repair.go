@@ -57,11 +57,17 @@ func (r *Read) repairReply(i int, err error, now Instant, fx *Effects) {
 
 func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 	switch r.repairs.tally.verdict() {
-	case won:
-		if r.awaitRepair && r.repairs.outstanding() != 0 {
-			return
+	case pending:
+		if !r.repairs.contested() {
+			r.giveUp = 0
+		} else if !r.giveUp.lasts(now, preemptedWait) {
+			r.contend(now, fx)
 		}
-		r.respond(fx)
+	case won:
+		r.giveUp = 0
+		if !r.awaitRepair || !r.lingers(r.repairs.outstanding(), now) {
+			r.respond(fx)
+		}
 	case lost:
 		if r.contend(now, fx) || r.awaitsReplicas(&r.repairs, now) {
 			return

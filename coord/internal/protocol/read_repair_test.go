@@ -102,3 +102,51 @@ func TestAcknowledgedRepairDoesNotCommitAHigherVersion(t *testing.T) {
 		t.Errorf("the read sends %+v, want one repair that respects promises", sends)
 	}
 }
+
+// wakeUntil passes time until the read makes a call of a phase, and returns its target.
+func (r *drivenRead) wakeUntil(t *testing.T, phase Phase) int {
+	t.Helper()
+	for r.now = r.WakeAt(); r.now < Instant(time.Second); r.now = r.WakeAt() {
+		r.fx.Reset()
+		r.Wake(r.now, &r.fx)
+		if sends := r.fx.Sends(); len(sends) > 0 && sends[0].Phase == phase {
+			return int(sends[0].Target)
+		}
+	}
+	t.Fatalf("no call of the phase %v within a second", phase)
+	return 0
+}
+
+func TestReadBypassesTheSilentHolderOfAVersion(t *testing.T) {
+	r := startDrivenRead()
+	r.finds(0, 1, "committed")
+	r.finds(1, 2, "") // and never sends the value
+	r.finds(r.wakeUntil(t, phaseRead), 1, "committed")
+	held := coord.Version{Head: r.heads[0], Value: []byte("committed")}
+	r.Reply(phaseFetch, r.wakeUntil(t, phaseFetch), Response{Held: &held}, r.now, &r.fx)
+	if !r.Responded() || string(r.result.Value) != "committed" {
+		t.Errorf("the read returns %q, %v", r.result.Value, r.err)
+	}
+}
+
+func TestPreemptedWriteBackDoesNotWaitForASilentReplica(t *testing.T) {
+	r := startDrivenRead()
+	r.finds(0, 2, "uncommitted")
+	r.finds(1, 1, "")
+	r.Reply(PhaseRepair, 1, Response{Err: &coord.PreemptedError{Above: 3}}, r.now, &r.fx)
+	r.wakeUntil(t, PhasePrepare)
+}
+
+// A watch stops looking for a version that a complete read has not found.
+func TestReadThatPassesOverAVersionIsIncomplete(t *testing.T) {
+	r := startDrivenRead()
+	r.transfer = new(Transfer)
+	r.finds(0, 2, "v")
+	third := r.wakeUntil(t, phaseRead)
+	r.finds(1, 1, "")
+	r.finds(third, 3, "higher")
+	r.Reply(PhaseRepair, 1, Response{Held: &coord.Version{Head: r.best.Head}}, r.now, &r.fx)
+	if !r.Responded() || r.transfer.Complete {
+		t.Errorf("responded: %t, complete: %t", r.Responded(), r.transfer.Complete)
+	}
+}

@@ -13,6 +13,8 @@ import (
 type Target struct {
 	Node string
 	Down error // why it should not be asked, or nil
+	// Lag is how long a recent read has waited for it in vain (see Read.WaitedInVain), or 0.
+	Lag time.Duration
 }
 
 // ReplicaPlan is the key of an operation, with the replicas that it may ask.
@@ -43,6 +45,7 @@ func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, d
 // One more replica is asked if a response takes longer than hedgeAfter.
 func (s *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
 	s.Epoch, s.rf, s.Targets, s.sets, s.hedgeAfter, s.outdated = epoch, rf, targets, sets, hedgeAfter, false
+	s.retry.pollAt = 0 // the pause was for other replicas
 }
 
 // Outdate records that a replica knows a newer ring. The operation asks nothing new
@@ -51,7 +54,7 @@ func (s *ReplicaPlan) Outdate() { s.outdated = true }
 
 // Waiting reports whether the operation waits for unreachable replicas. The driver
 // must then update the targets before it wakes the operation.
-func (s *ReplicaPlan) Waiting() bool { return s.retry.waits() }
+func (s *ReplicaPlan) Waiting() bool { return s.retry.waits() && !s.outdated }
 
 // Waited reports whether the operation has ever waited for unreachable replicas.
 func (s *ReplicaPlan) Waited() bool { return s.retry.ends != 0 }

@@ -27,9 +27,10 @@ func Fence(members, rf int) int { return max(members-rf/2, 0) }
 // ReplicaSet is one replica set among an operation's targets.
 type ReplicaSet struct {
 	members Set
-	quorum  int // how many of them an operation needs
-	all     int // how many of them the level all needs
-	fence   int // the smallest number of them that intersects every quorum
+	quorum  int  // how many of them an operation needs
+	all     int  // how many of them the level all needs
+	fence   int  // the smallest number of them that intersects every quorum
+	lossy   bool // quorums need not intersect, so each response may contain the only copy of a version
 }
 
 // NewReplicaSet returns the replica set of a key with rf replicas.
@@ -40,7 +41,7 @@ func NewReplicaSet(members Set, rf int) ReplicaSet {
 // AnyMember returns the set with quorums of one member, for a change that accepts
 // data loss.
 func (s ReplicaSet) AnyMember() ReplicaSet {
-	s.quorum = min(1, s.members.size())
+	s.quorum, s.lossy = min(1, s.members.size()), true
 	s.fence = s.quorum
 	return s
 }

@@ -13,6 +13,9 @@ type UpdateRequest struct {
 	Request  coord.UpdateRequest
 	state    atomic.Uint32
 	Callback func(coord.UpdateResult, error) // must not block
+	// Turn is set if the request only stands in a queue for an update that has begun. It is
+	// closed when that may continue.
+	Turn chan struct{}
 }
 
 const (

@@ -28,7 +28,7 @@ type Write struct {
 	deadline Instant
 	hedgeAt  Instant // when one more replica is asked for its clock
 	hedges   *hedgeBudget
-	overdue  bool // the hedge budget was exhausted; the next hedge needs none
+	overdue  bool // a replica is silent, so the next hedge needs no budget
 
 	clocks       quorumCall
 	clocksOK     bool
@@ -50,8 +50,9 @@ type Write struct {
 	// sentBefore is set if the version was also sent to the replicas of an
 	// older ring, where its fate is unknown.
 	sentBefore bool
-	verdictAt  Instant // when a lost write stops waiting for the last rejections; 0: not lost
-	hinted     Set     // targets that a hint was created for
+	verdictAt  Instant   // when a lost write stops waiting for the last rejections; 0: not lost
+	giveUp     countdown // ends the wait for silent replicas after one has preempted the version
+	hinted     Set       // targets that a hint was created for
 	duplicate  bool
 
 	proposer *proposer // after an update has preempted the write
@@ -158,7 +159,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 		}
 		w.proceed(now, fx)
 	case writeSending:
-		w.verdictAt, w.hinted = 0, 0
+		w.verdictAt, w.giveUp, w.hinted = 0, 0, 0
 		w.send(now, fx)
 	}
 }

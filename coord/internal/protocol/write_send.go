@@ -47,6 +47,10 @@ func (w *Write) decide(now Instant, fx *Effects) {
 		return
 	}
 	switch w.sends.tally.verdict() {
+	case pending:
+		if w.sends.contested() && !w.giveUp.lasts(now, preemptedWait) {
+			w.contend(now, fx)
+		}
 	case won:
 		w.succeed(fx)
 	case lost:

@@ -28,6 +28,7 @@ func (w *Write) WakeAt() Instant {
 		if w.verdictAt != 0 {
 			return min(w.deadline, w.verdictAt)
 		}
+		return min(w.deadline, w.giveUp.end())
 	}
 	return w.deadline
 }
@@ -52,11 +53,12 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 	case w.stage == writeGathering && now >= w.hedgeAt:
 		w.hedgeAt = Never
 		switch {
-		case w.clocksOK || w.clocks.unasked() == 0:
+		case w.clocksOK || w.clocks.reserves() == 0:
 		case w.overdue || w.hedges.take():
-			i, _ := w.clocks.spare()
+			i, _ := w.clocks.hedge()
 			fx.call(coord.CallHead, 0, PhaseClocks, i)
 			fx.hedged()
+			w.overdue, w.hedgeAt = true, nextHedge(now, w.hedgeAfter)
 		default:
 			// The budget is for slow replicas. A replica that stays silent
 			// longer is treated as failed, and another one takes its place.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
@@ -135,7 +136,7 @@ func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	for _, p := range everyone(moves, cp.m) {
 		ask = append(ask, markRaise{peer: p})
 	}
-	responses, failure := raiseMarks(ctx, cp.v.Topology.Epoch, ask)
+	responses, failure := raiseMarks(ctx, cp.v.Topology.Epoch, ask, cp.fences(moves...))
 	responded := respondedBy(responses)
 	for i := range moves {
 		if err := moves[i].fenced(cp.m, cp.factors, responded); err != nil {
@@ -143,12 +144,19 @@ func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 		}
 	}
 	raises := movedMarks(moves, cp.m, responses)
-	responses, failure = raiseMarks(ctx, cp.v.Topology.Epoch, raises)
-	raised := raisedBy(raises, responses)
-	for i := range moves {
-		if err := moves[i].marksRaised(cp.m, cp.factors, raised); err != nil {
-			return errors.Join(err, failure)
+	shortfall := func(responded func(*cluster.Peer) bool) error {
+		for i := range moves {
+			if err := moves[i].marksRaised(cp.m, cp.factors, raisedBy(raises, responded)); err != nil {
+				return err
+			}
 		}
+		return nil
+	}
+	responses, failure = raiseMarks(ctx, cp.v.Topology.Epoch, raises, func(peers []*cluster.Peer) bool {
+		return shortfall(func(p *cluster.Peer) bool { return cluster.Contains(peers, p) }) == nil
+	})
+	if err := shortfall(respondedBy(responses)); err != nil {
+		return errors.Join(err, failure)
 	}
 	cp.MarksMoved = true
 	return cp.checkpoint(ctx, true)
@@ -163,8 +171,7 @@ func respondedBy(responses []markResponse) func(*cluster.Peer) bool {
 
 // raisedBy returns a function that reports whether a peer has all low-water marks that
 // it needs.
-func raisedBy(raises []markRaise, responses []markResponse) func(*cluster.Peer) bool {
-	responded := respondedBy(responses)
+func raisedBy(raises []markRaise, responded func(*cluster.Peer) bool) func(*cluster.Peer) bool {
 	return func(p *cluster.Peer) bool {
 		return responded(p) || !slices.ContainsFunc(raises, func(r markRaise) bool { return r.peer == p })
 	}
@@ -173,7 +180,7 @@ func raisedBy(raises []markRaise, responses []markResponse) func(*cluster.Peer) 
 // raiseMarks raises the low-water marks of nodes, or only reads them if there is
 // nothing to raise. It returns the responses, and the errors of the nodes that
 // did not respond.
-func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise) (responses []markResponse, failure error) {
+func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise, enough cluster.Enough) (responses []markResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	peers := make([]*cluster.Peer, len(raises))
@@ -181,7 +188,7 @@ func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise) (response
 	for i, r := range raises {
 		peers[i], raise[r.peer] = r.peer, r.marks
 	}
-	marks, errs := cluster.AskEach(peers, func(p *cluster.Peer) ([]coord.LowWaterMark, error) {
+	marks, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenancePatience, func(ctx context.Context, p *cluster.Peer) ([]coord.LowWaterMark, error) {
 		return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
 	})
 	for i, r := range raises {

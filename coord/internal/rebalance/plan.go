@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -90,9 +91,12 @@ type planning struct {
 func (p *planning) run(ctx context.Context) error {
 	most := p.factors[len(p.factors)-1]
 	p.size = map[*cluster.Peer]float64{}
-	for _, peer := range p.v.Members {
-		if who, err := peer.Describe(ctx); err == nil && who.Keys > 0 {
-			p.size[peer] = float64(who.Bytes) / float64(who.Keys)
+	described, errs := cluster.AskEnough(ctx, p.v.Members, cluster.AtLeast(1), protocol.MaintenancePatience, func(ctx context.Context, peer *cluster.Peer) (coord.NodeDescription, error) {
+		return peer.Describe(ctx)
+	})
+	for i, who := range described {
+		if errs[i] == nil && who.Keys > 0 {
+			p.size[p.v.Members[i]] = float64(who.Bytes) / float64(who.Keys)
 		}
 	}
 	ranges := ring.Ranges(p.v.Ring, most, p.after, most)

@@ -111,7 +111,7 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 // copy continues, or nil at the end of the span.
 func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Position) (*coord.Position, error) {
 	req := coord.ScanRequest{Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: cluster.ScanPage}
-	responses, failure := cluster.ScanAll(ctx, s.asked(cp.m), req)
+	responses, failure := cluster.ScanAll(ctx, s.asked(cp.m), cp.fences(*s), req)
 	responded := func(p *cluster.Peer) bool {
 		return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == p })
 	}
@@ -156,6 +156,15 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	return next, ctx.Err()
 }
 
+// fences is satisfied by nodes that fence all the spans. If the migration accepts data loss, it
+// never is, because a slow node may have the last copy.
+func (cp *streaming) fences(moves ...rangeMove) cluster.Enough {
+	return func(peers []*cluster.Peer) bool {
+		responded := func(p *cluster.Peer) bool { return cluster.Contains(peers, p) }
+		return !cp.m.AcceptLoss && !slices.ContainsFunc(moves, func(s rangeMove) bool { return s.fenced(cp.m, cp.factors, responded) != nil })
+	}
+}
+
 // adapt doubles the window while nodes respond quickly, and halves it when they
 // slow down, because client requests take precedence.
 func (cp *streaming) adapt(took time.Duration, s *rangeMove) {
@@ -184,7 +193,7 @@ func (cp *streaming) count(ctx context.Context, moves []rangeMove) (keys int64) 
 	var replicaRanges []cluster.ReplicaRange
 	for i := range moves {
 		for _, p := range moves[i].asked(cp.m) {
-			if p.Unavailable() == nil && !topology.Lost(cp.m, p.Node.ID) { // a replaced disk is empty
+			if p.Unavailable() == nil && !p.Lagging() && !topology.Lost(cp.m, p.Node.ID) { // a replaced disk is empty
 				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: moves[i].Span, Replicas: []*cluster.Peer{p}})
 				break
 			}

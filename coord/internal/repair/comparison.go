@@ -99,7 +99,7 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
 	for after := (*coord.Position)(nil); ; {
 		req := coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: cluster.ScanPage}
-		responses, failure := cluster.ScanAll(ctx, s.Replicas, req)
+		responses, failure := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
 		for _, replica := range s.Replicas {
 			if !slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == replica }) {
 				p.silent[replica] = true

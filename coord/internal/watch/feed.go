@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 const (
@@ -85,8 +86,8 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 }
 
 // read returns the changes of a log after a position. Next is 0 if there is nothing new. What is not in
-// memory is read from the node.
-func (f *feed) read(ctx context.Context, id, after uint64) (coord.ChangesPage, error) {
+// memory is read from the node. If the other logs suffice, it does not wait for a silent one.
+func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
 	f.mu.Lock()
 	t := f.tails[id]
 	if t == nil || t.begin == 0 || after > t.end { // a watch that comes from elsewhere may be ahead
@@ -99,7 +100,11 @@ func (f *feed) read(ctx context.Context, id, after uint64) (coord.ChangesPage, e
 		return coord.ChangesPage{Changes: t.news[i:len(t.news):len(t.news)], Next: t.end, Epoch: t.epoch}, nil
 	}
 	f.mu.Unlock()
-	return t.peer.Changes(ctx, f.keyspace, after, 0)
+	enough := func([]*cluster.Peer) bool { return othersSuffice }
+	pages, errs := cluster.AskEnough(ctx, []*cluster.Peer{t.peer}, enough, protocol.RequestPatience, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
+		return p.Changes(ctx, f.keyspace, after, 0)
+	})
+	return pages[0], errs[0]
 }
 
 // current reports whether a follower has read everything that committed changes can have reported

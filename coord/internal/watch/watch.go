@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
@@ -41,6 +43,7 @@ type watch struct {
 	quorum     int           // see followedRing
 	incomplete bool          // some of them could not be reached
 	checked    time.Time
+	unread     int // logs whose last read failed
 
 	listing bool            // the existing keys are being sent
 	after   *coord.Position // the next of them
@@ -100,7 +103,7 @@ func (w *watch) run(ctx context.Context) error {
 		switch {
 		case len(w.follower.pending) > 0 || w.listing:
 			soon.Reset(watchRetry)
-		case w.incomplete:
+		case w.incomplete || w.unread > 0:
 			soon.Reset(watchComplete)
 		default:
 			soon.Stop()
@@ -160,7 +163,10 @@ func (w *watch) follow(ctx context.Context) error {
 				fresh = append(fresh, p)
 			}
 		}
-		pages, errs := cluster.AskEach(fresh, func(p *cluster.Peer) (coord.ChangesPage, error) { return p.Changes(ctx, w.keyspace, 0, 0) })
+		enough := func(responded []*cluster.Peer) bool { return w.follower.logs != nil || ring.coveredBy(responded) }
+		pages, errs := cluster.AskEnough(ctx, fresh, enough, protocol.RequestPatience, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
+			return p.Changes(ctx, w.keyspace, 0, 0)
+		})
 		ends, newest := map[uint64]coord.ChangesPage{}, v.Topology.Epoch
 		for i, p := range fresh {
 			if errs[i] == nil {
@@ -193,6 +199,16 @@ func (w *watch) follow(ctx context.Context) error {
 		w.feed.follow(v, peers)
 		return nil
 	}
+}
+
+// coveredBy reports whether every committed version is in the log of one of the nodes.
+func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
+	absent := maps.Clone(r.disks)
+	maps.DeleteFunc(absent, func(_ uint64, role diskRole) bool { return role == diskJoins })
+	for _, p := range peers {
+		delete(absent, diskKey(p.Node.UUID))
+	}
+	return len(absent) < r.quorum
 }
 
 // logsOf returns what a follower must know about the ring, and the nodes whose logs it follows.
@@ -230,11 +246,15 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 // read reads the logs as far as they are known, up to a number of changes.
 func (w *watch) read(ctx context.Context) error {
 	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && !coord.IsLeaseKey(key) }
+	w.unread = 0
 	for id, l := range w.follower.logs {
 		for len(w.follower.pending) < maxPending {
-			page, err := w.feed.read(ctx, id, l.at)
+			page, err := w.feed.read(ctx, id, l.at, w.unread+1 < w.quorum)
 			if errors.Is(err, coord.ErrChangesForgotten) {
 				return err
+			}
+			if err != nil {
+				w.unread++
 			}
 			if err != nil || page.Next == 0 {
 				break // the node is away, or there is nothing new

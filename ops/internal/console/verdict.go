@@ -73,6 +73,9 @@ func verdict(f facts) []finding {
 	switch {
 	case strings.HasPrefix(f.Reason, "draining"):
 		add(warning, "This coordinator is shutting down.", "It finishes its requests and rejects new ones. Other coordinators are not affected.", "")
+	case strings.HasPrefix(f.Reason, "isolated"):
+		add(bad, "This coordinator is cut off from most storage nodes.", "Its requests fail, and it is not ready. Other coordinators reach the nodes.",
+			"Check the network between this machine and the storage nodes.")
 	case !f.Ready && len(down) > 0:
 		d := down[0]
 		add(bad, fmt.Sprintf("This coordinator cannot start, because %s does not respond.", f.store(d)),

@@ -77,6 +77,7 @@ func TestVerdict(t *testing.T) {
 			f.Status.Nodes[0].Unavailable = fmt.Errorf("rejected: %w", &coord.OlderDiskError{Generation: 1, Known: 2})
 		}), warning, []string{"The disk of storage-1 is an older copy", "All keys can be read", "coordinator node accept-older storage-1"}},
 		{"full disk", cluster(3, func(f *facts) { f.Status.Nodes[0].DiskUsedFraction = 0.93 }), warning, []string{"The disk of storage-1 (93 %) is filling up."}},
+		{"isolated", cluster(3, func(f *facts) { f.Ready, f.Reason = false, "isolated: no majority" }), bad, []string{"cut off", "not ready"}},
 		{"draining", cluster(3, func(f *facts) { f.Ready, f.Reason = false, "draining: the process is shutting down" }), warning, []string{"shutting down", "rejects new ones"}},
 		{"starting", facts{Reason: "starting: the ring is not loaded yet"}, warning, []string{"This coordinator is starting.", "Wait: the ring is not loaded yet"}},
 		{"cannot start", facts{Reason: "starting: cannot open the metadata store yet", Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}}},

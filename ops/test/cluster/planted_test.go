@@ -43,6 +43,9 @@ func TestPlantedBugs(t *testing.T) {
 		{"RebuildsWaitForEachOther", mutant.RebuildsWaitForEachOther, lostDisksAreRebuiltTogether},
 		{"AbsenceDeletes", mutant.AbsenceDeletes, unrecordedKeyspaceIsKept},
 		{"GapsIgnored", mutant.GapsIgnored, watchResyncsAfterGap},
+		{"WriteBackUnhedged", mutant.WriteBackUnhedged, silenceCostsLittle(silences["stalled disk"], false)},
+		{"AwaitsSilentNodes", mutant.AwaitsSilentNodes, silenceCostsLittle(silences["silent node"], false)},
+		{"IsolationIgnored", mutant.IsolationIgnored, isolatedCoordinatorStepsDown},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			mutant.Planted = tc.bug

@@ -29,6 +29,7 @@ type Health struct {
 	waiting    string
 	ringLoaded bool
 	draining   bool
+	isolated   bool
 	checks     []*check
 	changed    func(name string, err error)
 	now        func() time.Time
@@ -67,6 +68,14 @@ func (h *Health) RingLoaded() { h.set(&h.ringLoaded) }
 // Draining records that the process is shutting down. This is final.
 func (h *Health) Draining() { h.set(&h.draining) }
 
+// Isolated records whether the process is cut off from storage nodes that other coordinators
+// can reach. It is not ready meanwhile.
+func (h *Health) Isolated(isolated bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.isolated = isolated
+}
+
 func (h *Health) set(what *bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -86,6 +95,8 @@ func (h *Health) Ready() (ready bool, reason string) {
 		return false, "starting: the stores are not open yet"
 	case !h.ringLoaded:
 		return false, "starting: the ring is not loaded yet"
+	case h.isolated:
+		return false, "isolated: no majority of the storage nodes responds to this coordinator, but does to another one"
 	}
 	return true, ""
 }

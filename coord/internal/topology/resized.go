@@ -1,0 +1,27 @@
+package topology
+
+import (
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Resized returns a tenant that was read before t.TenantsEpoch, with the replication factor that
+// it has in t. It reports false unless each epoch since then began or ended a migration that t
+// remembers, because any other epoch may have changed the factor without a trace.
+func Resized(t *coord.Topology, tenant coord.Tenant) (_ coord.Tenant, ok bool) {
+	for tenant.AsOf < t.TenantsEpoch {
+		at := slices.IndexFunc(t.Migrations, func(m coord.Migration) bool {
+			return m.Joint != 0 && !m.EndedAt.IsZero() && (m.Joint == tenant.AsOf || m.Joint == tenant.AsOf+1)
+		})
+		if at < 0 {
+			return coord.Tenant{}, false
+		}
+		m := &t.Migrations[at]
+		tenant.AsOf, ok = m.Joint+1, m.Kind == coord.MigrationResize
+		if ok && m.Status == coord.MigrationCompleted && ResizesKeyspace(m, tenant.Keyspace) {
+			tenant.ReplicationFactor, tenant.Since = m.To, tenant.AsOf
+		}
+	}
+	return tenant, ok && tenant.AsOf == t.TenantsEpoch
+}
