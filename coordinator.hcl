@@ -226,7 +226,8 @@ maintenance {
   # that, the node's ranges are marked dirty, and anti-entropy repairs them.
   hint_lifetime = "24h"
 
-  # How long tombstones are kept after all replicas have them. An incremental backup
+  # How long tombstones, and the keys of expired values, are kept after all replicas have
+  # them. It counts the running time of the storage nodes. An incremental backup
   # must end within this time after the previous backup began. Minimum: the longer of
   # hint_lifetime and the idempotency ttl, plus consistency.write_timeout and a minute.
   # Default: the minimum plus 1/24 of it, but at most an hour more.

@@ -28,7 +28,8 @@ const (
 	flagTombstone = 1 << 0
 	flagExpires   = 1 << 1
 	flagHistory   = 1 << 2
-	knownFlags    = flagTombstone | flagExpires | flagHistory
+	flagStripped  = 1 << 3 // only with flagExpires
+	knownFlags    = flagTombstone | flagExpires | flagHistory | flagStripped
 )
 
 // ErrCorrupt is wrapped by every decoding error.
@@ -45,6 +46,9 @@ func AppendHead(dst []byte, h *Head) []byte {
 	}
 	if h.History != nil {
 		flags |= flagHistory
+	}
+	if h.Stripped {
+		flags |= flagStripped
 	}
 	dst = append(dst, headFormat, flags)
 	dst = binary.AppendUvarint(dst, uint64(h.Timestamp))
@@ -137,6 +141,9 @@ func DecodeHead(b []byte, intern func([]byte) string) (h Head, rest []byte, err 
 			d.fail("expiry")
 		}
 		h.Expires = h.Timestamp + ttl
+	}
+	if h.Stripped = b[1]&flagStripped != 0; h.Stripped && h.Expires == 0 {
+		d.fail("stripped without an expiry")
 	}
 	if d.err == nil && !h.Exists() {
 		d.fail("timestamp")

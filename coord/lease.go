@@ -5,10 +5,12 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// leasePrefix begins the keys of leases. Clients cannot use such keys, and no listing or
-// backup contains them.
+// leasePrefix begins the keys of leases. Clients cannot use such keys, and no listing of
+// keys or backup contains them.
 const leasePrefix = "\x01lease\x02"
 
 // MaxLeaseNameBytes is the maximum size of a lease's name.
@@ -19,6 +21,34 @@ func LeaseKey(name string) string { return leasePrefix + name }
 
 // IsLeaseKey reports whether a key belongs to a lease.
 func IsLeaseKey(key string) bool { return strings.HasPrefix(key, leasePrefix) }
+
+// LeaseName is the inverse of LeaseKey.
+func LeaseName(key string) string { return strings.TrimPrefix(key, leasePrefix) }
+
+// LeaseState is a lease as one replica sees it.
+type LeaseState struct {
+	Holder string
+	Token  int64
+	// Left is how long the holder has the lease at most, unless it renews it. It is not
+	// positive if the lease has run out.
+	Left time.Duration
+}
+
+// HeldLease is a lease in a listing.
+type HeldLease struct {
+	Name string
+	LeaseState
+}
+
+// ReadLease returns the lease in a version that a replica has held for age.
+func ReadLease(v *Version, age time.Duration) (*LeaseState, error) {
+	found := State{Exists: true, Value: v.Value, Change: v.Change(), Age: age}
+	l, err := leaseOf(&found)
+	if err != nil {
+		return nil, err
+	}
+	return &LeaseState{Holder: l.holder, Token: l.token, Left: l.left(&found)}, nil
+}
 
 // LeaseResponse is the response of the UpdateFuncs of leases.
 type LeaseResponse struct {
@@ -66,6 +96,15 @@ func ReleaseLease(token int64) UpdateFunc {
 		}
 		return Mutation{}, LeaseResponse{}
 	}
+}
+
+// DeleteEndedLease is the UpdateFunc that deletes a lease if it has run out. It has no response.
+func DeleteEndedLease(found State, _ time.Time) (Mutation, any) {
+	held, err := leaseOf(&found)
+	if err != nil || !found.Exists || held.left(&found) > 0 && mutant.Planted != mutant.HeldLeaseCollected {
+		return Mutation{}, nil
+	}
+	return Mutation{Kind: MutationDelete}, nil
 }
 
 // lease is the value that is stored for a lease.

@@ -89,7 +89,7 @@ type Call struct {
 	Held   Version
 	Valued bool // for CallPrepare: the value of Held is complete
 	// Age is set in responses to CallPrepare. It is how long the node has held the newest
-	// change of the key, by its own clock, since it started.
+	// change of the key, by its own clock (see Heartbeat.Clock).
 	Age time.Duration
 	// LowWaterMark is set in responses to CallHead, CallRead and CallPrepare. A new
 	// version must be above it. It is the highest timestamp among the deleted or
@@ -137,9 +137,15 @@ type Replica interface {
 	// Describe asks the node for its identity and how full it is.
 	Describe(context.Context) (NodeDescription, error)
 	// Sizes returns how many bytes the keys and values in each keyspace have,
-	// without tombstones. It accepts at most MaxSizes keyspaces. It fails with
+	// without tombstones and leases. A value stops counting within seconds after it has
+	// expired by the node's wall clock. It accepts at most MaxSizes keyspaces. It fails with
 	// ErrReplicaUnavailable while the node still counts, after its start.
 	Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
+	// Strip drops the bytes of values that expired before a time, in nanoseconds since 1970,
+	// and also by the node's wall clock. Their heads stay, marked Head.Stripped. Checksums,
+	// ages and change logs stay the same. A replica limits its work, and reports whether
+	// more is left.
+	Strip(ctx context.Context, before int64) (more bool, err error)
 	// Catalog changes and reads the node's copy of the catalog. A call of any other kind
 	// with a higher epoch makes the node adopt that epoch, but without the topology.
 	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
@@ -184,8 +190,9 @@ type Heartbeat struct {
 	// Incarnation differs between any two starts of the node. It is 0 before
 	// the first heartbeat.
 	Incarnation uint64
-	// Clock is the node's own clock. It counts from the node's start and never
-	// goes back.
+	// Clock is the node's own clock: its accumulated running time. It never goes back
+	// within an incarnation. It does not count downtime, and a crash loses a few seconds,
+	// so an age by this clock is never too high.
 	Clock time.Duration
 	// Wall is the node's wall clock at the same moment, and At is that moment on
 	// the clock of this process, with its monotonic part.
@@ -237,9 +244,9 @@ type ScanRequest struct {
 	Prefix     string    // of the keys
 	After      *Position // nil: from the start of the span
 	// DeadFor limits the scan, unless it is 0, to tombstones and expired
-	// versions that the node has held for at least this long. The time counts
-	// on the node's own clock and in its current incarnation. The version's
-	// timestamp must also be before the node's wall clock.
+	// versions that the node has held for at least this long, by its own clock.
+	// The version's timestamp must also be before the node's wall clock. Leases
+	// that have run out are listed too, however recently.
 	DeadFor time.Duration
 	// Since limits the scan, unless it is zero, to versions that the node has
 	// stored after this moment. With Unchanged, the scan lists the others too,
@@ -273,6 +280,9 @@ type ScanPage struct {
 	// At is when the node had last stored something as the scan began. Every
 	// call since then sees all versions that the node stored up to this moment.
 	At Moment
+	// OldestUnlisted is set with ScanRequest.DeadFor. It is the highest ScanItem.Dead
+	// among the records that the page has passed over.
+	OldestUnlisted time.Duration
 }
 
 // ScanItem is one key that a replica holds. It may be a tombstone.
@@ -280,6 +290,11 @@ type ScanItem struct {
 	Position  Position
 	Head      Head
 	Unchanged bool // the node has not stored it after ScanRequest.Since
+	// Dead is set with ScanRequest.DeadFor. It is how long the node has held the record as
+	// a tombstone, an expired value or a lease that has run out.
+	Dead time.Duration
+	// Lease is set if the record is a lease that was not released.
+	Lease *LeaseState
 }
 
 // ChecksumRequest asks for the checksums of spans.

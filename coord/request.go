@@ -61,13 +61,15 @@ type KeysRequest struct {
 	Prefix string
 	After  *Position // Next of the previous page; nil: from the start
 	Limit  int       // maximum number of keys, 1 to MaxScanPage
+	Leases bool      // list the leases that are held instead; Prefix is that of their names
 }
 
 // KeysPage is a page of keys, in the order of their tokens. Next is nil at the
 // end.
 type KeysPage struct {
-	Keys []string
-	Next *Position
+	Keys   []string
+	Leases []HeldLease // instead of Keys, with KeysRequest.Leases
+	Next   *Position
 }
 
 // Waiter receives the response of an operation that was started without waiting

@@ -25,6 +25,9 @@ type MaintenanceStats struct {
 	BytesCopied int64 // of their values
 	Repairs     RepairStats
 	Collected   int64 // tombstones and expired values that were collected
+	// OldestDead is the age of the oldest tombstone, expired value or ended lease that the
+	// last collection has left; 0 if there is none, or no collection has finished yet.
+	OldestDead time.Duration
 }
 
 // RepairStats counts what this coordinator has compared and repaired.

@@ -45,8 +45,7 @@ type LimitsChange struct {
 // StoredSizes is how much tenants store.
 type StoredSizes struct {
 	// Bytes are the sizes of the keys and values of each tenant, counted once
-	// whatever the replication factor, without tombstones. Expired values count until they
-	// are collected.
+	// whatever the replication factor, without tombstones, expired values and leases.
 	Bytes []int64
 	// Above is set while nodes hold keys that they do not own, because of a topology
 	// change. The sizes may then be too great.

@@ -8,7 +8,7 @@ type State struct {
 	Value   []byte
 	Expires int64    // in nanoseconds since 1970; 0: never
 	Change  ChangeID // also known if the key was deleted or has expired
-	// Age is how long a replica has held the value, by its own clock, since it started.
+	// Age is how long a replica has held the value, by its own clock (see Heartbeat.Clock).
 	Age time.Duration
 }
 

@@ -35,6 +35,9 @@ type Head struct {
 	Writer    Writer
 	Clock     Clock
 	Tombstone bool
+	// Stripped is set if a replica has dropped the bytes of this expired value (see
+	// Replica.Strip). It describes one copy, and is no part of the version's identity.
+	Stripped bool
 	// Expires is when the value ends, in nanoseconds since 1970, or 0 if it
 	// never does. It is part of the version, so that replicas agree on it.
 	Expires int64
@@ -44,7 +47,7 @@ type Head struct {
 }
 
 // Version is a value or a deletion, as it was written. Nobody may change
-// Value. It is empty for a tombstone, and may be empty for a value.
+// Value. It is empty for a tombstone and a stripped version, and may be empty for a value.
 type Version struct {
 	Head
 	Value []byte
@@ -56,8 +59,16 @@ func (h *Head) Exists() bool { return h.Timestamp != 0 }
 // Live reports whether the version is a value that has not expired by now.
 func (h *Head) Live(now time.Time) bool { return h.Exists() && !h.Tombstone && !h.Expired(now) }
 
-// Expired reports whether the value has expired by now.
-func (h *Head) Expired(now time.Time) bool { return h.Expires != 0 && now.UnixNano() >= h.Expires }
+// Expired reports whether the value has expired by now. A stripped one has, whatever the clock says.
+func (h *Head) Expired(now time.Time) bool {
+	return h.Expires != 0 && (h.Stripped || now.UnixNano() >= h.Expires)
+}
+
+// TakeValue gives v the value of another copy of the same version. If that copy is
+// stripped, so is v: otherwise it would pass for an empty value.
+func (v *Version) TakeValue(from *Version) {
+	v.Value, v.Stripped = from.Value, from.Stripped && mutant.Planted != mutant.StrippedLooksWhole
+}
 
 // Compare orders versions by (timestamp, writer). This order is total. The
 // higher version replaces the other on every replica, in any order of

@@ -27,7 +27,7 @@ type entry struct {
 	key coord.Position
 	held
 	at      time.Duration         // clock of the commit that wrote it; 0: it was read
-	changed time.Duration         // the node's clock when it got the newest change, or later; 0: in an earlier incarnation
+	changed time.Duration         // the node's clock when it got the newest change, or later
 	before  atomic.Pointer[entry] // the state before that commit, until it is durable
 }
 

@@ -109,7 +109,7 @@ func (n *Node) countTree() {
 	err := n.walk(context.Background(), snapshot, "", ring.Everything(), nil, func(at coord.Position, rec *record) (bool, error) {
 		counted.add(at.Token, at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
 		counted.bytes += keyBytes(at.Keyspace, at.Key, rec.size)
-		counted.resize(at.Keyspace, liveBytes(at.Key, &rec.head, rec.size))
+		counted.resize(at.Keyspace, counted.countedBytes(&at, &rec.head, rec.size))
 		if visits++; visits%checkEvery != 0 {
 			return true, nil
 		}

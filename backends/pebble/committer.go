@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -39,6 +40,7 @@ type change struct {
 	value         []byte // of after; belongs to a call that is not finished yet
 	lowWater      int64  // highest timestamp of a dropped deletion; 0: none
 	reported      bool   // it belongs into the change log
+	stored        moment // of a record that is only stripped; zero: the moment of the batch
 }
 
 // response is what a call receives once the batch is durable.
@@ -113,7 +115,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 func (c *committer) process(calls []*coord.Call) {
 	n := c.node
 	now, wall, size := time.Now(), n.opts.Wall(), int64(0)
-	c.now.clock = max(n.opts.Clock(), c.now.clock+1)
+	c.tick()
 	rejection := n.space.rejection()
 	for _, call := range calls {
 		var err error
@@ -139,6 +141,9 @@ func (c *committer) process(calls []*coord.Call) {
 		c.commit()
 	}
 }
+
+// tick gives the next batch a moment of its own.
+func (c *committer) tick() { c.now.clock = max(c.node.clock(), c.now.clock+1) }
 
 // decide finishes a call that changes nothing, and adds others to the batch. If it returns
 // an error, the caller finishes the call.
@@ -195,7 +200,9 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		c.changes = append(c.changes, change{before: current})
 		c.byKey[current.key] = at
 	}
-	if store {
+	if store && call.Version.Stripped && call.Kind == coord.CallApply {
+		c.stageStripped(&c.changes[at], current, call, wall)
+	} else if store {
 		c.stage(&c.changes[at], current, call, wall)
 	}
 	c.waiting = append(c.waiting, call)
@@ -388,7 +395,7 @@ func (c *committer) write(b *batch, ch *change) (created int64) {
 	}
 	if after.head.Exists() {
 		created++
-		c.record = appendRecord(c.record[:0], &after.held, ch.value, c.now)
+		c.record = appendRecord(c.record[:0], &after.held, ch.value, cmp.Or(ch.stored, c.now))
 		b.set(c.key, c.record)
 	} else if before.head.Exists() {
 		b.remove(c.key)
@@ -406,10 +413,13 @@ func (c *committer) write(b *batch, ch *change) (created int64) {
 			b.remove(c.key)
 		}
 	}
+	if before.head.Expires != 0 || after.head.Expires != 0 {
+		c.indexExpiry(b, before, after)
+	}
 	if ch.reported && after.head.Exists() {
 		n.changes.add(b, key, &after.head)
 	}
-	if before.head.Exists() && (after.head.Tombstone || !after.head.Exists()) {
+	if before.head.Exists() && (after.head.Tombstone || after.head.Stripped || !after.head.Exists()) {
 		n.commits.deleted.Add(keyBytes(key.Keyspace, key.Key, before.size))
 	}
 	return created

@@ -9,12 +9,13 @@
 //
 // The first byte of a key in the database is its namespace:
 //
-//	'm'  state of the node: identity, number of keys, incarnation, epoch, topology
+//	'm'  state of the node: identity, number of keys, incarnation, running time, epoch, topology
 //	't'  record of a tenant (catalog.go)
 //	'f'  low-water mark of a range of tokens
 //	'r'  record of a key: head, and the value if it is short (record.go)
 //	'v'  longer value of a key
 //	'k'  index of the records by keyspace (index.go)
+//	'e'  index of the values by expiry (expiry.go)
 //	'w'  keyspace that is watched, and 'c' its change log (changes.go)
 //
 // # Failures

@@ -32,6 +32,8 @@ func TestFormats(t *testing.T) {
 	expires, tombstone := version.Head, version.Head
 	expires.Expires = version.Timestamp + int64(time.Hour)
 	tombstone.Tombstone = true
+	stripped := expires
+	stripped.Stripped = true
 	now := moment{incarnation: 3, clock: time.Hour}
 	var text strings.Builder
 	for _, stored := range []struct {
@@ -46,6 +48,8 @@ func TestFormats(t *testing.T) {
 		{"record with a long value", appendRecord(nil, &held{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now)},
 		{"record that expires", appendRecord(nil, &held{head: expires}, nil, now)},
 		{"tombstone", appendRecord(nil, &held{head: tombstone}, nil, now)},
+		{"stripped record", appendRecord(nil, &held{head: stripped}, nil, now)},
+		{"expiry key", expiry{expires.Expires, coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"}}.append(nil)},
 	} {
 		fmt.Fprintf(&text, "%s\n%s\n", stored.name, hex.Dump(stored.bytes))
 	}
@@ -134,12 +138,12 @@ func FuzzSplitKey(f *testing.F) {
 func TestNewerFormatsAreRejected(t *testing.T) {
 	fs := vfs.NewMem()
 	n := openTestNode(t, NodeOptions{FS: fs})
-	storeRaw(t, n, []byte(identityKey), []byte(`{"format":3,"id":"storage-1","uuid":"u"}`))
+	storeRaw(t, n, []byte(identityKey), []byte(`{"format":4,"id":"storage-1","uuid":"u"}`))
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // a rejection changes nothing
-		if _, err := OpenNode(n.opts); err == nil || !strings.Contains(err.Error(), "its format is 3, and this release knows formats up to 2") {
+		if _, err := OpenNode(n.opts); err == nil || !strings.Contains(err.Error(), "its format is 4, and this release knows formats up to 3") {
 			t.Errorf("a newer data format: error %v", err)
 		}
 	}

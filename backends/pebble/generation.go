@@ -82,7 +82,7 @@ func (n *Node) clear(below uint64, uuid string) (bool, error) {
 	b := n.newBatch()
 	defer b.Close()
 	b.sync = true
-	for _, ns := range []byte{nsLowWater, nsIndex, nsRecord, nsValue, nsChange, nsWatch} {
+	for _, ns := range []byte{nsLowWater, nsExpiry, nsIndex, nsRecord, nsValue, nsChange, nsWatch} {
 		b.keep(b.DeleteRange([]byte{ns}, []byte{ns + 1}, nil))
 	}
 	b.setIdentity(identity{Format: dataFormat, ID: n.opts.ID, UUID: uuid})

@@ -90,10 +90,10 @@ func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) (
 // indexBatchBytes is the size of the commits that build the index.
 const indexBatchBytes = 1 << 20
 
-// buildIndex upgrades a directory that has no index. The last commit changes the format, so
+// buildIndexes upgrades a directory that lacks an index. The last commit changes the format, so
 // an upgrade that is interrupted starts again.
-func (n *Node) buildIndex(who identity) error {
-	n.opts.Warn(fmt.Sprintf("upgrading the data directory from format %d to %d: indexing %d keys", who.Format, indexedFormat, n.keys.Load()))
+func (n *Node) buildIndexes(who identity) error {
+	n.opts.Warn(fmt.Sprintf("upgrading the data directory from format %d to %d: indexing %d keys", who.Format, dataFormat, n.keys.Load()))
 	records, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsRecord}, UpperBound: []byte{nsRecord + 1}})
 	if err != nil {
 		return explain(err)
@@ -106,7 +106,14 @@ func (n *Node) buildIndex(who identity) error {
 		if err != nil {
 			return err
 		}
-		b.set(appendIndexKey(nil, &coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}), nil)
+		at := coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}
+		if who.Format < indexedFormat {
+			b.set(appendIndexKey(nil, &at), nil)
+		}
+		// A record that cannot be decoded fails when it is read. It must not keep the node from starting.
+		if rec, err := decodeRecord(records.Value(), n.ids.bytes); err == nil && expiring(&rec.head) {
+			b.setExpiry(nil, expiry{rec.head.Expires, at}, liveBytes(at.Key, &rec.head, rec.size))
+		}
 		if b.Len() >= indexBatchBytes {
 			if err := b.commit(); err != nil {
 				return err
@@ -117,7 +124,7 @@ func (n *Node) buildIndex(who identity) error {
 	if err := records.Error(); err != nil {
 		return explain(err)
 	}
-	who.Format = indexedFormat
+	who.Format = dataFormat
 	b.setIdentity(who)
 	return b.commit()
 }

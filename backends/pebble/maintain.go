@@ -1,11 +1,14 @@
 package pebble
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -92,5 +95,79 @@ func (f *inFlight) finish(err error, match func(*coord.Call) bool) {
 	f.mu.Unlock()
 	for _, call := range taken {
 		call.Finish(err)
+	}
+}
+
+// runningTime makes the node's clock continue after a restart, so that ages do.
+type runningTime struct {
+	before time.Duration // as stored by earlier incarnations
+	// first is the first incarnation that counted it. Records of earlier ones have
+	// readings of a clock that began anew at each start.
+	first uint64
+}
+
+// saveEvery is how often the running time is stored, and so how much of it a crash loses.
+const saveEvery = 5 * time.Second
+
+// clock reads the node's own clock (see coord.Heartbeat.Clock).
+func (n *Node) clock() time.Duration { return n.age.before + n.opts.Clock() }
+
+// heldSince returns the reading of the node's clock from which the age of a record counts.
+func (n *Node) heldSince(stored moment) time.Duration {
+	switch {
+	case stored.incarnation == n.incarnation:
+		return stored.clock
+	case mutant.Planted == mutant.AgeFromStart:
+		return n.age.before
+	case stored.incarnation < n.age.first:
+		return 0
+	}
+	return min(stored.clock, n.age.before) // a crash may have set the clock back
+}
+
+// loadProgress reads what saveProgress has stored. The batch begins the incarnation.
+func (n *Node) loadProgress(b *batch) error {
+	running, err1 := n.number(runningKey)
+	first, err2 := n.number(countedKey)
+	deleted, err3 := n.number(deletedKey)
+	if first == 0 {
+		first, running = n.incarnation, 0
+		b.setNumber(countedKey, first)
+	}
+	n.age = runningTime{before: time.Duration(running), first: first}
+	n.commits.deleted.Store(int64(deleted))
+	return cmp.Or(err1, err2, err3)
+}
+
+// saveProgress stores the running time and the count of deleted bytes, unless the disk is
+// full or the node has failed. Only the committer calls it, and Close after its end.
+func (n *Node) saveProgress() error {
+	if n.failure() != nil || n.space.shortage(ballastBytes/4) != nil {
+		return nil
+	}
+	b := n.newBatch()
+	defer b.Close()
+	b.setNumber(runningKey, uint64(n.clock()))
+	b.setNumber(deletedKey, uint64(n.commits.deleted.Load()))
+	// A copy of the disk without these numbers lacks nothing, so an idle node keeps its generation.
+	defer n.generation.changed.Store(n.generation.changed.Load())
+	return b.commit()
+}
+
+// keepTime does what the passing of time requires of the committer, until the node is closed.
+// A step that is rejected or fails is repeated at the next tick.
+func (n *Node) keepTime() {
+	count, save := time.NewTicker(countExpiredEvery), time.NewTicker(saveEvery)
+	defer count.Stop()
+	defer save.Stop()
+	for {
+		select {
+		case <-n.stop:
+			return
+		case <-count.C:
+			n.countExpired()
+		case <-save.C:
+			_ = n.run(context.Background(), 0, n.saveProgress)
+		}
 	}
 }

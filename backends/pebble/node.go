@@ -130,6 +130,9 @@ type Node struct {
 	promised      atomic.Int64 // all ballots that were promised before the current epoch are below it
 	generation    generation
 	changes       changeLog
+	age           runningTime
+	expiries      expiryIndex
+	committer     *committer
 
 	// content is held to read from the database, and by clear. It protects uuid.
 	content sync.RWMutex
@@ -226,9 +229,9 @@ func (n *Node) loadState() error {
 		return err
 	}
 	n.keys.Store(int64(keys))
-	if who.Format < indexedFormat {
-		if err := n.buildIndex(who); err != nil {
-			return fmt.Errorf("build the index of keyspaces: %w", err)
+	if who.Format < expiryFormat {
+		if err := n.buildIndexes(who); err != nil {
+			return fmt.Errorf("build the indexes: %w", err)
 		}
 	}
 	if err := n.epoch.load(n); err != nil {
@@ -259,8 +262,14 @@ func (n *Node) loadState() error {
 	if err := n.changes.load(n); err != nil {
 		return err
 	}
+	if err := n.loadExpiries(); err != nil {
+		return err
+	}
 	b := n.newBatch()
 	defer b.Close()
+	if err := n.loadProgress(b); err != nil {
+		return err
+	}
 	b.setNumber(incarnationKey, n.incarnation)
 	return b.commit()
 }
@@ -273,7 +282,9 @@ func (n *Node) start(m memory) {
 	}
 	c := newCommitter(n, int64(m.memTable/4))
 	n.inFlight = append(n.inFlight, &c.inFlight)
+	n.committer = c
 	n.running.Go(c.run)
+	n.running.Go(n.keepTime)
 	n.running.Go(n.maintain)
 	n.running.Go(n.countTree)
 	n.running.Go(n.reclaim)
@@ -360,7 +371,7 @@ func (n *Node) Failed() <-chan error { return n.failed }
 
 // Heartbeat implements coord.Replica.
 func (n *Node) Heartbeat() coord.Heartbeat {
-	return coord.Heartbeat{Incarnation: n.incarnation, Clock: n.opts.Clock(), Wall: n.opts.Wall(), At: time.Now()}
+	return coord.Heartbeat{Incarnation: n.incarnation, Clock: n.clock(), Wall: n.opts.Wall(), At: time.Now()}
 }
 
 // Describe implements coord.Replica. The number of keys is exact. The number of bytes is
@@ -384,7 +395,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	}, nil
 }
 
-// Sizes implements coord.Replica. The sizes are exact.
+// Sizes implements coord.Replica. The sizes are exact, except for values that have just expired.
 func (n *Node) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
 	if err := cmp.Or(ctx.Err(), n.Unavailable()); err != nil {
 		return nil, fmt.Errorf("%w: sizes of keyspaces on node %s: %w", coord.ErrReplicaUnavailable, n.opts.ID, err)
@@ -407,6 +418,7 @@ func (n *Node) Close() error {
 		for range maxScans { // those in progress end first
 			n.scans <- struct{}{}
 		}
+		_ = n.saveProgress() // a failure is read below
 		err := n.closeDatabase()
 		if failure := n.files.failure(); failure != nil {
 			err = failure

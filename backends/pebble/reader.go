@@ -135,9 +135,7 @@ func (n *Node) loadRecord(r pebble.Reader, e *entry, key []byte, withValue bool)
 		return nil, err
 	}
 	e.held = held{head: rec.head, size: rec.size, known: n.cache.keeps(rec.size)}
-	if rec.stored.incarnation == n.incarnation {
-		e.changed = rec.stored.clock
-	}
+	e.changed = n.heldSince(rec.stored)
 	if e.known {
 		e.value = slices.Clone(rec.inline)
 	}

@@ -95,6 +95,8 @@ func checkVersion(v *coord.Version) error {
 		return fmt.Errorf("the value has %d bytes, at most %d are accepted", len(v.Value), maxValueBytes)
 	case v.Tombstone && len(v.Value) > 0:
 		return errors.New("the version is a tombstone with a value")
+	case v.Stripped && (v.Expires == 0 || len(v.Value) > 0):
+		return errors.New("the version is stripped, but has a value or no expiry")
 	case v.Expires != 0 && (v.Tombstone || v.Expires <= v.Timestamp && v.History == nil):
 		return errors.New("the version expires before it was written, or is a tombstone that expires")
 	}

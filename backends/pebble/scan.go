@@ -116,7 +116,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 		return page, fmt.Errorf("scan: %w", err)
 	}
 	defer end()
-	now, wall := moment{n.incarnation, n.opts.Clock()}, n.opts.Wall()
+	now, wall := n.clock(), n.opts.Wall()
 	page.At = coord.Moment{Incarnation: n.incarnation, Clock: time.Duration(n.cache.committed.Load())}
 	visits, size := 0, 0
 	err = n.walk(ctx, n.db, req.Keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
@@ -125,10 +125,22 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 			return false, nil
 		}
 		unchanged := !coord.Moment{Incarnation: rec.stored.incarnation, Clock: rec.stored.clock}.After(req.Since)
-		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) &&
-			(req.DeadFor == 0 || now.deadFor(rec, wall, req.DeadFor)) {
-			page.Items = append(page.Items, coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged})
-			size += len(at.Keyspace) + len(at.Key) + 64*(1+len(rec.head.Clock))
+		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
+			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
+			held := max(now-n.heldSince(rec.stored), 0)
+			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
+				// A lease that cannot be read is reported when it is acquired.
+				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.inline}, held)
+			}
+			if req.DeadFor != 0 {
+				item.Dead, listed = deadFor(&item, held, wall, req.DeadFor)
+			}
+			if listed {
+				page.Items = append(page.Items, item)
+				size += len(at.Keyspace) + len(at.Key) + 64*(1+len(rec.head.Clock))
+			} else {
+				page.OldestUnlisted = max(page.OldestUnlisted, item.Dead)
+			}
 		}
 		if visits++; visits == maxScanVisits {
 			page.Next = &at
@@ -142,12 +154,16 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	return page, nil
 }
 
-// deadFor reports whether a record is a tombstone or an expired version that the node has
-// held for at least age, and whose timestamp the wall clock has passed.
-func (m moment) deadFor(r *record, wall time.Time, age time.Duration) bool {
-	held := m.clock
-	if r.stored.incarnation == m.incarnation {
-		held -= r.stored.clock
+// deadFor returns how long an item has been dead, or 0 if it is not, and whether a scan
+// with coord.ScanRequest.DeadFor lists it. Held is how long the node has held it.
+func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, least time.Duration) (dead time.Duration, listed bool) {
+	switch h := &item.Head; {
+	case item.Lease != nil:
+		return max(-item.Lease.Left, 0), item.Lease.Left <= 0
+	case h.Tombstone:
+		dead = held
+	case h.Expires != 0:
+		dead = max(min(held, wall.Sub(time.Unix(0, h.Expires))), 0)
 	}
-	return held >= age && r.head.Timestamp <= wall.UnixNano() && (r.head.Tombstone || r.head.Expired(wall.Add(-age)))
+	return dead, dead >= least && item.Head.Timestamp <= wall.UnixNano()
 }

@@ -157,8 +157,11 @@ func (n *Node) reclaim() {
 		if !idle || deleted < reclaimLeast || deleted < int64(n.Stats().FileBytes/4) {
 			continue
 		}
-		n.commits.deleted.Add(-deleted)
-		if err := n.db.Compact(ctx, []byte{nsIndex}, []byte{nsValue + 1}, true); err != nil && ctx.Err() == nil {
+		err := n.db.Compact(ctx, []byte{nsExpiry}, []byte{nsValue + 1}, true)
+		if ctx.Err() != nil {
+			return // the count stays, so that the next incarnation continues
+		}
+		if n.commits.deleted.Add(-deleted); err != nil {
 			n.warn(fmt.Errorf("reclaim disk space: %w", explain(err)))
 		}
 	}

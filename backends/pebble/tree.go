@@ -30,6 +30,7 @@ type tree struct {
 	keyspaces map[string]*treeKeyspace
 	bytes     int64             // of all keys and values
 	sizes     map[string]*int64 // of live keys and their values, by keyspace; never 0
+	horizon   expiry            // values before it do not count in sizes; only the committer moves it
 
 	// The tree is completed in the background from a snapshot, while commits that the
 	// snapshot lacks change it already.
@@ -73,12 +74,37 @@ func keyBytes(tenant, key string, value int) int64 {
 	return int64(keyOverhead + len(tenant) + len(key) + value)
 }
 
-// liveBytes is what a version counts in the size of its keyspace.
+// liveBytes is what a version counts in the size of its keyspace until it expires.
 func liveBytes(key string, h *coord.Head, value int) int64 {
-	if h.Tombstone || !h.Exists() {
+	if h.Tombstone || h.Stripped || !h.Exists() || coord.IsLeaseKey(key) {
 		return 0
 	}
 	return int64(len(key) + value)
+}
+
+// countedBytes is what a version counts in the size of its keyspace. The lock is held.
+func (t *tree) countedBytes(key *coord.Position, h *coord.Head, value int) int64 {
+	if h.Expires != 0 && (expiry{h.Expires, *key}).compare(t.horizon) < 0 {
+		return 0
+	}
+	return liveBytes(key.Key, h, value)
+}
+
+// moveHorizon sets the horizon, and applies what that changes in the sizes of keyspaces.
+func (t *tree) moveHorizon(to expiry, by map[string]int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.horizon = to
+	for name, bytes := range by {
+		t.resize(name, bytes)
+	}
+}
+
+// currentHorizon returns the horizon.
+func (t *tree) currentHorizon() expiry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.horizon
 }
 
 // resize changes the size of a keyspace. The lock is held.
@@ -212,7 +238,7 @@ func (t *tree) committed(changes []change, at time.Duration) {
 			t.bytes += keyBytes(after.key.Keyspace, after.key.Key, after.size)
 		}
 		t.add(after.key.Token, after.key.Keyspace, keys, sum)
-		t.resize(after.key.Keyspace, liveBytes(after.key.Key, &after.head, after.size)-liveBytes(after.key.Key, &before.head, before.size))
+		t.resize(after.key.Keyspace, t.countedBytes(&after.key, &after.head, after.size)-t.countedBytes(&after.key, &before.head, before.size))
 	}
 }
 
@@ -224,6 +250,7 @@ func (t *tree) begin(since time.Duration) *tree {
 	t.clear()
 	t.since = since
 	t.snapshot = newTree(t.bits, t.maxEntries)
+	t.snapshot.horizon = t.horizon
 	return t.snapshot
 }
 

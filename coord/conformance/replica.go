@@ -166,7 +166,7 @@ func (c *replicaCase) holds(tenant, key string, want coord.Version) {
 }
 
 func sameHead(a, b coord.Head) bool {
-	return a.Compare(&b) == 0 && a.Tombstone == b.Tombstone && a.Expires == b.Expires && slices.Equal(a.Clock, b.Clock)
+	return a.Compare(&b) == 0 && a.Tombstone == b.Tombstone && a.Stripped == b.Stripped && a.Expires == b.Expires && slices.Equal(a.Clock, b.Clock)
 }
 
 // now returns a timestamp. Within a test, no two calls return the same.

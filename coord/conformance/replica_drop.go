@@ -237,9 +237,11 @@ func expiryKept(c *replicaCase) {
 func expiryMalformed(c *replicaCase) {
 	c.open()
 	for name, spoil := range map[string]func(*coord.Version){
-		"negative":              func(v *coord.Version) { v.Expires = -1 },
-		"before it was written": func(v *coord.Version) { v.Expires = v.Timestamp },
-		"of a tombstone":        func(v *coord.Version) { v.Expires, v.Tombstone, v.Value = v.Timestamp+1, true, nil },
+		"stripped, with a value": func(v *coord.Version) { v.Expires, v.Stripped, v.Value = v.Timestamp+1, true, []byte("v") },
+		"stripped, without one":  func(v *coord.Version) { v.Expires, v.Stripped, v.Value = 0, true, nil },
+		"negative":               func(v *coord.Version) { v.Expires = -1 },
+		"before it was written":  func(v *coord.Version) { v.Expires = v.Timestamp },
+		"of a tombstone":         func(v *coord.Version) { v.Expires, v.Tombstone, v.Value = v.Timestamp+1, true, nil },
 	} {
 		v := version(now(), "c1", name)
 		spoil(&v)

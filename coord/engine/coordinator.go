@@ -68,7 +68,8 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Metadata: o.Metadata, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.rebalancer = rebalance.New(state, c.kv, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay})
-	c.collector = gc.New(state, o.Metadata, gc.Options{
+	c.collector = gc.New(state, o.Metadata, c.kv, gc.Options{
+		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})
 	c.watches = watch.New(state, c.kv)

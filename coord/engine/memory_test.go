@@ -55,6 +55,7 @@ func (*memory) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 	return coord.CatalogResponse{}, nil
 }
 func (*memory) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (*memory) Strip(context.Context, int64) (bool, error)              { return false, nil }
 func (*memory) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
 func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil

@@ -20,6 +20,7 @@ func (c *Coordinator) Counters() coord.Counters {
 // Status returns the state of this coordinator without asking other processes.
 func (c *Coordinator) Status(context.Context) coord.Status {
 	v, writer, state, copied := c.cluster.View(), c.cluster.Writer(), c.cluster.Stats(), c.rebalancer.Stats()
+	collected := c.collector.Stats()
 	return coord.Status{
 		NodeID:      writer.ID,
 		Incarnation: writer.Incarnation,
@@ -32,7 +33,8 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 			KeysCopied:  copied.Keys,
 			BytesCopied: copied.Bytes,
 			Repairs:     c.repairer.Stats(),
-			Collected:   c.collector.Stats().Collected,
+			Collected:   collected.Collected,
+			OldestDead:  collected.OldestDead,
 		},
 		Catalog:         c.cluster.Catalog().Stats(),
 		ClockCorrection: state.ClockCorrection,

@@ -85,4 +85,8 @@ const (
 	StoreTrusted
 	AbsenceDeletes
 	RebuildsWaitForEachOther
+	AgeFromStart
+	StripByFastestClock
+	StrippedLooksWhole
+	HeldLeaseCollected
 )

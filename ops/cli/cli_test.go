@@ -562,6 +562,9 @@ func TestAdministration(t *testing.T) {
 		{"incr k -5 -min 0 -max 9 -ttl 1m", &pb.IncrementKeyValueResponse{Value: 3},
 			`tenant_id:"default" key:"k" delta:-5 min:0 max:9 ttl_seconds:60`, "3\n"},
 		{"lease acquire n -ttl 2s", &pb.AcquireLeaseResponse{FencingToken: 1 << 60}, `tenant_id:"default" name:"n" ttl_ms:2000`, "1152921504606846976\n"},
+		{"lease list -prefix j", &pb.ListLeasesResponse{Leases: []*pb.HeldLease{
+			{Name: "job2", Holder: "b", FencingToken: 8, LeftMs: 61_000}, {Name: "job1", Holder: "a", FencingToken: 7, LeftMs: 1500},
+		}}, `tenant_id:"default" prefix:"j" page_size:1000`, "NAME  HOLDER  TOKEN  LEFT\njob1  a       7      1.5s\njob2  b       8      1m1s\n"},
 		{"lease release n -token 5", &pb.ReleaseLeaseResponse{}, `tenant_id:"default" name:"n" fencing_token:5`, "released n\n"},
 		{"tenant delete t", &pb.DeleteTenantResponse{}, `tenant_id:"t"`, "deleted tenant t\n"},
 		{"node add n 10.0.0.1:7000 -virtual-nodes 9", &pb.AddStorageNodeResponse{NodeId: "n", MigrationId: "m1"},

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -36,8 +38,8 @@ func stopTime(ttl time.Duration) time.Duration { return min(5*time.Second, ttl/3
 
 func (in *invocation) leaseCommands() *cli.Command {
 	return &cli.Command{
-		Name: "lease", Usage: "Acquire, release and hold leases",
-		Commands: []*cli.Command{in.acquireCommand(), in.releaseCommand(), in.leaseRunCommand()},
+		Name: "lease", Usage: "Acquire, release, hold and list leases",
+		Commands: []*cli.Command{in.acquireCommand(), in.releaseCommand(), in.leaseRunCommand(), in.leaseListCommand()},
 	}
 }
 
@@ -90,6 +92,35 @@ func (in *invocation) releaseCommand() *cli.Command {
 			return in.output(a, printf("released %s\n", in.args[0]))
 		}),
 	}
+}
+
+func (in *invocation) leaseListCommand() *cli.Command {
+	var prefix string
+	return &cli.Command{
+		Name: "list", Usage: "List the leases that are held",
+		Description: `LEFT is how long the holder has the lease at most, unless it renews it.`,
+		Flags:       in.flags("tenant", &cli.StringFlag{Name: "prefix", Destination: &prefix, Usage: "only leases whose names have this `PREFIX`"}),
+		Action:      in.does(func(ctx context.Context, in *invocation) error { return listLeases(ctx, in, prefix) }),
+	}
+}
+
+func listLeases(ctx context.Context, in *invocation, prefix string) error {
+	conn, err := in.endpoint().Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	leases, err := conn.Leases(ctx, in.tenant, prefix)
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(leases, func(a, b *pb.HeldLease) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	rows := [][]string{{"NAME", "HOLDER", "TOKEN", "LEFT"}}
+	for _, l := range leases {
+		left := time.Duration(l.GetLeftMs()) * time.Millisecond
+		rows = append(rows, []string{l.GetName(), l.GetHolder(), strconv.FormatInt(l.GetFencingToken(), 10), left.String()})
+	}
+	return in.output(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
 }
 
 func (in *invocation) leaseRunCommand() *cli.Command {

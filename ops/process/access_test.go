@@ -45,6 +45,7 @@ var rules = map[string]struct{ tenant, admin, anyone bool }{
 	"ReadKeyValue":            {tenant: true},
 	"IncrementKeyValue":       {tenant: true},
 	"AcquireLease":            {tenant: true},
+	"ListLeases":              {tenant: true},
 	"ReleaseLease":            {tenant: true},
 	"DeleteKeyValue":          {tenant: true},
 	"Pipeline":                {tenant: true},

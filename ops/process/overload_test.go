@@ -92,6 +92,7 @@ func (*capped) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 	return coord.CatalogResponse{}, nil
 }
 func (*capped) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (*capped) Strip(context.Context, int64) (bool, error)              { return false, nil }
 func (*capped) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
 func (c *capped) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil

@@ -79,6 +79,7 @@ func goodRequests() map[string]proto.Message {
 		"IncrementKeyValue":       &coordinatorpb.IncrementKeyValueRequest{TenantId: "t", Key: "k", Delta: 1},
 		"AcquireLease":            &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "n"},
 		"ReleaseLease":            &coordinatorpb.ReleaseLeaseRequest{TenantId: "t", Name: "n", FencingToken: 1},
+		"ListLeases":              &coordinatorpb.ListLeasesRequest{TenantId: "t"},
 		"BatchWrite":              &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}}},
 		"BatchRead":               &coordinatorpb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}},
 		"ListKeys":                &coordinatorpb.ListKeysRequest{TenantId: "t"},

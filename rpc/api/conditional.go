@@ -67,3 +67,15 @@ func (s *service) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLe
 	}
 	return &coordinatorpb.ReleaseLeaseResponse{Success: true}, nil
 }
+
+func (s *service) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
+	leases, next, err := s.gate.Leases(ctx, req.TenantId, req.Prefix, req.PageSize, req.PageToken)
+	if err != nil {
+		return nil, err
+	}
+	resp := &coordinatorpb.ListLeasesResponse{Leases: make([]*coordinatorpb.HeldLease, len(leases)), NextPageToken: next}
+	for i, l := range leases {
+		resp.Leases[i] = &coordinatorpb.HeldLease{Name: l.Name, Holder: l.Holder, FencingToken: l.Token, LeftMs: max(l.Left.Milliseconds(), 1)}
+	}
+	return resp, nil
+}

@@ -37,6 +37,7 @@ const (
 	CoordinatorService_IncrementKeyValue_FullMethodName       = "/pairdb.coordinator.v1.CoordinatorService/IncrementKeyValue"
 	CoordinatorService_AcquireLease_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/AcquireLease"
 	CoordinatorService_ReleaseLease_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/ReleaseLease"
+	CoordinatorService_ListLeases_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/ListLeases"
 	CoordinatorService_Pipeline_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/Pipeline"
 	CoordinatorService_BatchWrite_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/BatchWrite"
 	CoordinatorService_BatchRead_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/BatchRead"
@@ -86,6 +87,9 @@ type CoordinatorServiceClient interface {
 	AcquireLease(ctx context.Context, in *AcquireLeaseRequest, opts ...grpc.CallOption) (*AcquireLeaseResponse, error)
 	// ReleaseLease ends a lease early. It succeeds if nobody holds the lease.
 	ReleaseLease(ctx context.Context, in *ReleaseLeaseRequest, opts ...grpc.CallOption) (*ReleaseLeaseResponse, error)
+	// ListLeases lists the leases of a tenant that are held, in no useful order. One that is
+	// acquired or ends during the listing may be included or not.
+	ListLeases(ctx context.Context, in *ListLeasesRequest, opts ...grpc.CallOption) (*ListLeasesResponse, error)
 	// Pipeline carries many requests and responses on one stream. Each request gets
 	// one response with a status of its own. Responses are sent in the order in which
 	// the requests end. Requests for the same key that are in flight together take
@@ -237,6 +241,16 @@ func (c *coordinatorServiceClient) ReleaseLease(ctx context.Context, in *Release
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReleaseLeaseResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_ReleaseLease_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) ListLeases(ctx context.Context, in *ListLeasesRequest, opts ...grpc.CallOption) (*ListLeasesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListLeasesResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_ListLeases_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -599,6 +613,9 @@ type CoordinatorServiceServer interface {
 	AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseResponse, error)
 	// ReleaseLease ends a lease early. It succeeds if nobody holds the lease.
 	ReleaseLease(context.Context, *ReleaseLeaseRequest) (*ReleaseLeaseResponse, error)
+	// ListLeases lists the leases of a tenant that are held, in no useful order. One that is
+	// acquired or ends during the listing may be included or not.
+	ListLeases(context.Context, *ListLeasesRequest) (*ListLeasesResponse, error)
 	// Pipeline carries many requests and responses on one stream. Each request gets
 	// one response with a status of its own. Responses are sent in the order in which
 	// the requests end. Requests for the same key that are in flight together take
@@ -712,6 +729,9 @@ func (UnimplementedCoordinatorServiceServer) AcquireLease(context.Context, *Acqu
 }
 func (UnimplementedCoordinatorServiceServer) ReleaseLease(context.Context, *ReleaseLeaseRequest) (*ReleaseLeaseResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReleaseLease not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) ListLeases(context.Context, *ListLeasesRequest) (*ListLeasesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListLeases not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error {
 	return status.Error(codes.Unimplemented, "method Pipeline not implemented")
@@ -927,6 +947,24 @@ func _CoordinatorService_ReleaseLease_Handler(srv interface{}, ctx context.Conte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).ReleaseLease(ctx, req.(*ReleaseLeaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_ListLeases_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListLeasesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).ListLeases(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_ListLeases_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).ListLeases(ctx, req.(*ListLeasesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1462,6 +1500,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReleaseLease",
 			Handler:    _CoordinatorService_ReleaseLease_Handler,
+		},
+		{
+			MethodName: "ListLeases",
+			Handler:    _CoordinatorService_ListLeases_Handler,
 		},
 		{
 			MethodName: "BatchWrite",

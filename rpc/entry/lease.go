@@ -62,6 +62,21 @@ func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	return err
 }
 
+// Leases returns a page of the leases that are held and whose names begin with prefix, and
+// the token of the next page, which is empty at the end.
+func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32, token string) (leases []coord.HeldLease, next string, err error) {
+	request, err := checkListing(tenant, prefix, token)
+	if err != nil {
+		return nil, "", err
+	}
+	if request.Limit, err = checkPageSize(pageSize); err != nil {
+		return nil, "", err
+	}
+	request.Leases = true
+	page, err := g.keys(ctx, request)
+	return page.Leases, keysToken(tenant, page.Next), err
+}
+
 func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc) (coord.UpdateResult, error) {
 	if err := checkTenant(r.Tenant); err != nil {
 		return coord.UpdateResult{}, err

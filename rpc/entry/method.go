@@ -36,6 +36,7 @@ var methods = []*Method{
 	WriteKey, DeleteKey, ReadKey, IncrementKey,
 	{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
+	{Name: "ListLeases", Operation: OperationRead, access: accessTenant, readOnly: true},
 	{Name: "Pipeline", access: accessEachTenant},
 	{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},

@@ -135,6 +135,9 @@ func checkVersion(v *coord.KeyVersion) error {
 	if v.Version.Tombstone && len(v.Version.Value) > 0 {
 		return fmt.Errorf("a deletion has a value of %d bytes, want none", len(v.Version.Value))
 	}
+	if v.Version.Stripped && len(v.Version.Value) > 0 {
+		return fmt.Errorf("a version whose value was dropped has a value of %d bytes, want none", len(v.Version.Value))
+	}
 	return nil
 }
 

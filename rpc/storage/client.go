@@ -221,6 +221,17 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
 	return resp.Bytes, nil
 }
 
+// Strip drops the bytes of expired values.
+func (c *Client) Strip(ctx context.Context, before int64) (more bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
+	defer cancel()
+	resp, err := c.stub.Strip(ctx, &storagepb.StripRequest{Before: before}, c.waits())
+	if err != nil {
+		return false, unaryError(ctx, "strip expired values on "+c.opts.name(), err)
+	}
+	return resp.More, nil
+}
+
 // Scan lists keys in the order of their positions.
 func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
@@ -240,6 +251,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		return coord.ScanPage{}, err
 	}
 	page := coord.ScanPage{Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At)}
+	page.OldestUnlisted = time.Duration(resp.OldestUnlisted)
 	shared := new(stream.Strings)
 	for i, m := range resp.Items {
 		if m.Position == nil || m.Head == nil {
@@ -253,7 +265,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		// Keys outlive the page and must not keep all of it in memory.
 		page.Items[i] = coord.ScanItem{
 			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
-			Head:     v.Head, Unchanged: m.Unchanged,
+			Head:     v.Head, Unchanged: m.Unchanged, Dead: time.Duration(m.Dead), Lease: readLease(m.Lease),
 		}
 	}
 	if page.Next != nil {

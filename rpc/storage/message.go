@@ -27,12 +27,14 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 		return false, fmt.Errorf("%w: tombstone has a value of %d bytes, want none", coord.ErrCorrupt, len(m.Value))
 	case m.Expires != 0 && (m.Expires <= m.Timestamp && len(m.History) == 0 || m.Tombstone):
 		return false, fmt.Errorf("%w: version expires at %d, written at %d, tombstone %t", coord.ErrCorrupt, m.Expires, m.Timestamp, m.Tombstone)
+	case m.Stripped && (m.Expires == 0 || len(m.Value) > 0):
+		return false, fmt.Errorf("%w: stripped version expires at %d and has %d bytes, want an expiry and no value", coord.ErrCorrupt, m.Expires, len(m.Value))
 	case len(m.Value) > coord.MaxValueBytes:
 		return false, fmt.Errorf("%w: value is %d bytes, want at most %d", coord.ErrCorrupt, len(m.Value), coord.MaxValueBytes)
 	}
 	v.Timestamp = m.Timestamp
 	v.Writer = coord.Writer{ID: shared.Copy(m.WriterId), Incarnation: m.WriterIncarnation}
-	v.Tombstone, v.Expires = m.Tombstone, m.Expires
+	v.Tombstone, v.Stripped, v.Expires = m.Tombstone, m.Stripped, m.Expires
 	v.Clock = nil
 	if len(m.Clock) > 0 {
 		v.Clock = make(coord.Clock, len(m.Clock))
@@ -79,7 +81,7 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 	o.version.WriterId = h.Writer.ID
 	o.version.WriterIncarnation = h.Writer.Incarnation
 	o.version.Clock = o.entries[:len(h.Clock)]
-	o.version.Tombstone, o.version.Expires = h.Tombstone, h.Expires
+	o.version.Tombstone, o.version.Stripped, o.version.Expires = h.Tombstone, h.Stripped, h.Expires
 	if o.version.History = nil; h.History != nil {
 		o.history = coord.AppendHistory(o.history[:0], h.History)
 		o.version.History = o.history
@@ -103,6 +105,20 @@ func readPosition(m *storagepb.Position) *coord.Position {
 		return nil
 	}
 	return &coord.Position{Token: ring.Token(m.Token), Keyspace: m.Keyspace, Key: m.Key}
+}
+
+func leaseMessage(l *coord.LeaseState) *storagepb.Lease {
+	if l == nil {
+		return nil
+	}
+	return &storagepb.Lease{Holder: l.Holder, FencingToken: l.Token, Left: int64(l.Left)}
+}
+
+func readLease(m *storagepb.Lease) *coord.LeaseState {
+	if m == nil {
+		return nil
+	}
+	return &coord.LeaseState{Holder: strings.Clone(m.Holder), Token: m.FencingToken, Left: time.Duration(m.Left)}
 }
 
 func momentMessage(m coord.Moment) *storagepb.Moment {

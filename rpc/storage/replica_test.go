@@ -172,6 +172,8 @@ func (r *memoryReplica) Sizes(_ context.Context, keyspaces []string) ([]int64, e
 	return sizes, nil
 }
 
+func (*memoryReplica) Strip(context.Context, int64) (bool, error) { return false, nil }
+
 func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

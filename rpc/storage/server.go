@@ -194,6 +194,20 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 	return &storagepb.SizesResponse{Bytes: sizes}, nil
 }
 
+// Strip drops the bytes of expired values.
+func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*storagepb.StripResponse, error) {
+	if s.server.isStopping() {
+		return nil, errStopping
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
+	defer cancel()
+	more, err := s.server.opts.Replica.Strip(ctx, req.Before)
+	if err != nil {
+		return nil, unaryStatus(err)
+	}
+	return &storagepb.StripResponse{More: more}, nil
+}
+
 // LowWaterMarks raises low-water marks and returns all of them.
 func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*storagepb.FloorsResponse, error) {
 	if s.server.isStopping() {
@@ -270,10 +284,12 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		return nil, unaryStatus(err)
 	}
 	resp := &storagepb.ScanResponse{Items: make([]*storagepb.ScanItem, 0, len(page.Items)), Next: positionMessage(page.Next), At: momentMessage(page.At)}
+	resp.OldestUnlisted = int64(page.OldestUnlisted)
 	size := 0
 	for i := range page.Items {
 		item := &page.Items[i]
 		m := &storagepb.ScanItem{Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, nil), Unchanged: item.Unchanged}
+		m.Dead, m.Lease = int64(item.Dead), leaseMessage(item.Lease)
 		size += m.SizeVT()
 		if i > 0 && size > scanPageBytes {
 			resp.Next = resp.Items[i-1].Position

@@ -34,6 +34,7 @@ func (idleReplica) Checksums(context.Context, coord.ChecksumRequest) ([]coord.Sp
 	return nil, nil
 }
 func (idleReplica) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
+func (idleReplica) Strip(context.Context, int64) (bool, error)              { return false, nil }
 func (idleReplica) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
 func (idleReplica) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil

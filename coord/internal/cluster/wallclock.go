@@ -88,14 +88,39 @@ func (c *Cluster) WallAt(now protocol.Instant) time.Time {
 	return own
 }
 
-func (c *Cluster) compareClocks(now protocol.Instant) {
-	members := c.view.Load().Members
+// MedianWall returns a time that the clocks of a majority of the storage nodes have reached,
+// so that one fast clock cannot advance it. It reports false unless a majority is heard.
+func (c *Cluster) MedianWall() (median time.Time, known bool) {
+	members, now := c.view.Load().Members, time.Now()
+	walls := wallsAt(members, now)
+	low, _ := Middle(walls, len(members))
+	switch {
+	case low == math.MinInt64:
+		return time.Time{}, false
+	case mutant.Planted == mutant.StripByFastestClock:
+		low = slices.Max(walls)
+	case len(walls) == 1: // the coordinator's is the only other clock
+		low = min(low, c.options.Wall().UnixNano())
+	}
+	return time.Unix(0, low), true
+}
+
+// wallsAt returns the wall clocks of the nodes that are heard, at a time of this process.
+func wallsAt(members []*Peer, at time.Time) []int64 {
 	walls := make([]int64, 0, len(members))
-	at := c.origin.Add(time.Duration(now))
 	for _, p := range members {
 		if h := p.Replica.Heartbeat(); h.Incarnation != 0 && p.Replica.Unavailable() == nil {
-			walls = append(walls, h.WallAt(at).UnixNano()-int64(now))
+			walls = append(walls, h.WallAt(at).UnixNano())
 		}
+	}
+	return walls
+}
+
+func (c *Cluster) compareClocks(now protocol.Instant) {
+	members := c.view.Load().Members
+	walls := wallsAt(members, c.TimeOf(now))
+	for i := range walls {
+		walls[i] -= int64(now)
 	}
 	low, high := Middle(walls, len(members))
 	c.clocks.low.Store(low)

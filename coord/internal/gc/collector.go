@@ -14,37 +14,51 @@ import (
 type Options struct {
 	// TombstoneGrace is how long all replicas must have held a tombstone.
 	TombstoneGrace time.Duration
+	// StripDelay is how long after its expiry a value loses its bytes: the longest deadline of
+	// an operation plus the highest clock offset that is accepted.
+	StripDelay time.Duration
 	// PurgeDelay is how long after a tenant's deletion a request with a cached
 	// copy of the tenant may still write.
 	PurgeDelay time.Duration
 }
 
-// Collector removes tombstones, expired values and the keys of deleted tenants.
+// Collector removes tombstones, expired values, ended leases and the keys of deleted tenants.
 type Collector struct {
-	options   Options
-	cluster   *cluster.Cluster
-	metadata  coord.Metadata
-	collected atomic.Int64
+	options     Options
+	cluster     *cluster.Cluster
+	metadata    coord.Metadata
+	updater     Updater
+	collected   atomic.Int64
+	oldestDeath atomic.Pointer[time.Time] // of the records that the last pass has left; nil: none
 }
 
 // New returns a Collector.
-func New(c *cluster.Cluster, metadata coord.Metadata, options Options) *Collector {
-	return &Collector{options: options, cluster: c, metadata: metadata}
+func New(c *cluster.Cluster, metadata coord.Metadata, updater Updater, options Options) *Collector {
+	return &Collector{options: options, cluster: c, metadata: metadata, updater: updater}
 }
 
 // Run collects until ctx ends. One coordinator is enough, but it is safe if
 // several do it.
 func (k *Collector) Run(ctx context.Context) {
-	var purge sync.WaitGroup
-	purge.Go(func() { k.purgeAll(ctx) })
+	var others sync.WaitGroup
+	others.Go(func() { k.purgeAll(ctx) })
+	others.Go(func() { k.stripAll(ctx) })
 	k.collectAll(ctx)
-	purge.Wait()
+	others.Wait()
+	k.oldestDeath.Store(nil) // another coordinator continues
 }
 
 // Stats contains the totals of a Collector since the start.
 type Stats struct {
-	Collected int64 // tombstones and expired values
+	Collected  int64         // tombstones and expired values
+	OldestDead time.Duration // see coord.MaintenanceStats
 }
 
 // Stats returns the totals. It is safe for concurrent use.
-func (k *Collector) Stats() Stats { return Stats{Collected: k.collected.Load()} }
+func (k *Collector) Stats() Stats {
+	s := Stats{Collected: k.collected.Load()}
+	if death := k.oldestDeath.Load(); death != nil {
+		s.OldestDead = time.Since(*death) // it keeps rising if no pass finishes
+	}
+	return s
+}

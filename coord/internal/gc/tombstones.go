@@ -29,18 +29,36 @@ func (k *Collector) pass(ctx context.Context) error {
 	if err != nil || len(factors) == 0 {
 		return err
 	}
+	var left oldest
 	for _, s := range v.ReplicaRanges(ring.Everything(), factors[len(factors)-1]) {
-		if err := k.collectRange(ctx, v, &s); err != nil {
+		if err := k.collectRange(ctx, v, &s, &left); err != nil {
 			return err
 		}
 		if k.cluster.View().Topology.Epoch != v.Topology.Epoch {
 			return nil
 		}
 	}
+	k.oldestDeath.Store(left.death)
 	return nil
 }
 
-func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluster.ReplicaRange) error {
+// oldest finds the earliest death among the records that a pass leaves.
+type oldest struct{ death *time.Time }
+
+// note adds the records of a page up to next, except those that are removed.
+func (o *oldest) note(page *coord.ScanPage, next *coord.Position, removed map[coord.Position]bool) {
+	age := page.OldestUnlisted
+	for i := range page.Items {
+		if item := &page.Items[i]; !removed[item.Position] && (next == nil || item.Position.Compare(*next) <= 0) {
+			age = max(age, item.Dead)
+		}
+	}
+	if death := time.Now().Add(-age); age > 0 && (o.death == nil || death.Before(*o.death)) {
+		o.death = &death
+	}
+}
+
+func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluster.ReplicaRange, left *oldest) error {
 	for after := (*coord.Position)(nil); ; {
 		responses, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), coord.ScanRequest{
 			Epoch: v.Topology.Epoch, Span: s.Span, After: after, DeadFor: k.options.TombstoneGrace, Limit: cluster.ScanPage,
@@ -49,7 +67,8 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			return ctx.Err()
 		}
 		found, next := cluster.MergeScans(responses)
-		drops := map[*cluster.Peer][]coord.ScanItem{}
+		drops, removed := map[*cluster.Peer][]coord.ScanItem{}, map[coord.Position]bool{}
+		var leases []coord.Position
 		for i := range found {
 			key := &found[i]
 			tenant, err := k.cluster.TenantOf(ctx, v, key.Keyspace)
@@ -60,13 +79,23 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 				continue
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
+			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone {
+				if holders(key, natural) >= coord.Majority(tenant.ReplicationFactor) {
+					leases = append(leases, key.Position)
+				}
+				continue
+			}
 			if len(natural) < tenant.ReplicationFactor || !collectable(key, natural) {
 				continue
 			}
 			for _, p := range natural {
 				drops[p] = append(drops[p], coord.ScanItem{Position: key.Position, Head: key.Newest})
 			}
+			removed[key.Position] = true
 			k.collected.Add(1)
+		}
+		for i := range responses {
+			left.note(&responses[i].Page, next, removed)
 		}
 		// A copy of a disk from before the tombstones must be recognised once
 		// they are gone.
@@ -78,6 +107,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 				return fmt.Errorf("collect tombstones: %w", err)
 			}
 		}
+		k.cluster.Report(ctx, "delete ended leases", k.deleteLeases(ctx, leases))
 		if after = next; after == nil {
 			return nil
 		}
@@ -88,14 +118,18 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 // Every replica of the key must have returned exactly this version, as one
 // that it has held long enough.
 func collectable(k *cluster.FoundKey, natural []*cluster.Peer) bool {
-	holders := 0
+	if mutant.Planted == mutant.CollectAtMajority {
+		return holders(k, natural) >= coord.Majority(len(natural))
+	}
+	return holders(k, natural) == len(natural)
+}
+
+// holders returns how many of the replicas have returned the newest version of a key.
+func holders(k *cluster.FoundKey, natural []*cluster.Peer) (n int) {
 	for _, p := range natural {
 		if cluster.Contains(k.Holders, p) {
-			holders++
+			n++
 		}
 	}
-	if mutant.Planted == mutant.CollectAtMajority {
-		return holders >= coord.Majority(len(natural))
-	}
-	return holders == len(natural)
+	return n
 }

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -10,8 +11,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Keys lists a page of a tenant's keys in the order of their tokens. Deleted
-// keys are omitted. It asks every node, and works as long as a majority of
+// Keys lists a page of a tenant's keys or leases in the order of their tokens. Dead
+// ones are omitted. It asks every node, and works as long as a majority of
 // each key's replicas includes a node that responds. A key that is written or
 // deleted at the same time may or may not be listed.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
@@ -35,30 +36,96 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysP
 	}
 }
 
+// Only the responses of several nodes together show that a key is dead, so nodes cannot
+// skip dead records. A page that they have left short continues with further scans, until
+// it has skipped maxSkipped of them or taken skipTime.
+const (
+	maxSkipped  = 10_000
+	skipTime    = 250 * time.Millisecond
+	maxSkipScan = 4096 // keys in one of the further scans
+)
+
 // keys lists a page with the ring and tenant of one moment. It fails with a
 // *coord.StaleRingError if a node knows a newer ring.
-func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest) (page coord.KeysPage, err error) {
-	limit := min(max(req.Limit, 1), coord.MaxScanPage)
-	responses, err := cluster.ScanMembers(ctx, v, tenant, coord.ScanRequest{
+func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest) (coord.KeysPage, error) {
+	l := listing{leases: req.Leases, room: min(max(req.Limit, 1), coord.MaxScanPage)}
+	scan := coord.ScanRequest{
 		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: tenant.Keyspace, Prefix: req.Prefix,
-		After: insideKeyspace(tenant, req.After), Limit: limit,
-	}, nil)
-	if err != nil {
-		return page, err
+		After: insideKeyspace(tenant, req.After), Limit: l.room,
 	}
-	found, next := cluster.MergeScans(responses)
-	now := x.cluster.Wall()
-	for i := range found {
-		if len(page.Keys) == limit { // the next page begins after the last examined key
-			next = &found[i-1].Position
+	if req.Leases {
+		scan.Prefix = coord.LeaseKey(req.Prefix)
+	}
+	for began := time.Now(); ; {
+		responses, err := cluster.ScanMembers(ctx, v, tenant, scan, nil)
+		skipped := l.skipped
+		if err != nil && skipped == 0 {
+			return coord.KeysPage{}, err
+		} else if err != nil {
+			break // the page so far is valid
+		}
+		scan.After = l.add(responses, x.cluster.Wall())
+		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || time.Since(began) > skipTime {
 			break
 		}
-		if found[i].Newest.Live(now) && !coord.IsLeaseKey(found[i].Key) {
-			page.Keys = append(page.Keys, found[i].Key)
+		// Twice what fills the page, if dead records stay as frequent.
+		listed := len(l.page.Keys) + len(l.page.Leases)
+		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
+	}
+	l.page.Next = outsideKeyspace(tenant, scan.After)
+	return l.page, nil
+}
+
+// listing is a page of keys or leases that is being filled.
+type listing struct {
+	page    coord.KeysPage
+	leases  bool
+	room    int // for further entries
+	skipped int // records
+}
+
+// add adds the live entries of a scan, as far as there is room. It returns the position
+// after which the listing continues, or nil at its end.
+func (l *listing) add(responses []cluster.ScanResponse, now time.Time) (next *coord.Position) {
+	found, next := cluster.MergeScans(responses)
+	for i := range found {
+		key := &found[i]
+		var lease *coord.LeaseState
+		listed := key.Newest.Live(now) && coord.IsLeaseKey(key.Key) == l.leases
+		if listed && l.leases {
+			lease = leaseOf(key, responses)
+			listed = lease != nil && lease.Left > 0
+		}
+		switch {
+		case !listed:
+			l.skipped++
+			continue
+		case l.room == 0:
+			return &found[i-1].Position
+		case l.leases:
+			l.page.Leases = append(l.page.Leases, coord.HeldLease{Name: coord.LeaseName(key.Key), LeaseState: *lease})
+		default:
+			l.page.Keys = append(l.page.Keys, key.Key)
+		}
+		l.room--
+	}
+	return next
+}
+
+// leaseOf returns the newest version of a lease as the replica sees it that has held it
+// longest, because one replica is enough to end it. It is nil if none can read it.
+func leaseOf(key *cluster.FoundKey, responses []cluster.ScanResponse) (lease *coord.LeaseState) {
+	for i := range responses {
+		items := responses[i].Page.Items
+		at, ok := slices.BinarySearchFunc(items, key.Position, func(item coord.ScanItem, p coord.Position) int { return item.Position.Compare(p) })
+		if !ok || items[at].Head.Compare(&key.Newest) != 0 {
+			continue
+		}
+		if seen := items[at].Lease; seen != nil && (lease == nil || seen.Left < lease.Left) {
+			lease = seen
 		}
 	}
-	page.Next = outsideKeyspace(tenant, next)
-	return page, nil
+	return lease
 }
 
 // behindTenant, appended to a tenant's id or keyspace, gives a string that is

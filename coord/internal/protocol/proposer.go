@@ -150,7 +150,8 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	case p == phaseFound && c.stage == proposerFetching:
 		switch {
 		case err == nil && held.Compare(&c.found.Head) == 0:
-			c.found.Value, c.valued = held.Value, true
+			c.found.TakeValue(held)
+			c.valued = true
 			c.decide(now, fx)
 		case err == nil: // it has a newer one by now
 			c.exceed(held.Timestamp, now, fx)

@@ -53,14 +53,15 @@ func (c *proposer) ask(i int, fx *Effects) {
 // meet records what replica i holds.
 func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Duration) {
 	c.heads[i] = held.Head
-	valued = valued || !held.Exists() || held.Tombstone
+	valued = valued || !held.Exists() || held.Tombstone || held.Stripped
 	switch order := held.Compare(&c.found.Head); {
 	case order > 0:
 		c.found, c.valued, c.age = *held, valued, age
 	case order == 0:
 		c.age = max(c.age, age)
-		if valued && !c.valued {
-			c.found.Value, c.valued = held.Value, true
+		if held.Stripped || valued && !c.valued {
+			c.found.TakeValue(held)
+			c.valued = true
 		}
 	}
 }
@@ -86,7 +87,8 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		c.found, c.valued = c.seen, true
 	}
 	if !c.valued && c.found.Compare(&c.earlier.Head) == 0 {
-		c.found.Value, c.valued = c.earlier.Value, true
+		c.found.TakeValue(&c.earlier)
+		c.valued = true
 	}
 	if c.found.Timestamp >= c.ballot.Timestamp && mutant.Planted != mutant.SameToken && mutant.Planted != mutant.BallotBelowHeld {
 		// Only the writers differ. The fencing token of a lease is a timestamp.

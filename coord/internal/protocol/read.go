@@ -43,7 +43,7 @@ type Read struct {
 	heads  [MaxTargets]coord.Head // what each replica holds at least
 	valued Set                    // asked for the value, and not failed yet
 	best   coord.Version          // the highest version found; its value only if value is set
-	value  bool                   // the value of best is known, or best is absent or a tombstone
+	value  bool                   // the value of best is known, or best is absent, a tombstone or stripped
 	// passedOver is set if a higher version than best was reported too late to be considered.
 	passedOver bool
 
@@ -256,15 +256,16 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 // replica was asked for it.
 func (r *Read) meet(i int, held *coord.Version) {
 	r.conflict.note(&r.best.Head, &held.Head)
-	full := r.valued.has(i) || held.Tombstone
+	full := r.valued.has(i) || held.Tombstone || held.Stripped
 	if mutant.Planted == mutant.FirstResponse && r.best.Exists() {
 		return
 	}
 	switch order := held.Compare(&r.best.Head); {
 	case order > 0:
 		r.best, r.value, r.sentLower = *held, full, r.repairs.asked
-	case order == 0 && full && !r.value:
-		r.best.Value, r.value = held.Value, true
+	case order == 0 && (held.Stripped || full && !r.value):
+		r.best.TakeValue(held)
+		r.value = true
 	}
 }
 

@@ -86,7 +86,7 @@ func (r *Read) forgetHolders() {
 			r.best.Head = r.heads[i]
 		}
 	}
-	r.value = !r.best.Exists() || r.best.Tombstone
+	r.value = !r.best.Exists() || r.best.Tombstone || r.best.Stripped
 }
 
 // stopWaiting continues a stage whose countdown has ended.

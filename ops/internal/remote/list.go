@@ -18,6 +18,25 @@ func (c *Conn) TenantPage(ctx context.Context, token string) (*pb.ListTenantsRes
 	return c.ListTenants(ctx, &pb.ListTenantsRequest{PageSize: tenantPageSize, PageToken: token})
 }
 
+// leasePageSize is the number of leases requested at once.
+const leasePageSize = 1000
+
+// Leases returns the leases of a tenant that are held and whose names have the prefix.
+func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.HeldLease, err error) {
+	for token := ""; ; {
+		bounded, cancel := context.WithTimeout(ctx, c.Timeout)
+		page, err := c.ListLeases(bounded, &pb.ListLeasesRequest{TenantId: tenant, Prefix: prefix, PageSize: leasePageSize, PageToken: token})
+		cancel()
+		if err != nil {
+			return nil, err
+		}
+		leases = append(leases, page.GetLeases()...)
+		if token = page.GetNextPageToken(); token == "" {
+			return leases, nil
+		}
+	}
+}
+
 // EachKey calls found for each key of a tenant that has the prefix. It resumes a broken
 // stream.
 func (c *Conn) EachKey(ctx context.Context, tenant, prefix string, found func(key string) error) error {

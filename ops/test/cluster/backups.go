@@ -65,7 +65,7 @@ func (b *Backup) Restore(ctx context.Context, e *engine.Coordinator, tenant stri
 
 // Backups takes a chain of backups. Each counts as a read of the keys of
 // Registers, so it must be linearizable. The last one is restored into a new
-// tenant, which must then equal Tenant. No value may have a TTL.
+// tenant, which must then equal Tenant. No value may expire during the run.
 func Backups() Workload {
 	return func(c *Cluster) func() {
 		var last *Backup

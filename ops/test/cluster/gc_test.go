@@ -1,7 +1,12 @@
 package cluster_test
 
 import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,15 +21,19 @@ func awaitEmpty(c *cluster.Cluster, nodes ...*cluster.Node) {
 	}
 }
 
+func oldestDead(e *engine.Coordinator) int64 { return int64(maintenance(e).OldestDead) }
+
 var tombstonesWaitForAllReplicas = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	keys := c.Fill("k", 5, "v")
 	c.Converge()
 	missWrites(c, c.Node("n3"), 5, "")
 	time.Sleep(cluster.TombstoneGrace + 15*time.Second)
 	expect(c, "tombstones collected while n3 has the values", total(c, keysCollected), 0)
+	expect(c, "the oldest dead record is older than the grace", total(c, oldestDead) > int64(cluster.TombstoneGrace), true)
 	c.Verify()
 	expectValues(c, keys, "")
 	awaitEmpty(c, c.Nodes()...)
+	c.Until("no dead record is reported", func() bool { return total(c, oldestDead) == 0 })
 }}
 
 func TestTombstonesWaitForAllReplicas(t *testing.T) { tombstonesWaitForAllReplicas.run(t) }
@@ -123,3 +132,220 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 		expect(c, "key of the new tenant", c.Get("k0"), "new")
 	}}.run(t)
 }
+
+func putFor(c *cluster.Cluster, key string, value []byte, ttl time.Duration) error {
+	_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: value, TTL: ttl, Level: coord.All})
+	return err
+}
+
+// acquire returns the fencing token, or 0 if another holder has the lease.
+func acquire(c *cluster.Cluster, name, holder string, ttl time.Duration) int64 {
+	result, err := c.Engine().Update(c.Context(), coord.UpdateRequest{
+		Tenant: cluster.Tenant, Key: name, Lease: true, NeedsValue: true, Update: coord.AcquireLease(holder, ttl),
+	})
+	c.Must(err)
+	if result.Response.(coord.LeaseResponse).Left > 0 {
+		return 0
+	}
+	return result.Change.Timestamp
+}
+
+func storedSize(c *cluster.Cluster) int64 {
+	tenant, err := c.Metadata.Tenant(c.Context(), cluster.Tenant)
+	c.Must(err)
+	sizes, err := c.Engine().StoredSizes(c.Context(), []coord.Tenant{tenant})
+	c.Must(err)
+	return sizes.Bytes[0]
+}
+
+var agesSurviveRestarts = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	const ttl = 40 * time.Second
+	c.Put("deleted", "")
+	acquire(c, "job", "first", ttl)
+	restartAfter := func(d time.Duration) {
+		time.Sleep(d)
+		for _, n := range c.Nodes() {
+			n.Restart()
+		}
+		time.Sleep(time.Second)
+	}
+	restartAfter(ttl - 3*time.Second)
+	expect(c, "the lease is held until its end", acquire(c, "job", "second", ttl), 0)
+	time.Sleep(8 * time.Second) // each crash loses up to five seconds
+	expect(c, "the lease has ended", acquire(c, "job", "second", time.Hour) != 0, true)
+	for range 3 {
+		restartAfter(cluster.TombstoneGrace / 3)
+	}
+	expect(c, "the tombstone is collected", total(c, keysCollected) > 0, true)
+}}
+
+func TestAgesSurviveRestarts(t *testing.T) { agesSurviveRestarts.run(t) }
+
+var fastClockStripsNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	c.Must(putFor(c, "short", []byte("v"), time.Second))
+	c.Must(putFor(c, "long", []byte("v"), time.Hour))
+	c.Node("n1").SetSkew(24 * time.Hour)
+	for _, co := range c.Coordinators {
+		co.SetSkew(24 * time.Hour)
+	}
+	expectStripped := func(key string, want bool) {
+		for _, n := range c.Nodes() {
+			expect(c, key+" is stripped on "+n.ID, n.Head(key).Stripped, want)
+		}
+	}
+	time.Sleep(coord.DefaultMaxClockOffset)
+	expectStripped("short", false)
+	time.Sleep(15 * time.Second)
+	expectStripped("short", true)
+	expectStripped("long", false)
+	c.Heal()
+	time.Sleep(2 * time.Second)
+	expect(c, "size", storedSize(c), int64(len("long"+"v")))
+}}
+
+func TestFastClockStripsNothing(t *testing.T) { fastClockStripsNothing.run(t) }
+
+// One replica has stripped values that are live by the clocks of all others.
+var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	value := make([]byte, 2<<10) // too long for the response to a prepare
+	for i := range 60 {
+		n, key := c.Nodes()[i%3], fmt.Sprint("k", i)
+		c.Must(putFor(c, key, value, time.Hour-time.Duration(i)*time.Second*10))
+		expires := n.Head(key).Expires
+		n.SetSkew(time.Hour)
+		_, err := n.Store().Strip(c.Context(), expires+1)
+		n.SetSkew(0)
+		c.Must(err)
+		expect(c, key+" is stripped", n.Head(key).Stripped, true)
+
+		if got, err := readKey(c, key); !errors.Is(err, coord.ErrKeyNotFound) {
+			c.Must(err)
+			expect(c, "bytes that a read finds", len(got.Value), len(value))
+		}
+		_, err = c.Engine().Update(c.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: key, NeedsValue: true,
+			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+				if found.Exists {
+					expect(c, "bytes that an update finds", len(found.Value), len(value))
+				}
+				return coord.Mutation{}, nil
+			},
+		})
+		c.Must(err)
+		expect(c, "the whole copy of "+key+" is stripped", c.Nodes()[(i+1)%3].Head(key).Stripped, false)
+	}
+}}
+
+func TestStrippedIsNeverEmpty(t *testing.T) { strippedIsNeverEmpty.run(t) }
+
+func TestStrippedVersionReplacesOlderValue(t *testing.T) {
+	scenario{cluster.Config{Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
+		c.Must(putFor(c, "k", []byte("older"), 0))
+		c.Node("n3").Crash()
+		_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: time.Second})
+		c.Must(err)
+		c.Until("the value is stripped", func() bool { return c.Node("n1").Head("k").Stripped && c.Node("n2").Head("k").Stripped })
+		c.Verify()
+		expect(c, "n3 has the stripped version", c.Node("n3").Head("k").Stripped, true)
+		expect(c, "value", c.Get("k"), "")
+	}}.run(t)
+}
+
+var (
+	cacheRate = flag.Int("cluster.cache-rate", 5, "writes per second of TestCacheStaysSmall")
+	cacheTime = flag.Duration("cluster.cache-time", 2*time.Minute, "virtual duration of TestCacheStaysSmall")
+)
+
+func TestCacheStaysSmall(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		const ttl, size = 10, 1000 // seconds, and bytes of a key with its value
+		live, highest, written := int64(*cacheRate*ttl*size), int64(0), 0
+		for tick, began := time.Tick(time.Second), time.Now(); time.Since(began) < *cacheTime; <-tick {
+			var writes sync.WaitGroup
+			for range *cacheRate {
+				key, value := fmt.Sprintf("%010d", written), make([]byte, size-10)
+				written++
+				for i := range value {
+					value[i] = byte(c.Rand.Uint32())
+				}
+				writes.Go(func() { expectError(c, "write", putFor(c, key, value, ttl*time.Second), nil) })
+			}
+			writes.Wait()
+			highest = max(highest, storedSize(c))
+		}
+		whole := len(slices.DeleteFunc(c.Node("n1").Contents(), func(item coord.ScanItem) bool { return item.Head.Stripped }))
+		t.Logf("%d values written; %d bytes live; at most %d counted; n1 has %d whole values and %d bytes in tables",
+			written, live, highest, whole, c.Node("n1").Store().Stats().TableBytes)
+		expect(c, "the size stays within twice the live size", live <= highest && highest <= 2*live, true)
+		expect(c, "only the values of the last 90 s are whole", whole <= 90**cacheRate, true)
+	}}.run(t)
+}
+
+func TestPagesSkipDeadRecords(t *testing.T) {
+	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
+		c.Fill("deleted", 100, "")
+		for i := range 100 {
+			c.Must(putFor(c, fmt.Sprint("expired", i), nil, time.Second))
+		}
+		want := c.Fill("live", 5, "v")
+		time.Sleep(time.Second)
+		req := coord.KeysRequest{Tenant: cluster.Tenant, Limit: 3}
+		first, err := c.Engine().Keys(c.Context(), req)
+		c.Must(err)
+		req.After = first.Next
+		second, err := c.Engine().Keys(c.Context(), req)
+		c.Must(err)
+		expect(c, "keys of the first page", len(first.Keys), 3)
+		expect(c, "keys of two pages", fmt.Sprint(slices.Sorted(slices.Values(append(first.Keys, second.Keys...)))), fmt.Sprint(want))
+		expect(c, "the end", second.Next, nil)
+	}}.run(t)
+}
+
+func TestEndedLeasesAreCollected(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		c.Put("key", "v")
+		ended, held := acquire(c, "ended", "a", 100*time.Millisecond), acquire(c, "held", "b", time.Hour)
+		time.Sleep(time.Second)
+		page, err := c.Engine().Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Leases: true, Limit: 10})
+		c.Must(err)
+		if l := page.Leases; len(l) != 1 || l[0].Name != "held" || l[0].Holder != "b" || l[0].Token != held || l[0].Left > time.Hour-time.Second {
+			c.Errorf("listed %+v, want the lease that is held", page)
+		}
+		expect(c, "size", storedSize(c), int64(len("key"+"v")))
+		for _, n := range c.Nodes() {
+			c.Until(n.ID+" has only the key and the held lease", func() bool { return len(n.Contents()) == 2 })
+		}
+
+		// No process remembers a later time than that of the collected lease.
+		c.SetSkew(-time.Hour)
+		for _, n := range c.Nodes() {
+			n.Restart()
+		}
+		for _, co := range c.Coordinators {
+			co.Crash()
+			co.Start()
+		}
+		time.Sleep(time.Second)
+		expect(c, "the next fencing token is higher", acquire(c, "ended", "c", time.Second) > ended, true)
+		expect(c, "token of a second holder", acquire(c, "held", "c", time.Second), 0)
+	}}.run(t)
+}
+
+// outdatedScans lists every lease as ended, like a scan from before its renewal.
+type outdatedScans struct{ coord.Replica }
+
+func (r outdatedScans) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	req.DeadFor = 0
+	return r.Replica.Scan(ctx, req)
+}
+
+var renewedLeaseIsKept = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	acquire(c, "job", "first", time.Hour)
+	for _, n := range c.Nodes() {
+		n.Intercept(outdatedScans{n.Store()})
+	}
+	time.Sleep(15 * time.Second)
+	expect(c, "token of a second holder", acquire(c, "job", "second", time.Second), 0)
+}}
+
+func TestRenewedLeaseIsKept(t *testing.T) { renewedLeaseIsKept.run(t) }

@@ -158,6 +158,12 @@ func (l *link) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
 	})
 }
 
+func (l *link) Strip(ctx context.Context, before int64) (bool, error) {
+	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (bool, error) {
+		return r.Strip(ctx, before)
+	})
+}
+
 func (l *link) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.CatalogResponse, error) {
 		return r.Catalog(ctx, req)

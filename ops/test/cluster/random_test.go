@@ -35,7 +35,7 @@ func randomFaults(seed uint64) func(*cluster.Cluster) {
 	const rounds, minSucceeded = 4, 100
 	return func(c *cluster.Cluster) {
 		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2))}
-		c.Start(cluster.Listings(12), cluster.Registers(4, 6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+		c.Start(cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
 		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
 		for range rounds {
 			n.pause(time.Second)

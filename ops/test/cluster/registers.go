@@ -77,3 +77,36 @@ func (c *Cluster) swapRegister(key, expected string) operation {
 	})
 	return operation{attempt: a, kind: opSwap, expected: expected, written: value, found: found}
 }
+
+// Expiries writes values with a TTL and reads them. Some outlast the run, and others have
+// expired long ago, so that they are stripped during it. Both are further from the present
+// than any skew of a clock, so the history of each key must be linearizable.
+func Expiries(keys int) Workload {
+	const far = 24 * time.Hour
+	return func(c *Cluster) func() {
+		names := numbered("expiring/", keys)
+		c.Client(600*time.Millisecond, func() {
+			key, id := pick(c.Rand, names), c.uniqueID()
+			var o operation
+			switch c.Rand.IntN(4) {
+			case 0:
+				o = operation{kind: opWrite, written: id, attempt: c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
+					_, err := e.Write(ctx, coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(id), TTL: far})
+					return err
+				})}
+			case 1:
+				expired := coord.Mutation{Kind: coord.MutationSet, Value: []byte(id), Expires: time.Now().Add(-far).UnixNano()}
+				_, a := c.update(key, id, func(string) (coord.Mutation, string) { return expired, "" })
+				o = operation{kind: opWrite, attempt: a}
+			default:
+				o = c.readRegister(key)
+			}
+			c.clients.history.add(key, o)
+		})
+		return func() {
+			for _, key := range names {
+				c.clients.history.add(key, c.readRegister(key))
+			}
+		}
+	}
+}

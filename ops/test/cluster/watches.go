@@ -55,7 +55,7 @@ func (m *mirror) snapshot() map[string]string {
 }
 
 // Watch mirrors Tenant with a watch that often moves to another coordinator.
-// The mirror must end at the tenant's final state. No value may have a TTL.
+// The mirror must end at the tenant's final state. No value may expire during the run.
 func Watch() Workload {
 	return func(c *Cluster) func() {
 		m := &mirror{values: map[string]string{}}

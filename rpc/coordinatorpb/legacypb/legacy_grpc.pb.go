@@ -29,6 +29,7 @@ const (
 	CoordinatorService_IncrementKeyValue_FullMethodName       = "/proto.CoordinatorService/IncrementKeyValue"
 	CoordinatorService_AcquireLease_FullMethodName            = "/proto.CoordinatorService/AcquireLease"
 	CoordinatorService_ReleaseLease_FullMethodName            = "/proto.CoordinatorService/ReleaseLease"
+	CoordinatorService_ListLeases_FullMethodName              = "/proto.CoordinatorService/ListLeases"
 	CoordinatorService_Pipeline_FullMethodName                = "/proto.CoordinatorService/Pipeline"
 	CoordinatorService_BatchWrite_FullMethodName              = "/proto.CoordinatorService/BatchWrite"
 	CoordinatorService_BatchRead_FullMethodName               = "/proto.CoordinatorService/BatchRead"
@@ -71,6 +72,7 @@ type CoordinatorServiceClient interface {
 	IncrementKeyValue(ctx context.Context, in *coordinatorpb.IncrementKeyValueRequest, opts ...grpc.CallOption) (*coordinatorpb.IncrementKeyValueResponse, error)
 	AcquireLease(ctx context.Context, in *coordinatorpb.AcquireLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.AcquireLeaseResponse, error)
 	ReleaseLease(ctx context.Context, in *coordinatorpb.ReleaseLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.ReleaseLeaseResponse, error)
+	ListLeases(ctx context.Context, in *coordinatorpb.ListLeasesRequest, opts ...grpc.CallOption) (*coordinatorpb.ListLeasesResponse, error)
 	Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse], error)
 	BatchWrite(ctx context.Context, in *coordinatorpb.BatchWriteRequest, opts ...grpc.CallOption) (*coordinatorpb.BatchWriteResponse, error)
 	BatchRead(ctx context.Context, in *coordinatorpb.BatchReadRequest, opts ...grpc.CallOption) (*coordinatorpb.BatchReadResponse, error)
@@ -165,6 +167,16 @@ func (c *coordinatorServiceClient) ReleaseLease(ctx context.Context, in *coordin
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.ReleaseLeaseResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_ReleaseLease_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) ListLeases(ctx context.Context, in *coordinatorpb.ListLeasesRequest, opts ...grpc.CallOption) (*coordinatorpb.ListLeasesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.ListLeasesResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_ListLeases_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -520,6 +532,7 @@ type CoordinatorServiceServer interface {
 	IncrementKeyValue(context.Context, *coordinatorpb.IncrementKeyValueRequest) (*coordinatorpb.IncrementKeyValueResponse, error)
 	AcquireLease(context.Context, *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error)
 	ReleaseLease(context.Context, *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error)
+	ListLeases(context.Context, *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error)
 	Pipeline(grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error
 	BatchWrite(context.Context, *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error)
 	BatchRead(context.Context, *coordinatorpb.BatchReadRequest) (*coordinatorpb.BatchReadResponse, error)
@@ -576,6 +589,9 @@ func (UnimplementedCoordinatorServiceServer) AcquireLease(context.Context, *coor
 }
 func (UnimplementedCoordinatorServiceServer) ReleaseLease(context.Context, *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReleaseLease not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) ListLeases(context.Context, *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListLeases not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Pipeline(grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error {
 	return status.Error(codes.Unimplemented, "method Pipeline not implemented")
@@ -791,6 +807,24 @@ func _CoordinatorService_ReleaseLease_Handler(srv interface{}, ctx context.Conte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).ReleaseLease(ctx, req.(*coordinatorpb.ReleaseLeaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_ListLeases_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.ListLeasesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).ListLeases(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_ListLeases_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).ListLeases(ctx, req.(*coordinatorpb.ListLeasesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1326,6 +1360,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReleaseLease",
 			Handler:    _CoordinatorService_ReleaseLease_Handler,
+		},
+		{
+			MethodName: "ListLeases",
+			Handler:    _CoordinatorService_ListLeases_Handler,
 		},
 		{
 			MethodName: "BatchWrite",

@@ -261,7 +261,7 @@ type ExchangeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hello         *NodeHello             `protobuf:"bytes,1,opt,name=hello,proto3" json:"hello,omitempty"` // only in the first message
 	Replies       []*Reply               `protobuf:"bytes,2,rep,name=replies,proto3" json:"replies,omitempty"`
-	Clock         uint64                 `protobuf:"fixed64,3,opt,name=clock,proto3" json:"clock,omitempty"`            // the node's own clock: nanoseconds since it started
+	Clock         uint64                 `protobuf:"fixed64,3,opt,name=clock,proto3" json:"clock,omitempty"`            // the node's own clock: its accumulated running time in nanoseconds
 	Incarnation   uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // increases with each start of the node
 	Wall          int64                  `protobuf:"fixed64,5,opt,name=wall,proto3" json:"wall,omitempty"`              // the node's wall clock: nanoseconds since 1970
 	unknownFields protoimpl.UnknownFields
@@ -653,7 +653,7 @@ type Reply struct {
 	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`   // with STALE_RING: that of the node
 	Floor         int64                  `protobuf:"fixed64,6,opt,name=floor,proto3" json:"floor,omitempty"`  // of a head, read or prepare: the low-water mark; the timestamp of a new version must be above it
 	Valued        bool                   `protobuf:"varint,7,opt,name=valued,proto3" json:"valued,omitempty"` // of a prepare: held has its value
-	Age           int64                  `protobuf:"varint,8,opt,name=age,proto3" json:"age,omitempty"`       // of a prepare: nanoseconds for which the node has held the change, since it started
+	Age           int64                  `protobuf:"varint,8,opt,name=age,proto3" json:"age,omitempty"`       // of a prepare: nanoseconds for which the node has held the change, by its own clock
 	Above         int64                  `protobuf:"fixed64,9,opt,name=above,proto3" json:"above,omitempty"`  // with OUTBID: the next ballot must be above this timestamp
 	Busy          bool                   `protobuf:"varint,10,opt,name=busy,proto3" json:"busy,omitempty"`    // with OUTBID: the node waits for the proposal of another operation
 	unknownFields protoimpl.UnknownFields
@@ -768,8 +768,9 @@ type Version struct {
 	Clock             []*ClockEntry          `protobuf:"bytes,4,rep,name=clock,proto3" json:"clock,omitempty"` // sorted by id
 	Tombstone         bool                   `protobuf:"varint,5,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
 	Value             []byte                 `protobuf:"bytes,6,opt,name=value,proto3" json:"value,omitempty"`
-	Expires           int64                  `protobuf:"fixed64,7,opt,name=expires,proto3" json:"expires,omitempty"` // nanoseconds since 1970; 0: never
-	History           []byte                 `protobuf:"bytes,8,opt,name=history,proto3" json:"history,omitempty"`   // of a conditional version, as coord.AppendHistory encodes it
+	Expires           int64                  `protobuf:"fixed64,7,opt,name=expires,proto3" json:"expires,omitempty"`  // nanoseconds since 1970; 0: never
+	History           []byte                 `protobuf:"bytes,8,opt,name=history,proto3" json:"history,omitempty"`    // of a conditional version, as coord.AppendHistory encodes it
+	Stripped          bool                   `protobuf:"varint,9,opt,name=stripped,proto3" json:"stripped,omitempty"` // the value has expired, and its bytes were dropped
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -858,6 +859,13 @@ func (x *Version) GetHistory() []byte {
 		return x.History
 	}
 	return nil
+}
+
+func (x *Version) GetStripped() bool {
+	if x != nil {
+		return x.Stripped
+	}
+	return false
 }
 
 type ClockEntry struct {
@@ -1102,7 +1110,7 @@ func (x *SizesRequest) GetKeyspaces() []string {
 
 type SizesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Bytes         []int64                `protobuf:"varint,1,rep,packed,name=bytes,proto3" json:"bytes,omitempty"` // of keys and values in each keyspace, without tombstones
+	Bytes         []int64                `protobuf:"varint,1,rep,packed,name=bytes,proto3" json:"bytes,omitempty"` // of keys and values in each keyspace, without tombstones, expired values and leases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1144,6 +1152,94 @@ func (x *SizesResponse) GetBytes() []int64 {
 	return nil
 }
 
+type StripRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Before        int64                  `protobuf:"fixed64,1,opt,name=before,proto3" json:"before,omitempty"` // values that expired before this time, in nanoseconds since 1970
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StripRequest) Reset() {
+	*x = StripRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StripRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StripRequest) ProtoMessage() {}
+
+func (x *StripRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StripRequest.ProtoReflect.Descriptor instead.
+func (*StripRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *StripRequest) GetBefore() int64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
+}
+
+type StripResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	More          bool                   `protobuf:"varint,1,opt,name=more,proto3" json:"more,omitempty"` // the node has reached its limit of work
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StripResponse) Reset() {
+	*x = StripResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StripResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StripResponse) ProtoMessage() {}
+
+func (x *StripResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StripResponse.ProtoReflect.Descriptor instead.
+func (*StripResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *StripResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 type Position struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -1155,7 +1251,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1263,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1276,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Position) GetToken() uint64 {
@@ -1212,7 +1308,7 @@ type ScanRequest struct {
 	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                    // maximum number of keys in the response, 1 to 10000
 	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`                    // as in Operation
 	Span          *Span                  `protobuf:"bytes,6,opt,name=span,proto3" json:"span,omitempty"`                       // absent: all tokens
-	DeadFor       int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"` // nanoseconds; if not 0, only versions that have been dead for that long
+	DeadFor       int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"` // nanoseconds; if not 0, only versions that have been dead for that long, and leases that have run out
 	Generation    uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`          // as in Operation
 	Since         *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                     // if set, only versions that the node has stored after it
 	Unchanged     bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`           // with since: include other versions too, and mark them
@@ -1222,7 +1318,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1330,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1343,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -1324,14 +1420,14 @@ func (x *ScanRequest) GetUnchanged() bool {
 type Moment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the node
-	Clock         int64                  `protobuf:"varint,2,opt,name=clock,proto3" json:"clock,omitempty"`             // nanoseconds since the node started
+	Clock         int64                  `protobuf:"varint,2,opt,name=clock,proto3" json:"clock,omitempty"`             // nanoseconds of accumulated running time
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1439,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1452,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Moment) GetIncarnation() uint64 {
@@ -1384,7 +1480,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1492,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1505,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -1427,18 +1523,19 @@ func (x *Span) GetLast() uint64 {
 }
 
 type ScanResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Items         []*ScanItem            `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`                              // may be empty before the end
-	Next          *Position              `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`                                // where the next page starts; absent at the end
-	StaleEpoch    uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // not 0: rejected, because the epoch of the request is below this one, that of the node
-	At            *Moment                `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`                                    // when the node had last stored something as the scan began
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Items          []*ScanItem            `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`                                          // may be empty before the end
+	Next           *Position              `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`                                            // where the next page starts; absent at the end
+	StaleEpoch     uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"`             // not 0: rejected, because the epoch of the request is below this one, that of the node
+	At             *Moment                `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`                                                // when the node had last stored something as the scan began
+	OldestUnlisted int64                  `protobuf:"varint,5,opt,name=oldest_unlisted,json=oldestUnlisted,proto3" json:"oldest_unlisted,omitempty"` // with dead_for: the highest ScanItem.dead of the records that are left out
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1450,7 +1547,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1463,7 +1560,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ScanResponse) GetItems() []*ScanItem {
@@ -1494,18 +1591,27 @@ func (x *ScanResponse) GetAt() *Moment {
 	return nil
 }
 
+func (x *ScanResponse) GetOldestUnlisted() int64 {
+	if x != nil {
+		return x.OldestUnlisted
+	}
+	return 0
+}
+
 type ScanItem struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
 	Head          *Version               `protobuf:"bytes,2,opt,name=head,proto3" json:"head,omitempty"`            // without its value
 	Unchanged     bool                   `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // not stored after since
+	Dead          int64                  `protobuf:"varint,4,opt,name=dead,proto3" json:"dead,omitempty"`           // with dead_for: nanoseconds for which the node has held it as a dead record
+	Lease         *Lease                 `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`          // if it is a lease that was not released
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1623,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1636,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -1554,6 +1660,80 @@ func (x *ScanItem) GetUnchanged() bool {
 	return false
 }
 
+func (x *ScanItem) GetDead() int64 {
+	if x != nil {
+		return x.Dead
+	}
+	return 0
+}
+
+func (x *ScanItem) GetLease() *Lease {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+type Lease struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Holder        string                 `protobuf:"bytes,1,opt,name=holder,proto3" json:"holder,omitempty"`
+	FencingToken  int64                  `protobuf:"fixed64,2,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
+	Left          int64                  `protobuf:"zigzag64,3,opt,name=left,proto3" json:"left,omitempty"` // nanoseconds by the node's own clock; not positive if it has run out
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lease) Reset() {
+	*x = Lease{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lease) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lease) ProtoMessage() {}
+
+func (x *Lease) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lease.ProtoReflect.Descriptor instead.
+func (*Lease) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Lease) GetHolder() string {
+	if x != nil {
+		return x.Holder
+	}
+	return ""
+}
+
+func (x *Lease) GetFencingToken() int64 {
+	if x != nil {
+		return x.FencingToken
+	}
+	return 0
+}
+
+func (x *Lease) GetLeft() int64 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
 type ChecksumsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`      // as in Operation
@@ -1565,7 +1745,7 @@ type ChecksumsRequest struct {
 
 func (x *ChecksumsRequest) Reset() {
 	*x = ChecksumsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1757,7 @@ func (x *ChecksumsRequest) String() string {
 func (*ChecksumsRequest) ProtoMessage() {}
 
 func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1770,7 @@ func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ChecksumsRequest) GetEpoch() uint64 {
@@ -1625,7 +1805,7 @@ type ChecksumsResponse struct {
 
 func (x *ChecksumsResponse) Reset() {
 	*x = ChecksumsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1817,7 @@ func (x *ChecksumsResponse) String() string {
 func (*ChecksumsResponse) ProtoMessage() {}
 
 func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1830,7 @@ func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
 func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ChecksumsResponse) GetKeyspaces() []string {
@@ -1686,7 +1866,7 @@ type SpanChecksums struct {
 
 func (x *SpanChecksums) Reset() {
 	*x = SpanChecksums{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1878,7 @@ func (x *SpanChecksums) String() string {
 func (*SpanChecksums) ProtoMessage() {}
 
 func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1891,7 @@ func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
 func (*SpanChecksums) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SpanChecksums) GetKeyspace() []uint32 {
@@ -1748,7 +1928,7 @@ type TopologyStamp struct {
 
 func (x *TopologyStamp) Reset() {
 	*x = TopologyStamp{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1760,7 +1940,7 @@ func (x *TopologyStamp) String() string {
 func (*TopologyStamp) ProtoMessage() {}
 
 func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1773,7 +1953,7 @@ func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
 func (*TopologyStamp) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TopologyStamp) GetCluster() string {
@@ -1824,7 +2004,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +2016,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +2029,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TenantRecord) GetId() string {
@@ -1944,7 +2124,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2136,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2149,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -2037,7 +2217,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2229,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2242,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -2134,7 +2314,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2146,7 +2326,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2159,7 +2339,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -2187,7 +2367,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2199,7 +2379,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2212,7 +2392,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -2246,7 +2426,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2438,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2451,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -2298,7 +2478,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2310,7 +2490,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2323,7 +2503,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -2349,7 +2529,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2361,7 +2541,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2374,7 +2554,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -2398,7 +2578,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2410,7 +2590,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2423,7 +2603,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -2474,7 +2654,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2666,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2679,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -2551,7 +2731,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2743,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2756,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -2624,7 +2804,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2816,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2829,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -2675,7 +2855,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2867,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2700,7 +2880,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -2771,7 +2951,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x03age\x18\b \x01(\x03R\x03age\x12\x14\n" +
 	"\x05above\x18\t \x01(\x10R\x05above\x12\x12\n" +
 	"\x04busy\x18\n" +
-	" \x01(\bR\x04busy\"\x90\x02\n" +
+	" \x01(\bR\x04busy\"\xac\x02\n" +
 	"\aVersion\x12\x1c\n" +
 	"\ttimestamp\x18\x01 \x01(\x10R\ttimestamp\x12\x1b\n" +
 	"\twriter_id\x18\x02 \x01(\tR\bwriterId\x12-\n" +
@@ -2780,7 +2960,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\ttombstone\x18\x05 \x01(\bR\ttombstone\x12\x14\n" +
 	"\x05value\x18\x06 \x01(\fR\x05value\x12\x18\n" +
 	"\aexpires\x18\a \x01(\x10R\aexpires\x12\x18\n" +
-	"\ahistory\x18\b \x01(\fR\ahistory\"P\n" +
+	"\ahistory\x18\b \x01(\fR\ahistory\x12\x1a\n" +
+	"\bstripped\x18\t \x01(\bR\bstripped\"P\n" +
 	"\n" +
 	"ClockEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -2801,7 +2982,11 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\fSizesRequest\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"%\n" +
 	"\rSizesResponse\x12\x14\n" +
-	"\x05bytes\x18\x01 \x03(\x03R\x05bytes\"N\n" +
+	"\x05bytes\x18\x01 \x03(\x03R\x05bytes\"&\n" +
+	"\fStripRequest\x12\x16\n" +
+	"\x06before\x18\x01 \x01(\x10R\x06before\"#\n" +
+	"\rStripResponse\x12\x12\n" +
+	"\x04more\x18\x01 \x01(\bR\x04more\"N\n" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
@@ -2825,17 +3010,24 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
 	"\x04Span\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\"\xbe\x01\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\"\xe7\x01\n" +
 	"\fScanResponse\x121\n" +
 	"\x05items\x18\x01 \x03(\v2\x1b.pairdb.storage.v1.ScanItemR\x05items\x12/\n" +
 	"\x04next\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.PositionR\x04next\x12\x1f\n" +
 	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
 	"staleEpoch\x12)\n" +
-	"\x02at\x18\x04 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\"\x91\x01\n" +
+	"\x02at\x18\x04 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12'\n" +
+	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\"\xd5\x01\n" +
 	"\bScanItem\x127\n" +
 	"\bposition\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.PositionR\bposition\x12.\n" +
 	"\x04head\x18\x02 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04head\x12\x1c\n" +
-	"\tunchanged\x18\x03 \x01(\bR\tunchanged\"s\n" +
+	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x12\n" +
+	"\x04dead\x18\x04 \x01(\x03R\x04dead\x12.\n" +
+	"\x05lease\x18\x05 \x01(\v2\x18.pairdb.storage.v1.LeaseR\x05lease\"X\n" +
+	"\x05Lease\x12\x16\n" +
+	"\x06holder\x18\x01 \x01(\tR\x06holder\x12#\n" +
+	"\rfencing_token\x18\x02 \x01(\x10R\ffencingToken\x12\x12\n" +
+	"\x04left\x18\x03 \x01(\x12R\x04left\"s\n" +
 	"\x10ChecksumsRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
 	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\x12\x1a\n" +
@@ -2958,11 +3150,12 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x10CODE_LARGE_VALUE\x10\x05\x12\x13\n" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
-	"\vCODE_OUTBID\x10\b2\xbc\x06\n" +
+	"\vCODE_OUTBID\x10\b2\x88\a\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12J\n" +
-	"\x05Sizes\x12\x1f.pairdb.storage.v1.SizesRequest\x1a .pairdb.storage.v1.SizesResponse\x12G\n" +
+	"\x05Sizes\x12\x1f.pairdb.storage.v1.SizesRequest\x1a .pairdb.storage.v1.SizesResponse\x12J\n" +
+	"\x05Strip\x12\x1f.pairdb.storage.v1.StripRequest\x1a .pairdb.storage.v1.StripResponse\x12G\n" +
 	"\x04Scan\x12\x1e.pairdb.storage.v1.ScanRequest\x1a\x1f.pairdb.storage.v1.ScanResponse\x12V\n" +
 	"\tChecksums\x12#.pairdb.storage.v1.ChecksumsRequest\x1a$.pairdb.storage.v1.ChecksumsResponse\x12P\n" +
 	"\aCatalog\x12!.pairdb.storage.v1.CatalogRequest\x1a\".pairdb.storage.v1.CatalogResponse\x12M\n" +
@@ -2984,7 +3177,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                 // 0: pairdb.storage.v1.Kind
 	(Intent)(0),               // 1: pairdb.storage.v1.Intent
@@ -3001,29 +3194,32 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*DescribeResponse)(nil),  // 12: pairdb.storage.v1.DescribeResponse
 	(*SizesRequest)(nil),      // 13: pairdb.storage.v1.SizesRequest
 	(*SizesResponse)(nil),     // 14: pairdb.storage.v1.SizesResponse
-	(*Position)(nil),          // 15: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),       // 16: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),            // 17: pairdb.storage.v1.Moment
-	(*Span)(nil),              // 18: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),      // 19: pairdb.storage.v1.ScanResponse
-	(*ScanItem)(nil),          // 20: pairdb.storage.v1.ScanItem
-	(*ChecksumsRequest)(nil),  // 21: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil), // 22: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),     // 23: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),     // 24: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),      // 25: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),    // 26: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),   // 27: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),      // 28: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),     // 29: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),    // 30: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),    // 31: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),   // 32: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),    // 33: pairdb.storage.v1.ChangesRequest
-	(*ChangesResponse)(nil),   // 34: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),         // 35: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),      // 36: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),     // 37: pairdb.storage.v1.ClearResponse
+	(*StripRequest)(nil),      // 15: pairdb.storage.v1.StripRequest
+	(*StripResponse)(nil),     // 16: pairdb.storage.v1.StripResponse
+	(*Position)(nil),          // 17: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),       // 18: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),            // 19: pairdb.storage.v1.Moment
+	(*Span)(nil),              // 20: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),      // 21: pairdb.storage.v1.ScanResponse
+	(*ScanItem)(nil),          // 22: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),             // 23: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),  // 24: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil), // 25: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),     // 26: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),     // 27: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),      // 28: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),    // 29: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),   // 30: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),      // 31: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),     // 32: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),    // 33: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),    // 34: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),   // 35: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),    // 36: pairdb.storage.v1.ChangesRequest
+	(*ChangesResponse)(nil),   // 37: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),         // 38: pairdb.storage.v1.KeyChange
+	(*ClearRequest)(nil),      // 39: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),     // 40: pairdb.storage.v1.ClearResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -3036,48 +3232,51 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	2,  // 7: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
 	9,  // 8: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
 	10, // 9: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	15, // 10: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	18, // 11: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	17, // 12: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	20, // 13: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	15, // 14: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	17, // 15: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	15, // 16: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	17, // 10: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	20, // 11: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	19, // 12: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	22, // 13: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	17, // 14: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	19, // 15: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	17, // 16: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
 	9,  // 17: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	18, // 18: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	23, // 19: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	24, // 20: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	25, // 21: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	24, // 22: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	25, // 23: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	28, // 24: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	28, // 25: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	35, // 26: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	3,  // 27: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	11, // 28: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	13, // 29: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	16, // 30: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	21, // 31: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	26, // 32: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	29, // 33: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	31, // 34: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	33, // 35: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	36, // 36: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	4,  // 37: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 38: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	14, // 39: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	19, // 40: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	22, // 41: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	27, // 42: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	30, // 43: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	32, // 44: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	34, // 45: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	37, // 46: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	37, // [37:47] is the sub-list for method output_type
-	27, // [27:37] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	23, // 18: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	20, // 19: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	26, // 20: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	27, // 21: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	28, // 22: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	27, // 23: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	28, // 24: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	31, // 25: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	31, // 26: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	38, // 27: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	3,  // 28: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	11, // 29: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	13, // 30: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	15, // 31: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	18, // 32: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	24, // 33: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	29, // 34: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	32, // 35: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	34, // 36: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	36, // 37: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	39, // 38: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	4,  // 39: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 40: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	14, // 41: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	16, // 42: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	21, // 43: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	25, // 44: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	30, // 45: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	33, // 46: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	35, // 47: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	37, // 48: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	40, // 49: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	39, // [39:50] is the sub-list for method output_type
+	28, // [28:39] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -3091,7 +3290,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   35,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	StorageService_Exchange_FullMethodName  = "/pairdb.storage.v1.StorageService/Exchange"
 	StorageService_Describe_FullMethodName  = "/pairdb.storage.v1.StorageService/Describe"
 	StorageService_Sizes_FullMethodName     = "/pairdb.storage.v1.StorageService/Sizes"
+	StorageService_Strip_FullMethodName     = "/pairdb.storage.v1.StorageService/Strip"
 	StorageService_Scan_FullMethodName      = "/pairdb.storage.v1.StorageService/Scan"
 	StorageService_Checksums_FullMethodName = "/pairdb.storage.v1.StorageService/Checksums"
 	StorageService_Catalog_FullMethodName   = "/pairdb.storage.v1.StorageService/Catalog"
@@ -51,6 +52,8 @@ type StorageServiceClient interface {
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*DescribeResponse, error)
 	// Sizes returns how much the node stores in keyspaces.
 	Sizes(ctx context.Context, in *SizesRequest, opts ...grpc.CallOption) (*SizesResponse, error)
+	// Strip drops the bytes of expired values, and keeps their heads.
+	Strip(ctx context.Context, in *StripRequest, opts ...grpc.CallOption) (*StripResponse, error)
 	// Scan lists keys in the order of their positions.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
@@ -102,6 +105,16 @@ func (c *storageServiceClient) Sizes(ctx context.Context, in *SizesRequest, opts
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SizesResponse)
 	err := c.cc.Invoke(ctx, StorageService_Sizes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageServiceClient) Strip(ctx context.Context, in *StripRequest, opts ...grpc.CallOption) (*StripResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StripResponse)
+	err := c.cc.Invoke(ctx, StorageService_Strip_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -196,6 +209,8 @@ type StorageServiceServer interface {
 	Describe(context.Context, *DescribeRequest) (*DescribeResponse, error)
 	// Sizes returns how much the node stores in keyspaces.
 	Sizes(context.Context, *SizesRequest) (*SizesResponse, error)
+	// Strip drops the bytes of expired values, and keeps their heads.
+	Strip(context.Context, *StripRequest) (*StripResponse, error)
 	// Scan lists keys in the order of their positions.
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
@@ -227,6 +242,9 @@ func (UnimplementedStorageServiceServer) Describe(context.Context, *DescribeRequ
 }
 func (UnimplementedStorageServiceServer) Sizes(context.Context, *SizesRequest) (*SizesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Sizes not implemented")
+}
+func (UnimplementedStorageServiceServer) Strip(context.Context, *StripRequest) (*StripResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Strip not implemented")
 }
 func (UnimplementedStorageServiceServer) Scan(context.Context, *ScanRequest) (*ScanResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Scan not implemented")
@@ -308,6 +326,24 @@ func _StorageService_Sizes_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(StorageServiceServer).Sizes(ctx, req.(*SizesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StorageService_Strip_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StripRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Strip(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Strip_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Strip(ctx, req.(*StripRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -452,6 +488,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Sizes",
 			Handler:    _StorageService_Sizes_Handler,
+		},
+		{
+			MethodName: "Strip",
+			Handler:    _StorageService_Strip_Handler,
 		},
 		{
 			MethodName: "Scan",

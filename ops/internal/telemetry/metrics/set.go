@@ -214,6 +214,8 @@ func (s *Set) addMaintenance() {
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Repaired })
 	counter("coordinator_tombstones_forgotten_total", "Tombstones and expired values removed from all replicas.",
 		func(c coord.MaintenanceStats) int64 { return c.Collected })
+	s.Gauge("coordinator_oldest_dead_record_age_seconds", "Age of the oldest tombstone, expired value or ended lease that the last collection has left.",
+		func() float64 { return s.current().Maintenance.OldestDead.Seconds() })
 }
 
 // ReportStatus adds the status that read returns to the page: operations

@@ -1,0 +1,110 @@
+package conformance
+
+import (
+	"reflect"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// expiredAgo returns a version that was written a day ago.
+func expiredAgo(ago time.Duration, size int) coord.Version {
+	v := version(now()-int64(24*time.Hour), "c1", "")
+	v.Expires, v.Value = now()-int64(ago), noise(size)
+	return v
+}
+
+func stripped(v coord.Version) coord.Version {
+	v.Stripped, v.Value = true, nil
+	return v
+}
+
+func (c *replicaCase) scanned(req coord.ScanRequest) coord.ScanPage {
+	c.t.Helper()
+	req.Span, req.Limit = ring.Everything(), 100
+	page, err := c.r.Scan(c.t.Context(), req)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return page
+}
+
+func stripExpired(c *replicaCase) {
+	c.open()
+	short, long, recent, live := expiredAgo(time.Hour, 10), expiredAgo(time.Hour, 100_000), expiredAgo(time.Second, 10), expiredAgo(-time.Hour, 10)
+	for key, v := range map[string]coord.Version{"short": short, "long": long, "recent": recent, "live": live} {
+		c.apply("t", key, v)
+	}
+	checksums := func() []coord.SpanChecksums {
+		all, err := c.r.Checksums(c.t.Context(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		return all
+	}
+	strip := func(before time.Duration) {
+		if more, err := c.r.Strip(c.t.Context(), now()+int64(before)); more || err != nil {
+			c.t.Fatalf("strip: more %t, error %v", more, err)
+		}
+	}
+	whole, at := checksums(), c.scanned(coord.ScanRequest{}).At
+	strip(-time.Minute)
+	c.holds("t", "short", stripped(short))
+	c.holds("t", "long", stripped(long))
+	c.holds("t", "recent", recent)
+	strip(2 * time.Hour) // the caller's clock is fast
+	c.holds("t", "recent", stripped(recent))
+	c.holds("t", "live", live)
+	if got := checksums(); !reflect.DeepEqual(got, whole) {
+		c.t.Errorf("checksums %v, before %v", got, whole)
+	}
+	if changed := c.scanned(coord.ScanRequest{Since: at}).Items; len(changed) > 0 {
+		c.t.Errorf("stripped versions count as stored anew: %v", changed)
+	}
+}
+
+func strippedKeepsWhole(c *replicaCase) {
+	c.open()
+	v := expiredAgo(time.Hour, 100_000)
+	c.apply("t", "k", v)
+	repair := func(with coord.Version) {
+		c.t.Helper()
+		if err := c.do(&coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: "k", Version: stripped(with)}).Err; err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	repair(v)
+	c.holds("t", "k", v)
+
+	again := v
+	again.History, again.Timestamp = v.Repeated(), now()
+	repair(again)
+	c.holds("t", "k", again)
+
+	c.apply("t", "older", version(v.Timestamp-1, "c1", "older"))
+	c.repair("older", stripped(v))
+	c.holds("t", "older", stripped(v))
+}
+
+func scanLeases(c *replicaCase) {
+	c.open()
+	at := now()
+	for name, ttl := range map[string]time.Duration{"held": time.Hour, "ended": 0} {
+		lease, _ := coord.AcquireLease("holder", ttl)(coord.State{}, time.Now())
+		c.apply("t", coord.LeaseKey(name), version(at, "c1", string(lease.Value)))
+	}
+	c.apply("t", "gone", deletion(at, "c1"))
+	c.apply("t", "later", version(at, "c1", "the node's clock has moved on"))
+	items := c.scanned(coord.ScanRequest{Prefix: coord.LeaseKey("held")}).Items
+	if len(items) != 1 || items[0].Lease == nil {
+		c.t.Fatalf("got %v, want a lease", items)
+	}
+	if l := items[0].Lease; l.Holder != "holder" || l.Token != at || l.Left <= 0 || l.Left > time.Hour {
+		c.t.Errorf("got lease %+v", l)
+	}
+	page := c.scanned(coord.ScanRequest{DeadFor: time.Hour})
+	if len(page.Items) != 1 || page.Items[0].Position.Key != coord.LeaseKey("ended") || page.Items[0].Dead <= 0 || page.OldestUnlisted <= 0 {
+		c.t.Errorf("got %+v, want the ended lease, and the age of the tombstone", page)
+	}
+}
