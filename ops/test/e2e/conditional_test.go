@@ -219,6 +219,7 @@ func (p conditionalPair) conditionalCommands(t *testing.T) {
 		{"lease run job -- printenv PAIRDB_FENCING_TOKEN", 0, "1"},
 		{"lease acquire job -ttl 1m", 0, ""},
 		{"lease run job -- true", 4, "LEASE_HELD"},
+		{"lease list -prefix j", 0, "job"},
 	} {
 		stdout, stderr, code := p.Coordinators[len(c.line)%2].Command(strings.Fields(c.line)...)
 		if code != c.code || !strings.Contains(stdout+stderr, c.says) {
