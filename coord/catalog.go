@@ -119,7 +119,8 @@ type CatalogRequest struct {
 	// Stamp is that of the caller's topology.
 	Stamp TopologyStamp
 	// Topology is the encoded topology of Stamp, or nil. The node keeps it if it is After
-	// its own, and rejects calls of lower epochs from then on.
+	// its own, and rejects calls of lower epochs from then on. A node without keys and tenant
+	// records also accepts that of another cluster.
 	Topology []byte
 	// Tenants replace the node's records, unless those are After them. They are ignored
 	// unless the node's topology is of the caller's cluster.

@@ -216,7 +216,7 @@ type NodeDescription struct {
 	DiskUsedFraction float64
 	Generation       uint64 // of its disk, see Replica.Advance
 	Epoch            uint64 // the highest that the node knows
-	Cluster          string // id of the cluster whose catalog the node holds; empty if none
+	Cluster          string // id of the cluster that the node belongs to; empty while it has no keys and no tenant records
 }
 
 // Position is a place in a replica's key order, which is by token, then

@@ -101,6 +101,9 @@ func (n *Node) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.Cat
 		NodeID: who.ID, UUID: who.UUID, Epoch: n.epoch.current.Load(), Stamp: c.topology.Stamp, Checksum: c.checksum,
 		Tenants: slices.Clone(c.tenants[from:min(from+req.Limit, len(c.tenants))]),
 	}
+	if resp.Stamp.Foreign(req.Stamp) && n.vacant() {
+		resp.Stamp = coord.TopologyStamp{}
+	}
 	if resp.Stamp != req.Stamp && !req.Stamp.After(resp.Stamp) {
 		resp.Topology = bytes.Clone(c.topology.Encoded)
 	}
@@ -138,7 +141,7 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 	defer b.Close()
 	b.sync = true
 	topology := c.topology
-	if len(offered.Encoded) > 0 && offered.Stamp.After(topology.Stamp) {
+	if len(offered.Encoded) > 0 && (offered.Stamp.After(topology.Stamp) || offered.Stamp.Foreign(topology.Stamp) && n.vacant()) {
 		topology = offered
 		b.setJSON([]byte(catalogKey), topology)
 	}
@@ -165,9 +168,16 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 	return nil
 }
 
-// cluster returns the id of the cluster whose topology the node holds, or "".
-func (c *catalog) cluster() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.topology.Stamp.Cluster
+// vacant reports whether nothing depends on the node's cluster, so that another one may claim
+// it. The caller is the committer, or holds the lock of the catalog.
+func (n *Node) vacant() bool { return len(n.catalog.tenants) == 0 && n.keys.Load() == 0 }
+
+// cluster returns the id of the cluster that the node belongs to, or "".
+func (n *Node) cluster() string {
+	n.catalog.mu.Lock()
+	defer n.catalog.mu.Unlock()
+	if n.vacant() {
+		return ""
+	}
+	return n.catalog.topology.Stamp.Cluster
 }

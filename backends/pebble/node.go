@@ -391,7 +391,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	defer n.content.RUnlock()
 	return coord.NodeDescription{
 		ID: n.opts.ID, UUID: n.uuid, Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
-		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(),
+		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.cluster(),
 	}, nil
 }
 

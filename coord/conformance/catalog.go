@@ -37,7 +37,9 @@ func (c *replicaCase) wantTopology(epoch uint64, topology string) {
 
 func topologyOnlyAdvances(c *replicaCase) {
 	c.open()
+	c.catalog(coord.CatalogRequest{Stamp: coord.TopologyStamp{Cluster: "unused", Epoch: 1, Version: 9}, Topology: []byte("unused")})
 	c.adopt(3, "three")
+	c.apply("t", "k", version(now(), "c1", "v"))
 	for _, stamp := range []coord.TopologyStamp{
 		{Cluster: "ours", Epoch: 2, Version: 9, Ring: 2},
 		{Cluster: "ours", Epoch: 3, Version: 2, Ring: 3},

@@ -144,9 +144,18 @@ func (c *coordinator) runningMigrations() []metrics.Migration {
 // register adds the embedded storage nodes and those of the configuration to
 // the cluster. In dev mode it creates the tenant default.
 func (c *coordinator) register(ctx context.Context) error {
-	for i := range len(c.nodes) {
-		n := coord.StorageNode{ID: embeddedID(i), Host: embeddedHost, VirtualNodes: c.cfg.HashRing.VirtualNodes}
-		if _, err := c.engine.AddNode(ctx, n); err != nil {
+	embedded := make([]coord.StorageNode, len(c.nodes))
+	for i := range embedded {
+		embedded[i] = coord.StorageNode{ID: embeddedID(i), Host: embeddedHost, VirtualNodes: c.cfg.HashRing.VirtualNodes}
+	}
+	for _, n := range embedded {
+		_, err := c.engine.AddNode(ctx, n)
+		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // no operator can name these nodes
+			if _, failed := c.engine.Recover(ctx, embedded, false); failed == nil {
+				_, err = c.engine.AddNode(ctx, n)
+			}
+		}
+		if err != nil {
 			return fmt.Errorf("register embedded storage node %s: %w", n.ID, err)
 		}
 	}
@@ -157,6 +166,10 @@ func (c *coordinator) register(ctx context.Context) error {
 	}
 	for _, n := range c.cfg.StorageNodes {
 		member, err := c.engine.RegisterNode(ctx, coord.StorageNode{ID: n.ID, Host: n.Host, Port: n.Port, VirtualNodes: n.VirtualNodes})
+		if errors.Is(err, coord.ErrDiverged) { // the way out needs a coordinator that has started
+			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
+			break
+		}
 		if err != nil {
 			return fmt.Errorf("register storage node %s: %w", n.ID, err)
 		}

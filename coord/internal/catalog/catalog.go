@@ -97,10 +97,24 @@ func (c *Catalog) Compare() {
 // shows when the store is back, possibly as another server.
 func (c *Catalog) AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error) {
 	held, err := c.Metadata.AcquireLease(ctx, name, holder, ttl)
-	if c.outage.Swap(err != nil) && err == nil {
-		c.Compare()
+	if c.outage.Swap(err != nil) || err != nil {
+		c.Notice(coord.MetadataEvent{Lost: true})
 	}
 	return held, err
+}
+
+// Notice makes the catalog ask the nodes before it uses what an event may have changed,
+// because the store could lose the change before it is read.
+func (c *Catalog) Notice(event coord.MetadataEvent) {
+	if event.Lost {
+		c.memory.distrust()
+		c.Compare()
+	}
+	if event.Tenant != "" {
+		c.memory.mu.Lock()
+		defer c.memory.mu.Unlock()
+		c.memory.replicated[event.Tenant] = false
+	}
 }
 
 // Stats returns the result of the comparisons. It does no I/O.
@@ -115,7 +129,7 @@ type memory struct {
 	mu         sync.Mutex
 	seen       state
 	offered    coord.TopologyStamp // the last topology that was offered to the nodes
-	replicated map[string]bool     // ids whose record in seen is on a majority
+	replicated map[string]bool     // by id: whether the record in seen is the latest, and on a majority
 	complete   bool                // seen has covered a majority's whole catalog
 	diverged   error
 	unrecorded []string
@@ -153,6 +167,14 @@ func (m *memory) note(r *round) {
 		m.complete, m.unrecorded = m.complete || replicated, r.unrecorded()
 	}
 	m.diverged = nil
+}
+
+// distrust forgets that the nodes have agreed with the memory.
+func (m *memory) distrust() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	clear(m.replicated)
+	m.complete = false
 }
 
 func (m *memory) diverge(err error) error {

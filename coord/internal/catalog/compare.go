@@ -35,6 +35,7 @@ func (c *Catalog) compare(ctx context.Context, s scope, p patience) (*round, err
 }
 
 func (c *Catalog) converge(ctx context.Context, s scope, p patience, k comparison) (*round, error) {
+	var last *round
 	for range maxSteps {
 		restorations := c.restorations.Load()
 		stored, err := c.load(ctx, s)
@@ -53,20 +54,18 @@ func (c *Catalog) converge(ctx context.Context, s scope, p patience, k compariso
 				" check the metadata block of the configuration, and restart the coordinator", coord.ErrDiverged, stored.topology.Cluster, k.known.topology.Cluster))
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
+		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // only tenants have changed during the round
+			c.memory.note(last)
+			return last, nil
 		default:
-			var r *round
-			if r, err = c.exchange(ctx, s, stored, p); err != nil {
+			if last, err = c.exchange(ctx, s, stored, p); err != nil {
 				return nil, err
 			}
-			if err := k.absorb(r); err != nil {
-				if now, failed := c.Metadata.Topology(ctx); failed != nil || now.Version != stored.topology.Version {
-					continue // a node has seen an epoch that was issued during the round
-				}
-				return nil, c.memory.diverge(err)
-			}
-			if !k.known.ahead(&stored) {
-				c.memory.note(r)
-				return r, nil
+			if epoch, disputed := k.absorb(last); disputed {
+				err, last = c.arbitrate(ctx, k, last, epoch), nil
+			} else if !k.known.ahead(&stored) {
+				c.memory.note(last)
+				return last, nil
 			}
 		}
 		if err != nil && !errors.Is(err, coord.ErrMigrationConflict) {
@@ -100,39 +99,58 @@ func (c *Catalog) escalate(ctx context.Context, p patience, part comparison, res
 	return err
 }
 
-// absorb adds the replies of a round to what is known. It fails with ErrDiverged.
-func (k *comparison) absorb(r *round) error {
+// absorb adds the replies of a round to what is known. The store's epoch is disputed if it has
+// two rings, or if a node has seen a higher one, the returned epoch, that no reply explains.
+func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	k.reached = r.replies
 	if mutant.Planted == mutant.StoreTrusted {
-		return nil
+		return 0, false
 	}
-	candidates := []*coord.Topology{&r.stored.topology, &k.known.topology}
-	var epoch uint64
 	for _, reply := range r.replies {
 		for _, record := range reply.tenants {
 			k.known.learn(record)
 		}
-		if epoch = max(epoch, reply.Epoch); reply.topology != nil {
-			candidates = append(candidates, reply.topology)
+		epoch = max(epoch, reply.Epoch)
+	}
+	newest, conflict := newestOf(k.candidates(r))
+	if newest.Epoch == r.stored.topology.Epoch && (conflict || epoch > newest.Epoch) {
+		return epoch, true
+	}
+	k.known.topology = *newest // its own members are asked next
+	return 0, false
+}
+
+// candidates returns the topologies of the store, of this coordinator and of the nodes.
+func (k *comparison) candidates(r *round) []*coord.Topology {
+	all := []*coord.Topology{&r.stored.topology, &k.known.topology}
+	for _, reply := range r.replies {
+		if reply.topology != nil {
+			all = append(all, reply.topology)
 		}
 	}
-	newest, conflict := newestOf(candidates)
-	if newest.Epoch > r.stored.topology.Epoch || !conflict && epoch <= newest.Epoch {
-		k.known.topology = *newest // its own members are asked next
-		return nil
-	}
-	// The epoch has two rings, or a node has seen a higher one that no reply explains.
+	return all
+}
+
+// arbitrate ends a dispute by issuing the ring of a majority again, above an epoch. It fails
+// with ErrDiverged if there is no such ring. It does nothing if the store has changed since the
+// round began, because that may explain the epoch.
+func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch uint64) error {
+	stored, candidates := &r.stored.topology, k.candidates(r)
 	for _, t := range candidates {
 		ring := t.Stamp()
 		have, need := r.count(t, true, func(r *reply) bool { return r.err == nil && r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring) })
-		if t.Epoch == newest.Epoch && have >= max(need, 1) {
+		if t.Epoch == stored.Epoch && have >= max(need, 1) {
 			winner, _ := newestOf(slices.DeleteFunc(slices.Clone(candidates), func(o *coord.Topology) bool { return o.Stamp().Conflicts(ring) }))
 			k.known.topology = topology.Reissued(winner, epoch)
-			return nil
+			_, err := c.restore(ctx, k.restoration(&r.stored), &r.stored)
+			return err
 		}
 	}
-	return fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, and no majority confirms either;"+
-		" start the nodes that are down, or choose the ring of some nodes with: coordinator recover HOST:PORT...", coord.ErrDiverged, newest.Epoch, epoch)
+	if now, err := c.Metadata.Topology(ctx); err != nil || now.Version != stored.Version {
+		return err
+	}
+	return c.memory.diverge(fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, and no majority confirms either;"+
+		" start the nodes that are down, or choose the ring of some nodes with: coordinator recover HOST:PORT...", coord.ErrDiverged, stored.Epoch, epoch))
 }
 
 // newestOf returns the newest topology, and whether another one conflicts with it.
@@ -162,6 +180,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	}
 	for _, m := range next.Migrations {
 		// A node may have the epoch that ends a resize without the tenant's new record.
+		k.known.learn(stored.tenants[m.Tenant])
 		record := k.known.tenants[m.Tenant]
 		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&
 			record.Covers(m.Keyspace) && !record.Buries(m.Keyspace) {
@@ -178,6 +197,7 @@ func (c *Catalog) restore(ctx context.Context, r coord.Restoration, stored *stat
 		return coord.Recovery{}, err
 	}
 	c.restorations.Add(1)
+	c.memory.distrust()
 	done := summary(&r, stored)
 	c.options.Restored(done)
 	return done, nil

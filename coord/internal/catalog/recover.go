@@ -26,7 +26,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	case found.Foreign(old) && len(stored.tenants) > 0:
 		return coord.Recovery{}, fmt.Errorf("%w: the nodes belong to cluster %s, but the metadata store has tenants of cluster %s; use an empty store",
 			coord.ErrMigrationConflict, found.Cluster, old.Cluster)
-	case found.Conflicts(old), epoch > found.Epoch && (found.Foreign(old) || epoch > old.Epoch):
+	case found.Conflicts(old), c.Stats().Diverged != nil && found.Epoch >= old.Epoch, epoch > found.Epoch && (found.Foreign(old) || epoch > old.Epoch):
 		k.known.topology = topology.Reissued(&k.known.topology, epoch)
 	}
 	restoration := k.restoration(&stored)
@@ -54,8 +54,8 @@ func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comp
 			return k, 0, &coord.QuorumError{Phase: "read the catalog", Level: coord.All, Need: len(nodes), Have: len(k.reached),
 				Replicas: []coord.ReplicaError{{Node: n.Address(), Err: err}}}
 		}
-		if k.reached = append(k.reached, r); r.topology == nil {
-			continue // a new disk
+		if k.reached = append(k.reached, r); len(r.tenants) == 0 || r.topology == nil {
+			continue // a new disk, which may have joined the empty store
 		}
 		if topologies = append(topologies, r.topology); r.Stamp.Cluster != topologies[0].Cluster {
 			return k, 0, fmt.Errorf("%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
@@ -67,7 +67,7 @@ func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comp
 		}
 	}
 	if len(topologies) == 0 {
-		return k, 0, fmt.Errorf("%w: none of the nodes has a catalog; name nodes that were members", coord.ErrInvalidRequest)
+		return k, 0, fmt.Errorf("%w: none of the nodes knows a tenant; name nodes that were members", coord.ErrInvalidRequest)
 	}
 	newest, conflict := newestOf(topologies)
 	if conflict {

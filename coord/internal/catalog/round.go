@@ -72,12 +72,13 @@ func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p patienc
 func succeeded(r *reply) bool { return r.err == nil }
 
 // count returns how many members of t have a reply that counts, and how many must. That is a
-// majority, or all that are left if too many are lost. With identified, members that were
-// never reached are treated as lost, because they hold nothing.
-func (r *round) count(t *coord.Topology, identified bool, counts func(*reply) bool) (have, need int) {
+// majority, or all that are left if too many are lost. A decision forRing must not block
+// a recovery or a bootstrap: it treats members that were never reached as lost, and needs one
+// reply if an operator has accepted the loss of data.
+func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool) (have, need int) {
 	voters, need := map[string]bool{}, coord.Majority(t.Members())
 	for _, n := range t.Nodes {
-		if n.Status != coord.NodeInactive && (n.UUID != "" || !identified) {
+		if n.Status != coord.NodeInactive && (n.UUID != "" || !forRing) {
 			voters[n.ID] = true
 		}
 	}
@@ -85,7 +86,7 @@ func (r *round) count(t *coord.Topology, identified bool, counts func(*reply) bo
 		if topology.Rebuilds(m) {
 			delete(voters, m.Node)
 		}
-		if m.AcceptLoss {
+		if m.AcceptLoss && forRing {
 			need = 1
 		}
 		return false
@@ -99,8 +100,8 @@ func (r *round) count(t *coord.Topology, identified bool, counts func(*reply) bo
 }
 
 // majority returns a *coord.QuorumError unless enough members of t have replied.
-func (r *round) majority(t *coord.Topology, identified bool) error {
-	have, need := r.count(t, identified, succeeded)
+func (r *round) majority(t *coord.Topology, forRing bool) error {
+	have, need := r.count(t, forRing, succeeded)
 	if have >= need {
 		return nil
 	}

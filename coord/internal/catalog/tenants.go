@@ -11,7 +11,7 @@ import (
 
 // UsableTenant returns a tenant whose keys may be read and written: the nodes have its
 // record, and none that responded has a later one. It fails with a *coord.QuorumError
-// if no node responds.
+// if no node responds, or if the tenant is not found and no majority confirms that.
 func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, error) {
 	for range maxSteps {
 		seen, trusted := c.memory.tenant(id)
@@ -30,7 +30,7 @@ func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, er
 		if have < need {
 			c.Compare() // until the others respond
 		}
-		if have == 0 && need > 0 && err == nil {
+		if have < need && (have == 0 || err != nil) {
 			return coord.Tenant{}, r.shortfall(have, need)
 		}
 		if describes(r.stored.tenants[id], &t) && (err != nil || t.AsOf >= r.stored.topology.TenantsEpoch) {
@@ -54,7 +54,8 @@ func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r = m.seen.tenants[id]
-	return r, m.replicated[id] || r.ID == "" && m.complete
+	replicated, used := m.replicated[id]
+	return r, replicated || !used && r.ID == "" && m.complete
 }
 
 // Record returns the record of a keyspace's tenant id, or the zero record. It does no I/O if

@@ -42,8 +42,8 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 
 // handleEvent handles a change that another coordinator may have made.
 func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
+	c.catalog.Notice(change)
 	if change.Lost {
-		c.catalog.Compare()
 		c.tenants.invalidateAll()
 	}
 	if change.Tenant != "" {

@@ -126,6 +126,8 @@ func withWayOut(m *coord.Migration, err error) error {
 	switch {
 	case m.Kind == coord.MigrationReplace:
 		way = fmt.Sprintf("start them with empty disks, and run: coordinator node add -accept-data-loss %s %s", m.Node, m.Joining.Address())
+	case m.Kind == coord.MigrationRemove && !m.Force:
+		way += ", or: coordinator node remove -force -accept-data-loss " + m.Node
 	case m.Force:
 		way = "coordinator node remove -force -accept-data-loss " + m.Node
 	}

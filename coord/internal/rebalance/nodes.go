@@ -169,8 +169,8 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 		}
 		if m := topology.Unfinished(t, func(m *coord.Migration) bool { return m.Node == id }); m != nil {
 			switch {
-			case !m.Force:
-				next := "cancel it first"
+			case !m.Force && (m.Kind != coord.MigrationRemove || !how.AcceptLoss):
+				next := "first run: coordinator migration cancel " + m.ID
 				if _, err := topology.Cancel(t, m.ID, time.Time{}); err != nil {
 					next = "wait for its end"
 				}

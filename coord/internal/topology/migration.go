@@ -189,16 +189,16 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 	return next, nil
 }
 
-// AcceptLoss returns t with consent to data loss for a forced removal, which
-// can then continue with whichever replicas are left. This makes its quorums
+// AcceptLoss returns t with consent to data loss for a removal, which is forced
+// and can then continue with whichever replicas are left. This makes its quorums
 // smaller. If the migration is in progress, it gets a new epoch, so that no
 // phase of an operation counts responses by both rules.
 func AcceptLoss(t *coord.Topology, id string) coord.Topology {
 	next := NextVersion(t)
 	m := next.Migration(id)
-	m.AcceptLoss = true
+	m.Force, m.AcceptLoss = true, true
 	if m.Status == coord.MigrationInProgress {
-		next.Epoch++
+		restart(&next)
 	}
 	return next
 }

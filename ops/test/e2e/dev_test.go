@@ -104,6 +104,19 @@ func TestDevKeepsItsDataWhenKilled(t *testing.T) {
 	verify(t, dev, acknowledged)
 }
 
+func TestDevRecoversItsMetadata(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	p := harness.StartDev(t, "-data", dir)
+	p.Command("tenant", "create", "shop")
+	p.Command("put", "-tenant", "shop", "k", "v")
+	p.Terminate()
+	must(t, os.Remove(filepath.Join(dir, "metadata.db")))
+	if out, errs, _ := harness.StartDev(t, "-data", dir).Command("get", "-tenant", "shop", "k"); out != "v" {
+		t.Errorf("got %q, %s", out, errs)
+	}
+}
+
 // After SIGTERM, requests in flight finish, later ones are refused, and no data is lost.
 func TestDevDrains(t *testing.T) {
 	t.Parallel()
