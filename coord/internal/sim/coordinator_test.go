@@ -375,6 +375,7 @@ func (c *simCoordinator) finish(call *simCall) {
 	newer := protocol.NewerEpoch(call.err)
 	switch {
 	case !a.replicaPlan().Counts(call.round, a.round):
+	case call.round != a.round && int(call.target) >= len(a.replicaPlan().Targets): // only a planted bug counts it
 	case newer != 0 && !a.hasResponded():
 		a.outdate(newer)
 	default:
