@@ -20,6 +20,11 @@ type ExportRequest struct {
 	// Since limits the export, unless it is nil, to versions that may have
 	// changed after this mark. It may contain others.
 	Since *BackupMark
+	// Cluster, unless it is empty, makes every other cluster fail with ErrInvalidRequest.
+	Cluster string
+	// AcceptLoss reads from whichever replicas respond, instead of from quorums. Since
+	// must be nil.
+	AcceptLoss bool
 }
 
 // BackupMark is the state of the storage nodes when a backup began. The next
@@ -34,8 +39,9 @@ type BackupMark struct {
 
 // BackupStart is the beginning of a backup.
 type BackupStart struct {
-	Mark BackupMark
-	Full string // why this backup cannot be incremental; empty if it can
+	Cluster string // see Topology.Cluster
+	Mark    BackupMark
+	Full    string // why this backup cannot be incremental; empty if it can
 }
 
 // ExportPage is a part of an export, in the order of tokens. The export
@@ -44,6 +50,7 @@ type ExportPage struct {
 	Versions []KeyVersion
 	Keyspace string
 	After    *Position
+	Missing  []string // with AcceptLoss: the sorted ids of the nodes that have failed so far
 }
 
 // ImportResult counts the versions of an import.

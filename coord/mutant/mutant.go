@@ -56,6 +56,7 @@ const (
 	JoinWithoutCleanup
 	NoFence
 	CopyFromOne
+	SalvageFromFormerOwners
 	AnyBallot
 	PlainPasses
 	AckBelowHeld

@@ -22,8 +22,9 @@ func (in *invocation) backupCommand() *cli.Command {
 		Description: `Contains all tenants unless -tenant names one, with their settings, deleted keys
 and expiry times. A backup is not a snapshot: each key is read from a quorum at
 some time during the backup. The file is named FILE.partial until it is
-complete. If a backup was interrupted, run the command again to continue it.
-Needs the admin role if tokens are required. The command restore reads the file.
+complete. If a backup was interrupted, run the command again to continue it; six
+hours after its beginning, it starts again instead. Needs the admin role if
+tokens are required. The command restore reads the file.
 
 With -since, the backup is incremental: it contains only what has changed since
 the backup in another file began, full or incremental. A restore needs both. If
@@ -34,17 +35,27 @@ command says so and makes a full backup.
 
 With -out -, the backup is written to standard output, and cannot be continued:
 
-  coordinator backup -out - | zstd > all.backup.zst`,
+  coordinator backup -out - | zstd > all.backup.zst
+
+If too many storage nodes are lost for a quorum, -accept-data-loss saves what
+the others have. The file says so, and the next backup must be a full one.`,
 		Flags: in.flags("", onlyTenant(&opts.Tenant), &cli.StringFlag{Name: "out", Destination: &out, Usage: "`FILE` to write, which must not exist, or -"},
-			&cli.StringFlag{Name: "since", Destination: &opts.Since, Usage: "write only what has changed since the backup in `FILE`"}),
+			&cli.StringFlag{Name: "since", Destination: &opts.Since, Usage: "write only what has changed since the backup in `FILE`"}, salvageFlag(&opts.AcceptDataLoss)),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
 			if out == "" {
 				return wrongUsage("backup needs -out FILE")
+			}
+			if opts.AcceptDataLoss && opts.Since != "" {
+				return wrongUsage("a backup with -accept-data-loss cannot be incremental: leave out -since")
 			}
 			opts.Stdin = in.Stdin
 			return in.withConn(ctx, func(ctx context.Context, conn *remote.Conn) error { return in.backUp(ctx, conn, out, opts) })
 		}),
 	}
+}
+
+func salvageFlag(accept *bool) cli.Flag {
+	return &cli.BoolFlag{Name: "accept-data-loss", Destination: accept, Usage: "read without a quorum, from whichever replicas respond"}
 }
 
 func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string, opts backup.Options) (err error) {
@@ -57,6 +68,9 @@ func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string,
 	}
 	if err != nil {
 		return err
+	}
+	if r.DataLoss {
+		fmt.Fprintf(in.Stderr, "warning: the backup was %s\n", r.MissingNodes.Warning())
 	}
 	since := ""
 	if r.Incremental {
@@ -202,11 +216,18 @@ func formatChange(c *backup.Change) string {
 // printCheck prints what a backup file contains.
 func printCheck(w io.Writer, c backup.CheckResult) error {
 	what := ""
-	if c.Previous != nil {
-		what = "\nit continues the backup of " + human.Time(c.Previous.CreatedAt)
+	if c.Cluster != "" {
+		what += "\nof cluster " + c.Cluster
 	}
-	if _, err := fmt.Fprintf(w, "%s is complete: %s of %s, %s\nbacked up at %s by coordinator %s from %s%s\n\n",
-		c.Path, human.Count(c.Versions, "version"), human.Count(int64(len(c.Tenants)), "tenant"), human.Size(c.Bytes), human.Time(c.CreatedAt), c.Version,
+	if c.Previous != nil {
+		what += "\nit continues the backup of " + human.Time(c.Previous.CreatedAt)
+	}
+	state := "complete"
+	if c.DataLoss {
+		state, what = "undamaged", what+"\nit was "+remote.DataLoss
+	}
+	if _, err := fmt.Fprintf(w, "%s is %s: %s of %s, %s\nbacked up at %s by coordinator %s from %s%s\n\n",
+		c.Path, state, human.Count(c.Versions, "version"), human.Count(int64(len(c.Tenants)), "tenant"), human.Size(c.Bytes), human.Time(c.CreatedAt), c.Version,
 		human.Count(int64(len(c.Nodes)), "storage node"), what); err != nil || len(c.Tenants) == 0 {
 		return err
 	}

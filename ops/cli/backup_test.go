@@ -3,10 +3,13 @@ package cli
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -215,6 +218,158 @@ func TestFailedBackupLeavesNoEmptyFile(t *testing.T) {
 		}
 		if _, err := os.Stat("a.partial"); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("a.partial is left: %v", err)
+		}
+	}
+	if o := run(t, absent, "", "backup", "-out", "-", "-tenant", "none"); o.code == ExitDone || o.out != "" {
+		t.Errorf("to standard output: %+v", o)
+	}
+}
+
+// origin is a cluster with the tenant shop. Its export has two messages, with the keys
+// a and b.
+type origin struct {
+	cluster, keyspace string
+	value             string      // of both keys
+	broken            bool        // the second message fails
+	since             atomic.Bool // an export was incremental
+}
+
+func (o *origin) start(t *testing.T) string { return o.server().start(t) }
+
+func (o *origin) server() *server {
+	tenant := &pb.GetTenantResponse{TenantId: "shop", ReplicationFactor: 3, Keyspace: o.keyspace}
+	return &server{
+		other: func(request any) (any, error) {
+			switch request.(type) {
+			case *pb.BeginBackupRequest:
+				return &pb.BeginBackupResponse{Mark: []byte("m"), ClusterId: o.cluster}, nil
+			case *pb.ListTenantsRequest:
+				return &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant}}, nil
+			case *pb.GetTenantRequest:
+				return tenant, nil
+			case *pb.GetTenantLimitsRequest:
+				return new(pb.GetTenantLimitsResponse), nil
+			}
+			return new(pb.GetStatusResponse), nil
+		},
+		export: func(q *pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) {
+			o.since.Store(len(q.GetSince()) > 0)
+			head := coord.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}})
+			v := &pb.StoredVersion{Key: "a", Head: head, Value: []byte(o.value)}
+			switch {
+			case q.GetClusterId() != o.cluster:
+				return nil, failure(codes.InvalidArgument, "INVALID_REQUEST", "", "another cluster")
+			case q.GetKeyspace() != o.keyspace:
+				return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "another keyspace")
+			case q.GetResumeToken() == "":
+				return &pb.ExportVersionsResponse{Versions: []*pb.StoredVersion{v}, ResumeToken: "a"}, nil
+			case o.broken:
+				return nil, failure(codes.Internal, "INTERNAL", "", "broken")
+			}
+			v.Key = "b"
+			return &pb.ExportVersionsResponse{Versions: []*pb.StoredVersion{v}}, nil
+		},
+	}
+}
+
+// interrupted returns a partial file of a cluster with the value "first" for the key a.
+func interrupted(t *testing.T, contents backup.Contents) []byte {
+	t.Helper()
+	var file bytes.Buffer
+	w, err := backup.NewWriter(&file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	contents.Tenants = []string{"shop"}
+	head := coord.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}})
+	if err := errors.Join(w.Contents(&contents), w.Tenant(&backup.Tenant{ID: "shop", ReplicationFactor: 3, Keyspace: "k1"}),
+		w.Versions(&backup.Versions{Token: "a", Versions: []backup.Version{{Key: "a", Head: head, Value: []byte("first")}}})); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
+}
+
+func TestOnlyARecentPartialFileOfTheClusterIsContinued(t *testing.T) {
+	addr := (&origin{cluster: "c1", keyspace: "k1", value: "second"}).start(t)
+	now := time.Now().Unix()
+	for _, c := range []struct {
+		contents backup.Contents
+		said     string
+	}{
+		{backup.Contents{Cluster: "c1", CreatedAt: now - 3600}, "continuing f.partial"},
+		{backup.Contents{Cluster: "c1", CreatedAt: now - 23*3600}, "replacing f.partial, because it began at "},
+		{backup.Contents{Cluster: "c1", CreatedAt: now + 23*3600}, "replacing f.partial, because it began at "},
+		{backup.Contents{Cluster: "c1", CreatedAt: now, DataLoss: true}, "replacing f.partial, because it differs in -accept-data-loss"},
+		{backup.Contents{CreatedAt: now}, "replacing f.partial, because it does not name its cluster"},
+		{backup.Contents{Cluster: "c2", CreatedAt: 1}, "error: f.partial is a backup of cluster c2, not of c1; choose another file, or remove it"},
+	} {
+		t.Chdir(t.TempDir())
+		partial := interrupted(t, c.contents)
+		stored(t, "f.partial", partial)
+		o := run(t, addr, "", "backup", "-out", "f")
+		if !strings.HasPrefix(o.stderr, c.said) {
+			t.Errorf("%+v: %+v", c.contents, o)
+		}
+		if o.code != ExitDone {
+			if kept, err := os.ReadFile("f.partial"); err != nil || !bytes.Equal(kept, partial) {
+				t.Errorf("the rejected file has changed: %v", err)
+			}
+			continue
+		}
+		file, err := os.ReadFile("f")
+		if err != nil || bytes.Contains(file, []byte("first")) != strings.HasPrefix(c.said, "continuing") || !strings.Contains(o.out, "2 versions") {
+			t.Errorf("%+v: %v, %+v, file %q", c.contents, err, o, file)
+		}
+	}
+}
+
+func TestContinuedBackupDoesNotMixTenants(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if o := run(t, (&origin{cluster: "c1", keyspace: "k1", broken: true}).start(t), "", "backup", "-out", "f"); !strings.Contains(o.stderr, "run it again") {
+		t.Fatalf("%+v", o)
+	}
+	if o := run(t, (&origin{cluster: "c1", keyspace: "k2"}).start(t), "", "backup", "-out", "f"); !strings.Contains(o.stderr, `"shop" was deleted during the backup`) {
+		t.Errorf("%+v", o)
+	}
+}
+
+func TestIncrementalBackupNeedsTheSameClusterAndKeyspace(t *testing.T) {
+	t.Chdir(t.TempDir())
+	first := (&origin{cluster: "c1", keyspace: "k1"}).start(t)
+	run(t, first, "", "backup", "-out", "full")
+	run(t, first, "", "backup", "-out", "salvaged", "-accept-data-loss")
+	const full = "an incremental backup is not possible, because the previous backup %s; making a full backup\n"
+	for _, c := range []struct {
+		cluster, keyspace, previous, said string
+		since                             bool
+	}{
+		{"c1", "k1", "full", "", true},
+		{"c1", "k2", "full", "", false},
+		{"c2", "k1", "full", fmt.Sprintf(full, "is of another cluster"), false},
+		{"c1", "k1", "salvaged", fmt.Sprintf(full, "was read without a quorum"), false},
+	} {
+		now := &origin{cluster: c.cluster, keyspace: c.keyspace}
+		o := run(t, now.start(t), "", "backup", "-out", filepath.Join(t.TempDir(), "f"), "-since", c.previous)
+		if o.code != ExitDone || o.stderr != c.said || now.since.Load() != c.since {
+			t.Errorf("%+v: %+v", c, o)
+		}
+	}
+	if o := run(t, first, "", "backup", "-out", "f", "-since", "full", "-accept-data-loss"); o.code != ExitUsage {
+		t.Errorf("%+v", o)
+	}
+}
+
+func TestMissingQuorumNamesTheWayOut(t *testing.T) {
+	// The code is not the real one, which would be retried for seconds.
+	lost := failure(codes.Internal, "QUORUM_NOT_REACHED", "", "1 of 2 required replicas responded")
+	s := (&origin{}).server()
+	s.export = func(*pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) { return nil, lost }
+	s.keys = func(*pb.ListKeysRequest) (*pb.ListKeysResponse, error) { return nil, lost }
+	addr := s.start(t)
+	for _, line := range []string{"dump", "backup -out -", "dump -accept-data-loss", "backup -out - -accept-data-loss"} {
+		o := run(t, addr, "", strings.Fields(line)...)
+		if o.code == ExitDone || strings.Contains(o.stderr, "-accept-data-loss reads what is left") == strings.HasSuffix(line, "loss") {
+			t.Errorf("%s: exit %d, %s", line, o.code, o.stderr)
 		}
 	}
 }

@@ -27,11 +27,17 @@ func (in *invocation) dumpCommand() *cli.Command {
 		Description: `The command load reads these lines. They are in the order of the keys' tokens.
 Each value is read at -consistency, and keeps the time when it expires. A dump
 is not a snapshot: it may include writes made during the dump, and omits keys
-deleted during it. With -out the file appears when it is complete.`,
-		Flags: in.flags("tenant consistency", prefixFlag(&opts.Prefix), concurrencyFlag(&opts.Concurrency),
+deleted during it. With -out the file appears when it is complete.
+
+If too many storage nodes are lost for a quorum, -accept-data-loss prints what
+the others have. It needs the admin role if tokens are required.`,
+		Flags: in.flags("tenant consistency", prefixFlag(&opts.Prefix), concurrencyFlag(&opts.Concurrency), salvageFlag(&opts.AcceptDataLoss),
 			&cli.StringFlag{Name: "out", Aliases: []string{"o"}, Destination: &output, Usage: "write to `FILE` instead of standard output"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
 			opts.Tenant, opts.Consistency = in.tenant, in.consistency
+			if opts.AcceptDataLoss && opts.Consistency != "" {
+				return wrongUsage("-accept-data-loss reads from all replicas that respond: leave out -consistency")
+			}
 			var totals *progress.Tally
 			var err error
 			if output == "" {

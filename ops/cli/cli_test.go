@@ -42,7 +42,8 @@ type server struct {
 	delete  func(*pb.DeleteKeyValueRequest) (*pb.DeleteKeyValueResponse, error)
 	keys    func(*pb.ListKeysRequest) (*pb.ListKeysResponse, error)
 	watch   func(*pb.WatchKeysRequest) ([]*pb.WatchKeysResponse, error)
-	other   func(request any) (any, error) // the rest
+	export  func(*pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) // the next message
+	other   func(request any) (any, error)                                      // the rest
 
 	pipelined atomic.Int64 // operations that came through it
 }
@@ -78,6 +79,19 @@ func (s *server) ScanKeys(q *pb.ScanKeysRequest, stream grpc.ServerStreamingServ
 		if err := stream.Send(&pb.ScanKeysResponse{Keys: page.GetKeys(), ResumeToken: token}); err != nil || token == "" {
 			return err
 		}
+	}
+}
+
+func (s *server) ExportVersions(q *pb.ExportVersionsRequest, stream grpc.ServerStreamingServer[pb.ExportVersionsResponse]) error {
+	for {
+		m, err := s.export(q)
+		if err != nil {
+			return err
+		}
+		if err := stream.Send(m); err != nil || m.GetResumeToken() == "" {
+			return err
+		}
+		q.ResumeToken = m.GetResumeToken()
 	}
 }
 

@@ -69,6 +69,7 @@ func tenantMessage(t *coord.Tenant) *coordinatorpb.GetTenantResponse {
 		ReplicationFactor: int32(t.ReplicationFactor),
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
+		Keyspace:          t.Keyspace,
 	}
 }
 

@@ -14,19 +14,22 @@ import (
 
 // BeginBackup returns a mark for the next backup.
 func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
-	mark, full, err := s.gate.BeginBackup(ctx, req.PreviousMark)
+	mark, start, err := s.gate.BeginBackup(ctx, req.PreviousMark)
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.BeginBackupResponse{Mark: mark, FullReason: full}, nil
+	return &coordinatorpb.BeginBackupResponse{Mark: mark, FullReason: start.Full, ClusterId: start.Cluster}, nil
 }
 
 // ExportVersions sends all versions of a tenant. The engine reads them only as fast
 // as the client receives them.
 func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, stream grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error {
 	limit := responseLimit(req.MaxResponseBytes)
-	return s.gate.Export(stream.Context(), req.TenantId, req.ResumeToken, req.Since, func(part []coord.KeyVersion, next string) error {
-		m := &coordinatorpb.ExportVersionsResponse{ResumeToken: next}
+	export := entry.ExportRequest{
+		Tenant: req.TenantId, Token: req.ResumeToken, Since: req.Since, Cluster: req.ClusterId, Keyspace: req.Keyspace, AcceptLoss: req.AcceptDataLoss,
+	}
+	return s.gate.Export(stream.Context(), export, func(part []coord.KeyVersion, next string, missing []string) error {
+		m := &coordinatorpb.ExportVersionsResponse{ResumeToken: next, MissingNodes: missing}
 		for i := range part {
 			v := &part[i]
 			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{Key: v.Key, Head: coord.AppendHead(nil, &v.Version.Head), Value: v.Version.Value})

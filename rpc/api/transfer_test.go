@@ -129,6 +129,22 @@ func TestBackupMarks(t *testing.T) {
 	}
 }
 
+func TestExportWithoutAQuorum(t *testing.T) {
+	client := startClient(t, &script{export: func(r coord.ExportRequest, send func(coord.ExportPage) error) error {
+		if want := (coord.ExportRequest{Tenant: "acme", Keyspace: "second", Cluster: "c", AcceptLoss: true}); r != want {
+			t.Errorf("the engine got %+v, want %+v", r, want)
+		}
+		return send(coord.ExportPage{Keyspace: r.Keyspace, Missing: []string{"s1"}})
+	}})
+	stream, err := client.ExportVersions(testContext(t), &coordinatorpb.ExportVersionsRequest{TenantId: "acme", Keyspace: "second", ClusterId: "c", AcceptDataLoss: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m, err := stream.Recv(); err != nil || !reflect.DeepEqual(m.GetMissingNodes(), []string{"s1"}) {
+		t.Errorf("%v, %v", m, err)
+	}
+}
+
 func TestExportReportsWhatFails(t *testing.T) {
 	client := startClient(t, &script{export: func(_ coord.ExportRequest, send func(coord.ExportPage) error) error {
 		if err := send(coord.ExportPage{Versions: []coord.KeyVersion{keyVersion("k", 1)}, After: &coord.Position{Token: 1}, Keyspace: "acme"}); err != nil {

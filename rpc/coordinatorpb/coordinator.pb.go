@@ -3256,6 +3256,7 @@ type GetTenantResponse struct {
 	CreatedAt         int64                  `protobuf:"varint,4,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	UpdatedAt         int64                  `protobuf:"varint,5,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
 	ErrorMessage      string                 `protobuf:"bytes,6,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
+	Keyspace          string                 `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"` // opaque; differs from those of the cluster's earlier tenants with this id
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -3328,6 +3329,13 @@ func (x *GetTenantResponse) GetUpdatedAt() int64 {
 func (x *GetTenantResponse) GetErrorMessage() string {
 	if x != nil {
 		return x.ErrorMessage
+	}
+	return ""
+}
+
+func (x *GetTenantResponse) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
 	}
 	return ""
 }
@@ -6758,6 +6766,7 @@ type BeginBackupResponse struct {
 	Mark  []byte                 `protobuf:"bytes,1,opt,name=mark,proto3" json:"mark,omitempty"` // for the next backup
 	// Why a backup must contain everything. If empty, exports may use previous_mark in since.
 	FullReason    string `protobuf:"bytes,2,opt,name=full_reason,json=fullReason,proto3" json:"full_reason,omitempty"`
+	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6806,6 +6815,13 @@ func (x *BeginBackupResponse) GetFullReason() string {
 	return ""
 }
 
+func (x *BeginBackupResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
 type ExportVersionsRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	TenantId    string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
@@ -6816,9 +6832,14 @@ type ExportVersionsRequest struct {
 	// The mark of an earlier backup: send only versions that may have changed after it.
 	// Call BeginBackup before and after all exports: the backup is complete if both calls
 	// return no full_reason for the mark.
-	Since         []byte `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Since []byte `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
+	// Read without a quorum: of each key, the highest version among the replicas that respond.
+	// Keys may be missing or outdated, and deleted ones may be back. Not together with since.
+	AcceptDataLoss bool   `protobuf:"varint,5,opt,name=accept_data_loss,json=acceptDataLoss,proto3" json:"accept_data_loss,omitempty"`
+	ClusterId      string `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // of BeginBackup; another cluster rejects the request. Empty: any
+	Keyspace       string `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                    // of GetTenant; with another one the tenant counts as not found. Empty: any
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExportVersionsRequest) Reset() {
@@ -6879,10 +6900,32 @@ func (x *ExportVersionsRequest) GetSince() []byte {
 	return nil
 }
 
+func (x *ExportVersionsRequest) GetAcceptDataLoss() bool {
+	if x != nil {
+		return x.AcceptDataLoss
+	}
+	return false
+}
+
+func (x *ExportVersionsRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *ExportVersionsRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
 type ExportVersionsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Versions      []*StoredVersion       `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`                          // each key is in one message only
-	ResumeToken   string                 `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"` // continues after these versions; empty in the last message
+	Versions      []*StoredVersion       `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`                             // each key is in one message only
+	ResumeToken   string                 `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`    // continues after these versions; empty in the last message
+	MissingNodes  []string               `protobuf:"bytes,3,rep,name=missing_nodes,json=missingNodes,proto3" json:"missing_nodes,omitempty"` // with accept_data_loss: the storage nodes that this stream has done without
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6929,6 +6972,13 @@ func (x *ExportVersionsResponse) GetResumeToken() string {
 		return x.ResumeToken
 	}
 	return ""
+}
+
+func (x *ExportVersionsResponse) GetMissingNodes() []string {
+	if x != nil {
+		return x.MissingNodes
+	}
+	return nil
 }
 
 type ImportVersionsRequest struct {
@@ -7364,7 +7414,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"updated_at\x18\x06 \x01(\x03R\tupdatedAt\x12#\n" +
 	"\rerror_message\x18\a \x01(\tR\ferrorMessage\"/\n" +
 	"\x10GetTenantRequest\x12\x1b\n" +
-	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xdc\x01\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xf8\x01\n" +
 	"\x11GetTenantResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12-\n" +
@@ -7373,7 +7423,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"created_at\x18\x04 \x01(\x03R\tcreatedAt\x12\x1d\n" +
 	"\n" +
 	"updated_at\x18\x05 \x01(\x03R\tupdatedAt\x12#\n" +
-	"\rerror_message\x18\x06 \x01(\tR\ferrorMessage\"P\n" +
+	"\rerror_message\x18\x06 \x01(\tR\ferrorMessage\x12\x1a\n" +
+	"\bkeyspace\x18\a \x01(\tR\bkeyspace\"P\n" +
 	"\x12ListTenantsRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -7653,19 +7704,26 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04head\x18\x02 \x01(\fR\x04head\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"9\n" +
 	"\x12BeginBackupRequest\x12#\n" +
-	"\rprevious_mark\x18\x01 \x01(\fR\fpreviousMark\"J\n" +
+	"\rprevious_mark\x18\x01 \x01(\fR\fpreviousMark\"i\n" +
 	"\x13BeginBackupResponse\x12\x12\n" +
 	"\x04mark\x18\x01 \x01(\fR\x04mark\x12\x1f\n" +
 	"\vfull_reason\x18\x02 \x01(\tR\n" +
-	"fullReason\"\x9b\x01\n" +
+	"fullReason\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x03 \x01(\tR\tclusterId\"\x80\x02\n" +
 	"\x15ExportVersionsRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12,\n" +
 	"\x12max_response_bytes\x18\x03 \x01(\x05R\x10maxResponseBytes\x12\x14\n" +
-	"\x05since\x18\x04 \x01(\fR\x05since\"}\n" +
+	"\x05since\x18\x04 \x01(\fR\x05since\x12(\n" +
+	"\x10accept_data_loss\x18\x05 \x01(\bR\x0eacceptDataLoss\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x06 \x01(\tR\tclusterId\x12\x1a\n" +
+	"\bkeyspace\x18\a \x01(\tR\bkeyspace\"\xa2\x01\n" +
 	"\x16ExportVersionsResponse\x12@\n" +
 	"\bversions\x18\x01 \x03(\v2$.pairdb.coordinator.v1.StoredVersionR\bversions\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xc2\x01\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12#\n" +
+	"\rmissing_nodes\x18\x03 \x03(\tR\fmissingNodes\"\xc2\x01\n" +
 	"\x15ImportVersionsRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12@\n" +
 	"\bversions\x18\x02 \x03(\v2$.pairdb.coordinator.v1.StoredVersionR\bversions\x12\x15\n" +

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,34 +33,43 @@ func (t *transfers) open() {
 	t.exports = make(chan struct{}, maxExports)
 }
 
-// BeginBackup returns a mark for the next backup. If previous is an earlier mark, full
-// says why an export since then would not contain everything that has changed; it
-// is empty if it would.
-func (g *Gate) BeginBackup(ctx context.Context, previous []byte) (mark []byte, full string, err error) {
+// BeginBackup returns the encoded mark for the next backup. If previous is an earlier mark,
+// start says whether an export since then would contain everything that has changed.
+func (g *Gate) BeginBackup(ctx context.Context, previous []byte) (mark []byte, start coord.BackupStart, err error) {
 	earlier, err := decodeMark(previous)
 	if err != nil {
-		return nil, "", err
+		return nil, start, err
 	}
-	start, err := g.engine.BeginBackup(ctx, earlier)
-	if err != nil {
-		return nil, "", err
+	if start, err = g.engine.BeginBackup(ctx, earlier); err != nil {
+		return nil, start, err
 	}
 	mark, err = encodeMark(&start.Mark)
-	return mark, start.Full, err
+	return mark, start, err
 }
 
-// Export passes all versions of a tenant to send, together with the token to
-// continue after them, which is empty at the end. If since is the mark of a backup,
-// it leaves out versions that have not changed after it.
-func (g *Gate) Export(ctx context.Context, tenant, token string, since []byte, send func(part []coord.KeyVersion, next string) error) error {
-	if err := checkTenant(tenant); err != nil {
+// ExportRequest is a coord.ExportRequest as a client sends it.
+type ExportRequest struct {
+	Tenant            string
+	Token             string // continues an export; it names the keyspace, too
+	Since             []byte // the mark of a backup; empty: all versions
+	Cluster, Keyspace string // empty: any
+	AcceptLoss        bool
+}
+
+// Export passes the versions of a tenant to send, together with the token to continue after
+// them, which is empty at the end, and with coord.ExportPage.Missing.
+func (g *Gate) Export(ctx context.Context, r ExportRequest, send func(part []coord.KeyVersion, next string, missing []string) error) error {
+	if err := checkTenant(r.Tenant); err != nil {
 		return err
 	}
-	mark, err := decodeMark(since)
+	if err := checkText("cluster_id", r.Cluster, 0, coord.MaxIDBytes); err != nil {
+		return err
+	}
+	mark, err := decodeMark(r.Since)
 	if err != nil {
 		return err
 	}
-	keyspace, after, err := parseExportToken(token)
+	keyspace, after, err := parseExportToken(r.Token)
 	if err != nil {
 		return err
 	}
@@ -69,11 +79,12 @@ func (g *Gate) Export(ctx context.Context, tenant, token string, since []byte, s
 		return fmt.Errorf("%w: %d exports are in progress", coord.ErrOverloaded, maxExports)
 	}
 	defer func() { <-g.transfers.exports }()
-	return g.engine.Export(ctx, coord.ExportRequest{Tenant: tenant, Keyspace: keyspace, After: after, Since: mark}, func(page coord.ExportPage) error {
+	req := coord.ExportRequest{Tenant: r.Tenant, Keyspace: cmp.Or(keyspace, r.Keyspace), After: after, Since: mark, Cluster: r.Cluster, AcceptLoss: r.AcceptLoss}
+	return g.engine.Export(ctx, req, func(page coord.ExportPage) error {
 		if err := g.closed(); err != nil {
 			return err
 		}
-		return sendParts(tenant, &page, send)
+		return sendParts(r.Tenant, &page, func(part []coord.KeyVersion, next string) error { return send(part, next, page.Missing) })
 	})
 }
 

@@ -4,7 +4,8 @@
 // The invariants: an exported value is one that a quorum read returned during the
 // export, so a backup is consistent for each key, but not across keys. An import
 // never replaces a newer change, so it can be repeated. incremental.go explains
-// why an incremental export misses nothing.
+// why an incremental export misses nothing. Only an export that accepts data loss
+// promises less (salvage.go).
 //
 // Unlike the other parts, a Service has no Run and no Stats: all its work happens in
 // the calls of clients, which receive the counts.

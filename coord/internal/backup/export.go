@@ -35,6 +35,12 @@ const (
 // per second. It works as long as Keys does when nodes fail.
 func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error {
 	x := &export{service: s, ExportRequest: req, throttle: cluster.NewThrottle(s.options.CopyRate), limit: exportPage, window: firstExportWindow}
+	if req.AcceptLoss {
+		if req.Since != nil {
+			return fmt.Errorf("%w: an export that accepts data loss cannot be incremental", coord.ErrInvalidRequest)
+		}
+		x.salvage = &salvage{failed: map[string]error{}}
+	}
 	for {
 		page, err := x.page(ctx)
 		if err == nil && page.After == nil {
@@ -42,6 +48,9 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 		}
 		if err != nil {
 			return err
+		}
+		if x.salvage != nil {
+			page.Missing = x.salvage.missing()
 		}
 		if len(page.Versions) > 0 || page.After == nil {
 			if err := send(page); err != nil {
@@ -58,9 +67,10 @@ type export struct {
 	service *Service
 	coord.ExportRequest
 	throttle *rate.Limiter
-	limit    int  // keys to list at a time
-	window   int  // keys to read at a time
-	partial  bool // a storage node did not respond (see list)
+	limit    int      // keys to list at a time
+	window   int      // keys to read at a time
+	partial  bool     // a storage node did not respond (see list)
+	salvage  *salvage // nil: read from quorums
 }
 
 // page reads the next page with the current ring.
@@ -69,6 +79,9 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		return coord.ExportPage{}, err
 	}
 	defer x.service.cluster.End()
+	if own := x.service.cluster.View().Topology.Cluster; x.Cluster != "" && x.Cluster != own {
+		return coord.ExportPage{}, fmt.Errorf("%w: the export is of cluster %s, but this is cluster %s", coord.ErrInvalidRequest, x.Cluster, own)
+	}
 	for {
 		v, tenant, err := x.service.cluster.AwaitTenant(ctx, x.Tenant, time.Time{})
 		if err != nil {
@@ -77,19 +90,19 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		if err := x.sameKeyspace(tenant); err != nil {
 			return coord.ExportPage{}, err
 		}
+		var page coord.ExportPage
 		found, next, err := x.list(ctx, v, tenant)
-		stale := (*coord.StaleRingError)(nil)
-		if errors.As(err, &stale) {
-			if err := x.service.cluster.LearnRing(ctx, stale.Epoch); err != nil {
-				return coord.ExportPage{}, err
-			}
-			continue
+		if err == nil {
+			found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsLeaseKey(k.Key) })
+			page, err = x.read(ctx, v, tenant, found, next)
 		}
-		if err != nil {
+		stale := (*coord.StaleRingError)(nil)
+		if !errors.As(err, &stale) {
+			return page, err
+		}
+		if err := x.service.cluster.LearnRing(ctx, stale.Epoch); err != nil {
 			return coord.ExportPage{}, err
 		}
-		found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsLeaseKey(k.Key) })
-		return x.read(ctx, v, tenant, found, next)
 	}
 }
 
@@ -155,6 +168,9 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 // versions reads keys at quorum. A tombstone is not read, because its head is
 // complete. Keys that no longer exist are omitted.
 func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
+	if x.salvage != nil {
+		return x.salvage.versions(v, window)
+	}
 	all := make([]coord.KeyVersion, len(window))
 	var keys []kv.Key
 	var at []int

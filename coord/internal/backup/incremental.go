@@ -43,8 +43,9 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 	for ends := time.Now().Add(protocol.RequestPatience); ; {
 		v := s.cluster.View()
 		start := coord.BackupStart{
-			Mark: coord.BackupMark{At: s.cluster.Wall(), Epoch: v.Topology.Epoch, Nodes: make(map[string]coord.Moment, len(v.Members))},
-			Full: s.fullReason(v, previous),
+			Cluster: v.Topology.Cluster,
+			Mark:    coord.BackupMark{At: s.cluster.Wall(), Epoch: v.Topology.Epoch, Nodes: make(map[string]coord.Moment, len(v.Members))},
+			Full:    s.fullReason(v, previous),
 		}
 		majority := cluster.AtLeast(coord.Majority(len(v.Members)))
 		pages, errs := cluster.AskEnough(ctx, v.Members, majority, protocol.RequestPatience, func(ctx context.Context, p *cluster.Peer) (coord.ScanPage, error) {
@@ -115,14 +116,17 @@ func sameDisks(v *cluster.View, mark *coord.BackupMark) bool {
 
 // list returns the next keys to export.
 func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant) (found []cluster.FoundKey, next *coord.Position, err error) {
+	req := coord.ScanRequest{Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit}
+	if x.salvage != nil {
+		return x.salvage.list(ctx, v, tenant, req)
+	}
 	var since map[string]coord.Moment // nil: list everything
 	if x.Since != nil && sameDisks(v, x.Since) && unmoved(v, x.Since) {
 		since = x.Since.Nodes
 	}
 	for {
-		responses, err := cluster.ScanMembers(ctx, v, tenant, coord.ScanRequest{
-			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit, Unchanged: x.partial,
-		}, since)
+		req.Unchanged = x.partial
+		responses, err := cluster.ScanMembers(ctx, v, tenant, req, since)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -266,7 +266,7 @@ func TestAnyBeginningIsCompleted(t *testing.T) {
 			case p.Contents == nil:
 			default: // each tenant's place in the example
 				at = []int{1, 6, 9, 11}[p.Done]
-				if p.Begun {
+				if p.Begun != nil {
 					at++
 					switch p.Token {
 					case "behind 0":

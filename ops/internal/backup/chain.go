@@ -50,7 +50,7 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 			return nil, err
 		}
 		switch {
-		case f.tenant != nil && f.tenant.ID == id && f.tenant.CreatedAt == last.tenant.CreatedAt:
+		case f.tenant != nil && f.tenant.ID == id && f.tenant.same(last.tenant):
 			c.open = append(c.open, f)
 			continue
 		case f == last:

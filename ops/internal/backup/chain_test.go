@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -103,6 +104,39 @@ func TestChainWithTenantsThatChange(t *testing.T) {
 	second := fileOf(t, map[string]int64{"again": 2, "new": 2}, stored{"again", "k", 2}, stored{"new", "k", 2})
 	third := fileOf(t, map[string]int64{"again": 2, "new": 2}, stored{"again", "k", 3})
 	if got, want := chained(t, []string{"again", "new"}, full, second, third), "again/k=3 new/k=2"; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestChainTellsTenantsApartByKeyspace(t *testing.T) {
+	file := func(keyspace, key string) []byte {
+		return written(t, []step{
+			func(w *Writer) error { return w.Contents(&Contents{Tenants: []string{"a"}}) },
+			func(w *Writer) error { return w.Tenant(&Tenant{ID: "a", CreatedAt: 1, Keyspace: keyspace}) },
+			func(w *Writer) error {
+				return w.Versions(&Versions{Versions: []Version{{Key: key, Head: head(1, false)}}})
+			},
+			func(w *Writer) error { return w.TenantEnd(false) },
+			(*Writer).End,
+		})
+	}
+	for earlier, want := range map[string]string{"first": "a/new=", "second": "a/new= a/old=", "": "a/new= a/old="} {
+		if got := chained(t, []string{"a"}, file(earlier, "old"), file("second", "new")); got != want {
+			t.Errorf("after keyspace %q: got %s, want %s", earlier, got, want)
+		}
+	}
+}
+
+func TestFormat1IsRead(t *testing.T) {
+	var files [][]byte
+	for _, name := range []string{"full", "incremental"} {
+		file, err := os.ReadFile("testdata/format-1-" + name + ".backup")
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, file)
+	}
+	if got, want := chained(t, []string{"default"}, files...), "default/changed=2 default/same=1"; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }

@@ -21,6 +21,7 @@ type backupFile struct {
 	contents *Contents
 	end      *End
 	tenants  map[string]*TenantEnd
+	settings map[string]*Tenant
 }
 
 // CheckResult describes a backup file that is complete and valid.
@@ -54,7 +55,7 @@ func (l *checkLine) String() string {
 // If the file is compressed, the error says how
 // to pass it to command, which reads standard input.
 func checkBackup(ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block)) (*backupFile, error) {
-	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}}
+	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
 	var line checkLine
 	if f, ok := source.(*os.File); ok {
 		if info, err := f.Stat(); err == nil {
@@ -72,6 +73,8 @@ func checkBackup(ctx context.Context, reporter progress.Reporter, path string, s
 		switch block.Kind {
 		case KindContents:
 			b.contents = block.Contents
+		case KindTenant:
+			b.settings[block.Tenant.ID] = block.Tenant
 		case KindTenantEnd:
 			b.tenants[block.TenantEnd.ID] = block.TenantEnd
 		case KindEnd:

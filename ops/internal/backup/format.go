@@ -34,7 +34,9 @@ import (
 
 const (
 	magic  = "PairDBbk"
-	format = 1
+	format = 2
+	// oldestFormat can still be read. It names neither cluster nor keyspaces.
+	oldestFormat = 1
 
 	headerBytes = len(magic) + 4 + 4
 	blockHeader = 4 + 4 + 8 + 1
@@ -114,6 +116,10 @@ type Contents struct {
 	Only      string   `json:"only,omitempty"`
 	Tenants   []string `json:"tenants"` // ids, in the order of the file
 	Nodes     []Node   `json:"nodes"`   // for information
+	// Cluster is the id of the cluster. It is empty in format 1.
+	Cluster string `json:"cluster,omitempty"`
+	// DataLoss means that the versions were read without a quorum. There is no mark then.
+	DataLoss bool `json:"data_loss,omitempty"`
 	// Mark is what the coordinator needs to know for the next incremental backup.
 	Mark []byte `json:"mark,omitempty"`
 	// Previous is the backup that this one continues. It is nil for a full backup.
@@ -141,6 +147,14 @@ type Tenant struct {
 	ReplicationFactor int32  `json:"replication_factor"`
 	CreatedAt         int64  `json:"created_at"` // Unix seconds
 	Limits            Limits `json:"limits"`
+	Keyspace          string `json:"keyspace,omitempty"` // empty in format 1
+}
+
+// same reports whether two backups of a cluster contain the same tenant, and not two that
+// had the same id one after the other. Other may be nil.
+func (t *Tenant) same(other *Tenant) bool {
+	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt &&
+		(t.Keyspace == other.Keyspace || t.Keyspace == "" || other.Keyspace == "")
 }
 
 // Limits are a tenant's own limits: 0 means as configured, -1 means none.

@@ -12,12 +12,10 @@ import (
 	"time"
 
 	"github.com/gofrs/flock"
-	"github.com/google/uuid"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // Options select the contents of a backup.
@@ -25,6 +23,8 @@ type Options struct {
 	Tenant string // the only tenant; empty: all
 	Since  string // path of the previous backup, or "-" for Stdin; empty: make a full backup
 	Stdin  io.Reader
+	// AcceptDataLoss reads from whichever replicas respond. Since must be empty.
+	AcceptDataLoss bool
 }
 
 // Result describes a complete backup.
@@ -35,10 +35,14 @@ type Result struct {
 	Bytes       int64  `json:"bytes"`
 	Incremental bool   `json:"incremental"`
 	Since       int64  `json:"-"` // when the previous backup began, in Unix seconds
+
+	DataLoss     bool                `json:"data_loss,omitempty"` // it was read without a quorum
+	MissingNodes remote.MissingNodes `json:"missing_nodes,omitempty"`
 }
 
 // WriteFile writes a backup to path, which must not exist. The file is named
-// path.partial until it is complete and verified. Calling WriteFile again resumes it.
+// path.partial until it is complete and verified. Calling WriteFile again resumes it,
+// if it is recent and of the same cluster.
 func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options, reporter progress.Reporter) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
 	if err := b.run(ctx, path); err != nil {
@@ -47,7 +51,8 @@ func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options
 	return b.result(path), nil
 }
 
-// WriteStream writes a backup to stdout. It cannot be resumed.
+// WriteStream writes a backup to stdout. It cannot be resumed. It writes nothing unless it
+// reaches a coordinator.
 func WriteStream(ctx context.Context, conn *remote.Conn, stdout io.Writer, opts Options, reporter progress.Reporter) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
 	if err := b.stream(ctx, stdout); err != nil {
@@ -63,8 +68,9 @@ type backupJob struct {
 	reporter  progress.Reporter
 	opts      Options
 	file      *Writer
-	continues bool      // an earlier run has begun the file
-	previous  *Contents // nil: make a full backup
+	continues bool // an earlier run has begun the file
+	missing   remote.MissingNodes
+	previous  *backupFile // nil: make a full backup
 	contents  *Contents
 	at        atomic.Int64 // the current tenant, starting at 1
 }
@@ -99,33 +105,8 @@ func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 	if only := previous.contents.Only; only != b.opts.Tenant {
 		return fmt.Errorf("%s is a backup of %s, not of %s", path, scope(only), scope(b.opts.Tenant))
 	}
-	b.previous = previous.contents
+	b.previous = previous
 	return nil
-}
-
-// mustBeFullError is why an incremental backup would not contain everything.
-type mustBeFullError struct{ reason string }
-
-func (e *mustBeFullError) Error() string {
-	return "an incremental backup is not possible, because " + e.reason
-}
-
-// mark returns the mark for the next backup. It fails with a *mustBeFullError if this
-// backup cannot be incremental.
-func (b *backupJob) mark(ctx context.Context) (mark []byte, err error) {
-	req := new(pb.BeginBackupRequest)
-	if b.previous != nil {
-		req.PreviousMark = b.previous.Mark
-	}
-	err = b.conn.Retry(ctx, func(ctx context.Context) error {
-		begun, err := b.conn.BeginBackup(ctx, req)
-		if err == nil && begun.GetFullReason() != "" {
-			err = &mustBeFullError{begun.GetFullReason()}
-		}
-		mark = begun.GetMark()
-		return err
-	})
-	return mark, err
 }
 
 func (b *backupJob) run(ctx context.Context, path string) (err error) {
@@ -154,8 +135,7 @@ func (b *backupJob) run(ctx context.Context, path string) (err error) {
 	defer lock.Close()
 	err = b.write(ctx, f)
 	if full := (*mustBeFullError)(nil); errors.As(err, &full) {
-		b.reporter.Printf("%v; making a full backup", full)
-		b.previous = nil
+		b.makeFull(full)
 		b.Records.Store(0)
 		b.Bytes.Store(0)
 		if err = f.Truncate(0); err == nil {
@@ -187,7 +167,7 @@ func (b *backupJob) run(ctx context.Context, path string) (err error) {
 }
 
 func (b *backupJob) result(path string) *Result {
-	r := &Result{File: path, Tenants: len(b.contents.Tenants)}
+	r := &Result{File: path, Tenants: len(b.contents.Tenants), DataLoss: b.contents.DataLoss, MissingNodes: b.missing}
 	r.Versions, r.Bytes = b.file.Written()
 	if previous := b.contents.Previous; previous != nil {
 		r.Incremental, r.Since = true, previous.CreatedAt
@@ -212,7 +192,7 @@ func (b *backupJob) write(ctx context.Context, f *os.File) error {
 		return fmt.Errorf("%s: %w; remove it to start again", f.Name(), err)
 	}
 	b.continues = resumed.Contents != nil
-	if err := b.begin(ctx, f.Name(), resumed); err != nil {
+	if err := b.begin(ctx, f, resumed); err != nil {
 		return err
 	}
 	if had, _ := b.file.Written(); had > 0 {
@@ -232,23 +212,16 @@ func (b *backupJob) stream(ctx context.Context, w io.Writer) error {
 	if err := b.readPrevious(ctx, "-"); err != nil {
 		return err
 	}
-	var err error
-	if b.file, err = NewWriter(w); err != nil {
-		return err
-	}
-	resumed := new(Progress)
-	err = b.begin(ctx, "standard output", resumed)
-	if full := (*mustBeFullError)(nil); errors.As(err, &full) { // nothing but the header was written
-		b.reporter.Printf("%v; making a full backup", full)
-		b.previous = nil
-		err = b.begin(ctx, "standard output", resumed)
+	c, err := b.describe(ctx)
+	if err == nil {
+		err = b.start(ctx, w, c)
 	}
 	if err != nil {
 		return err
 	}
 	b.Start = time.Now()
 	hide := b.reporter.Show(b)
-	err = b.tenants(ctx, resumed)
+	err = b.tenants(ctx, new(Progress))
 	hide()
 	if err != nil {
 		return fmt.Errorf("%w (the backup is incomplete)", err)
@@ -265,78 +238,45 @@ func syncDirectory(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// begin determines what to back up: from the file if an earlier run has
-// started it.
-func (b *backupJob) begin(ctx context.Context, path string, resumed *Progress) error {
-	if c := resumed.Contents; c != nil {
-		b.contents = c
-		if c.Only != b.opts.Tenant {
-			return fmt.Errorf("%s is a backup of %s, not of %s; choose another file, or remove it", path, scope(c.Only), scope(b.opts.Tenant))
-		}
-		if c.Previous == nil { // an earlier run has decided that
-			b.previous = nil
-			return nil
-		}
-		if b.previous == nil || b.previous.ID != c.Previous.ID {
-			return fmt.Errorf("%s contains what has changed since the backup of %s; name that one with -since, or remove the file", path, human.Time(c.Previous.CreatedAt))
-		}
-		if resumed.Whole {
-			return nil
-		}
-		_, err := b.mark(ctx)
-		return err
-	}
-	c := &Contents{ID: uuid.NewString(), CreatedAt: time.Now().Unix(), Only: b.opts.Tenant}
-	b.contents = c
-	var err error
-	if c.Mark, err = b.mark(ctx); err != nil { // before anything is read
-		return err
-	}
+// begin continues the backup that an earlier run has begun in f, or starts a new one and
+// resets resumed.
+func (b *backupJob) begin(ctx context.Context, f *os.File, resumed *Progress) error {
+	since := ""
 	if b.previous != nil {
-		c.Previous = &Previous{ID: b.previous.ID, CreatedAt: b.previous.CreatedAt}
+		since = b.previous.contents.ID
 	}
-	if b.opts.Tenant != "" {
-		if _, err := b.tenant(ctx, b.opts.Tenant); err != nil {
-			return err
-		}
-		c.Tenants = []string{b.opts.Tenant}
-	} else {
-		for token := ""; ; {
-			page, err := b.conn.TenantPage(ctx, token)
-			if err != nil {
-				return err
-			}
-			for _, t := range page.GetTenants() {
-				c.Tenants = append(c.Tenants, t.GetTenantId())
-			}
-			if token = page.GetNextPageToken(); token == "" {
-				break
-			}
-		}
+	now, err := b.describe(ctx)
+	if err != nil {
+		return err
 	}
-	if err := b.conn.Retry(ctx, func(ctx context.Context) error {
-		known, err := b.conn.GetStatus(ctx, &pb.GetStatusRequest{})
+	if begun := resumed.Contents; begun != nil {
+		reason, err := obsolete(begun, now, since)
 		if err != nil {
-			return err
+			return fmt.Errorf("%s %w", f.Name(), err)
 		}
-		c.Version = known.GetVersion()
-		c.Nodes = nil
-		for _, n := range known.GetNodes() {
-			c.Nodes = append(c.Nodes, Node{
-				ID: n.GetNode().GetNodeId(), Host: n.GetNode().GetHost(), Port: n.GetNode().GetPort(),
-				VirtualNodes: n.GetNode().GetVirtualNodes(), Status: n.GetNode().GetStatus(),
-			})
+		if reason == "" {
+			if b.contents = begun; begun.Previous == nil { // the earlier run has decided that
+				b.previous = nil
+			}
+			return nil
 		}
-		return nil
-	}); err != nil {
+		b.reporter.Printf("replacing %s, because %s", f.Name(), reason)
+	}
+	*resumed, b.continues, b.file = Progress{}, false, new(Writer)
+	if err := cut(f, 0); err != nil {
+		return err
+	}
+	return b.start(ctx, f, now)
+}
+
+// start writes the beginning of a backup.
+func (b *backupJob) start(ctx context.Context, w io.Writer, c *Contents) (err error) {
+	if err := b.list(ctx, c); err != nil {
+		return err
+	}
+	b.contents = c
+	if b.file, err = NewWriter(w); err != nil {
 		return err
 	}
 	return b.file.Contents(c)
-}
-
-func scope(only string) string {
-	if only == "" {
-		return "all tenants"
-	}
-	return fmt.Sprintf("tenant %q", only)
 }

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -23,7 +22,7 @@ func (b *backupJob) tenant(ctx context.Context, id string) (t *Tenant, err error
 		if err != nil {
 			return err
 		}
-		t = &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(), Limits: Limits{
+		t = &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(), Keyspace: known.GetKeyspace(), Limits: Limits{
 			OperationsPerSecond: limits.GetSet().GetOperationsPerSecond(), BytesPerSecond: limits.GetSet().GetBytesPerSecond(),
 			Concurrency: limits.GetSet().GetConcurrency(), StoredBytes: limits.GetSet().GetStoredBytes(),
 		}}
@@ -39,13 +38,12 @@ func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
 	}
 	for i, id := range b.contents.Tenants[resumed.Done:] {
 		b.at.Store(int64(resumed.Done + i + 1))
-		begun := resumed.Begun && i == 0
-		token, read := "", false
-		if begun {
-			token, read = resumed.Token, resumed.Read
-		}
-		gone, err := b.tenantAt(ctx, id, begun, token, read)
+		gone, err := b.writeTenant(ctx, id, resumed)
+		resumed.Begun = nil
 		if err != nil {
+			if !b.opts.AcceptDataLoss {
+				err = remote.SuggestDataLoss(err)
+			}
 			return fmt.Errorf("back up tenant %q: %w", id, err)
 		}
 		if gone && b.opts.Tenant != "" {
@@ -58,18 +56,22 @@ func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
 			return err
 		}
 	}
-	if b.previous != nil {
-		if _, err := b.mark(ctx); err != nil { // it may have taken too long
+	if b.previous != nil { // it may have taken too long
+		if _, full, err := b.mark(ctx); err != nil {
 			return err
+		} else if full != nil {
+			return full
 		}
 	}
 	return b.file.End()
 }
 
-// tenantAt writes a tenant, starting at a token.
-func (b *backupJob) tenantAt(ctx context.Context, id string, begun bool, token string, read bool) (gone bool, err error) {
-	if !begun {
-		t, err := b.tenant(ctx, id)
+// writeTenant writes a tenant, or the rest of it if an earlier run has begun it.
+func (b *backupJob) writeTenant(ctx context.Context, id string, resumed *Progress) (gone bool, err error) {
+	t, token := resumed.Begun, ""
+	switch {
+	case t == nil:
+		t, err = b.tenant(ctx, id)
 		if gone = status.Code(err) == codes.NotFound; gone {
 			t = &Tenant{ID: id}
 		} else if err != nil {
@@ -78,54 +80,39 @@ func (b *backupJob) tenantAt(ctx context.Context, id string, begun bool, token s
 		if err := b.file.Tenant(t); err != nil || gone {
 			return gone, err
 		}
-	}
-	if read {
+	case t.ReplicationFactor == 0: // it was not found then, and may be another tenant now
+		return true, nil
+	case resumed.Read:
 		return false, nil
+	default:
+		token = resumed.Token
 	}
-	err = b.conn.Resume(ctx, remote.Transient, func() (bool, error) { return b.export(ctx, id, &token) })
+	req := &pb.ExportVersionsRequest{
+		TenantId: id, ResumeToken: token, ClusterId: b.contents.Cluster, Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss,
+	}
+	// A restore uses the previous backup only for the same tenant (see Chain.Tenant).
+	if p := b.previous; p != nil && t.same(p.settings[id]) && !p.tenants[id].Gone {
+		req.Since = p.contents.Mark
+	}
+	err = b.conn.Export(ctx, req, b.writeVersions)
 	if status.Code(err) == codes.NotFound {
 		return true, nil
 	}
 	return false, err
 }
 
-// errCutOff means that a stream ended without its last message.
-var errCutOff = status.Error(codes.Unavailable, "the coordinator ended the export early")
-
-// export reads one stream to its end. The token says where to continue.
-func (b *backupJob) export(ctx context.Context, id string, token *string) (progressed bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var since []byte
-	if b.previous != nil {
-		since = b.previous.Mark
+func (b *backupJob) writeVersions(m *pb.ExportVersionsResponse) error {
+	block := &Versions{Token: m.GetResumeToken(), Versions: make([]Version, len(m.GetVersions()))}
+	bytes := 0
+	for i, v := range m.GetVersions() {
+		block.Versions[i] = Version{Key: v.GetKey(), Head: v.GetHead(), Value: v.GetValue()}
+		bytes += len(v.GetKey()) + len(v.GetValue())
 	}
-	stream, err := b.conn.ExportVersions(ctx, &pb.ExportVersionsRequest{TenantId: id, ResumeToken: *token, MaxResponseBytes: remote.MaxMessageBytes, Since: since})
-	if err != nil {
-		return false, err
+	if err := b.file.Versions(block); err != nil {
+		return err
 	}
-	for {
-		m, err := stream.Recv()
-		if err == io.EOF {
-			return progressed, errCutOff
-		}
-		if err != nil {
-			return progressed, err
-		}
-		progressed = true
-		block := &Versions{Token: m.GetResumeToken(), Versions: make([]Version, len(m.GetVersions()))}
-		bytes := 0
-		for i, v := range m.GetVersions() {
-			block.Versions[i] = Version{Key: v.GetKey(), Head: v.GetHead(), Value: v.GetValue()}
-			bytes += len(v.GetKey()) + len(v.GetValue())
-		}
-		if err := b.file.Versions(block); err != nil {
-			return progressed, err
-		}
-		b.Records.Add(int64(len(block.Versions)))
-		b.Bytes.Add(int64(bytes))
-		if *token = m.GetResumeToken(); *token == "" {
-			return progressed, nil
-		}
-	}
+	b.Records.Add(int64(len(block.Versions)))
+	b.Bytes.Add(int64(bytes))
+	b.missing.Add(m)
+	return nil
 }

@@ -62,8 +62,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if want := crc32.Checksum(body, castagnoli); sum != want {
 		return nil, &DamageError{Found: fmt.Sprintf("a header with the checksum %08x", sum), Want: fmt.Sprintf("%08x", want)}
 	}
-	if f := binary.LittleEndian.Uint32(header[len(magic):]); f != format {
-		return nil, fmt.Errorf("%w: %d, but this release supports only %d; use the newer release that wrote the file", ErrUnknownFormat, f, format)
+	if f := binary.LittleEndian.Uint32(header[len(magic):]); f < oldestFormat || f > format {
+		return nil, fmt.Errorf("%w: %d, but this release supports only %d to %d; use the newer release that wrote the file", ErrUnknownFormat, f, oldestFormat, format)
 	}
 	b.sum.Write(header)
 	b.offset = headerBytes64

@@ -98,6 +98,8 @@ type RestoreResult struct {
 	Skipped  int64  `json:"skipped,omitempty"` // with -as-new: deletions and expired values
 	Bytes    int64  `json:"bytes"`
 
+	DataLoss bool `json:"data_loss,omitempty"` // the backup was read without a quorum
+
 	Plan    bool     `json:"plan,omitempty"`    // nothing was written
 	Changes []Change `json:"changes,omitempty"` // of a plan: the first keys that would be written
 }
@@ -128,6 +130,9 @@ func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts Restor
 	}
 	if err := r.checkSelection(); err != nil {
 		return nil, err
+	}
+	if last := r.last(); last.contents.DataLoss {
+		reporter.Printf("warning: %s was %s", last.path, remote.DataLoss)
 	}
 	return r.run(ctx)
 }
@@ -190,7 +195,7 @@ func (r *restoreJob) run(ctx context.Context) (*RestoreResult, error) {
 	return &RestoreResult{
 		File: r.last().path, Tenants: r.restored, Versions: r.Records.Load(), Bytes: r.Bytes.Load(),
 		Written: r.written.Load(), Kept: r.kept.Load(), Newer: r.newer.Load(), Skipped: r.skipped.Load(),
-		Plan: r.opts.Plan, Changes: r.changes,
+		Plan: r.opts.Plan, Changes: r.changes, DataLoss: r.last().contents.DataLoss,
 	}, nil
 }
 

@@ -108,7 +108,7 @@ func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) er
 		now, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
 		return err
 	})
-	if err == nil && now.GetCreatedAt() != t.GetCreatedAt() || status.Code(err) == codes.NotFound {
+	if err == nil && now.GetKeyspace() != t.GetKeyspace() || status.Code(err) == codes.NotFound {
 		return fmt.Errorf("tenant %q was deleted during the restore", t.GetTenantId())
 	}
 	return err

@@ -10,11 +10,11 @@ import (
 // Progress describes an incomplete file.
 type Progress struct {
 	Contents *Contents // nil: the file has no contents block
-	// Done is the number of complete tenants. Begun reports whether the next one
+	// Done is the number of complete tenants. Begun is the next one if it
 	// was started. In that case Token says where its export continues, unless Read reports that
 	// all its versions are there.
 	Done  int
-	Begun bool
+	Begun *Tenant
 	Token string
 	Read  bool
 	// Whole reports whether the file is complete.
@@ -72,13 +72,13 @@ func (p *Progress) note(x *Block) {
 	case KindContents:
 		p.Contents = x.Contents
 	case KindTenant:
-		p.Begun, p.Token, p.Read = true, "", false
+		p.Begun, p.Token, p.Read = x.Tenant, "", false
 	case KindVersions:
 		p.Token = x.Versions.Token
 		p.Read = p.Token == ""
 	case KindTenantEnd:
 		p.Done++
-		p.Begun = false
+		p.Begun = nil
 	case KindEnd:
 		p.Whole = true
 	}

@@ -23,6 +23,9 @@ type DumpOptions struct {
 	Consistency string // empty: the coordinator's default
 	Prefix      string // of the keys; empty: all keys
 	Concurrency int    // reads in flight, at least 1
+	// AcceptDataLoss reads from whichever replicas respond, instead of at Consistency. It needs
+	// the admin role.
+	AcceptDataLoss bool
 }
 
 // Dump writes the keys, values and expiry times of a tenant as JSON lines, in token
@@ -31,7 +34,15 @@ func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions,
 	d := &dumper{conn: conn, opts: opts}
 	d.Start = time.Now()
 	defer reporter.Show(&d.Tally)()
-	return &d.Tally, d.run(ctx, w, opts.Concurrency)
+	out := bufio.NewWriterSize(w, 1<<16)
+	if !opts.AcceptDataLoss {
+		return &d.Tally, errors.Join(remote.SuggestDataLoss(d.run(ctx, out, opts.Concurrency)), out.Flush())
+	}
+	missing, err := d.salvage(ctx, out)
+	if err == nil {
+		reporter.Printf("warning: the dump was %s", missing.Warning())
+	}
+	return &d.Tally, errors.Join(err, out.Flush())
 }
 
 // DumpFile is like Dump, but replaces the file at path atomically.
@@ -67,6 +78,7 @@ type dumper struct {
 	conn  *remote.Conn
 	opts  DumpOptions
 	reads sync.WaitGroup
+	line  bytes.Buffer // reused by printEntry
 }
 
 // slot receives the value of one key.
@@ -88,8 +100,7 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 		defer close(slots)
 		listing = d.list(ctx, slots)
 	}()
-	out := bufio.NewWriterSize(w, 1<<16)
-	err := d.print(slots, out)
+	err := d.print(slots, w)
 	cancel()
 	for range slots { // until the lister has ended and starts no more reads
 	}
@@ -97,7 +108,7 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	if err == nil {
 		err = listing
 	}
-	return errors.Join(err, out.Flush())
+	return err
 }
 
 // list starts a read for each key.
@@ -130,7 +141,6 @@ func (d *dumper) read(ctx context.Context, key string) dumped {
 }
 
 func (d *dumper) print(slots <-chan slot, w io.Writer) error {
-	var line bytes.Buffer
 	for s := range slots {
 		r := <-s
 		switch {
@@ -139,15 +149,22 @@ func (d *dumper) print(slots <-chan slot, w io.Writer) error {
 		case r.absent:
 			continue
 		}
-		line.Reset()
-		if err := encodeRecord(&line, r.Entry); err != nil {
-			return fmt.Errorf("print %q: %w", r.Key, err)
+		if err := d.printEntry(w, r.Entry); err != nil {
+			return err
 		}
-		if _, err := w.Write(line.Bytes()); err != nil {
-			return fmt.Errorf("write the dump: %w", err)
-		}
-		d.Records.Add(1)
-		d.Bytes.Add(weight(&r.Entry))
 	}
+	return nil
+}
+
+func (d *dumper) printEntry(w io.Writer, e Entry) error {
+	d.line.Reset()
+	if err := encodeRecord(&d.line, e); err != nil {
+		return fmt.Errorf("print %q: %w", e.Key, err)
+	}
+	if _, err := w.Write(d.line.Bytes()); err != nil {
+		return fmt.Errorf("write the dump: %w", err)
+	}
+	d.Records.Add(1)
+	d.Bytes.Add(weight(&e))
 	return nil
 }

@@ -1,8 +1,13 @@
 package cluster_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -43,5 +48,108 @@ func TestIncrementalBackupAndRestore(t *testing.T) {
 		expect(c, "changed key", c.Get("k1"), "changed")
 		expect(c, "newer key", c.Get("k2"), "newer")
 		expectValues(c, keys[3:], "v")
+	}}.run(t)
+}
+
+// salvage exports without a quorum. It returns the live values, and the nodes that were missing.
+func salvage(c *cluster.Cluster) (values map[string]string, missing string, err error) {
+	values = map[string]string{}
+	err = c.Engine().Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant, AcceptLoss: true}, func(page coord.ExportPage) error {
+		for _, k := range page.Versions {
+			if !k.Version.Tombstone {
+				values[k.Key] = string(k.Version.Value)
+			}
+		}
+		missing = strings.Join(page.Missing, " ")
+		return nil
+	})
+	return values, missing, err
+}
+
+func TestSalvageReadsTheLastDisk(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		keys := c.Fill("k", 12, strings.Repeat("v", 200<<10)) // several pages
+		c.Put(keys[0], "")
+		c.Converge()
+		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		check := func(when, wantMissing string) {
+			began := c.Now()
+			values, missing, err := salvage(c)
+			c.Must(err)
+			expect(c, "keys "+when, len(values), len(keys)-1)
+			expect(c, "size of a value "+when, len(values[keys[1]]), 200<<10)
+			expect(c, "missing nodes "+when, missing, wantMissing)
+			expect(c, "only one page waits "+when, c.Now()-began < 7*time.Second, true)
+		}
+		n1.Crash()
+		n2.SetReach(cluster.Silent)
+		check("without two nodes", "n1 n2")
+
+		n2.SetReach(cluster.Up)
+		n1.LoseDisk()
+		n2.LoseDisk()
+		c.AwaitStatus(c.Add(n1), coord.MigrationInProgress)
+		_, err := cluster.TakeBackup(c.Context(), c.Engine(), nil)
+		expectError(c, "backup from quorums", err, coord.ErrNoQuorum)
+		check("while a rebuild waits", "n2")
+
+		n3.Crash()
+		_, _, err = salvage(c)
+		expectError(c, "export from an empty disk", err, coord.ErrNoQuorum)
+	}}.run(t)
+}
+
+func TestSalvageTakesTheHighestVersionAndWritesNothing(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		c.Fill("k", 10, "old")
+		n1 := c.Node("n1")
+		keys := missWrites(c, n1, 10, "new")
+		before := n1.Head(keys[0])
+		n1.SetReach(cluster.Up)
+		c.Node("n3").Crash()
+		values, missing, err := salvage(c)
+		c.Must(err)
+		expect(c, "missing nodes", missing, "n3")
+		for _, key := range keys {
+			expect(c, key, values[key], "new")
+		}
+		expect(c, "timestamp on the stale replica", n1.Head(keys[0]).Timestamp, before.Timestamp)
+	}}.run(t)
+}
+
+var salvageIgnoresFormerOwners = scenario{cluster.Config{Options: func(o *engine.Options) { o.CleanupDelay = 1000 * time.Hour }}, func(c *cluster.Cluster) {
+	keys := c.Fill("k", 30, "v")
+	c.Converge()
+	c.Await(c.Add(c.NewNode()))
+	for _, key := range keys {
+		c.Put(key, "")
+	}
+	c.Until("only former owners hold values", func() bool {
+		return !slices.ContainsFunc(c.Node("n1").Contents(), func(item coord.ScanItem) bool {
+			return !item.Head.Tombstone && slices.ContainsFunc(explain(c, item.Position.Key).Replicas, func(r coord.ExplainedReplica) bool { return r.Node == "n1" })
+		})
+	})
+	for _, n := range c.Nodes()[1:] {
+		n.Crash()
+	}
+	values, _, err := salvage(c)
+	c.Must(err)
+	expect(c, "deleted keys that are back", len(values), 0)
+}}
+
+func TestSalvageIgnoresFormerOwners(t *testing.T) { salvageIgnoresFormerOwners.run(t) }
+
+func TestExportIsOfOneCluster(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		start, err := c.Engine().BeginBackup(c.Context(), nil)
+		c.Must(err)
+		expect(c, "the cluster is named", start.Cluster != "", true)
+		export := func(req coord.ExportRequest) error {
+			req.Tenant = cluster.Tenant
+			return c.Engine().Export(c.Context(), req, func(coord.ExportPage) error { return nil })
+		}
+		c.Must(export(coord.ExportRequest{Cluster: start.Cluster}))
+		expectError(c, "export of another cluster", export(coord.ExportRequest{Cluster: "other"}), coord.ErrInvalidRequest)
+		expectError(c, "incremental export without a quorum", export(coord.ExportRequest{Since: &start.Mark, AcceptLoss: true}), coord.ErrInvalidRequest)
 	}}.run(t)
 }

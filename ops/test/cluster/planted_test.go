@@ -35,6 +35,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"ReplacementVotes", mutant.ReplacementVotes, rebuildWaitsForIntactReplica},
 		{"NoFence", mutant.NoFence, rebuildWaitsForIntactReplica},
 		{"CopyFromOne", mutant.CopyFromOne, rebuildWaitsForIntactReplica},
+		{"SalvageFromFormerOwners", mutant.SalvageFromFormerOwners, salvageIgnoresFormerOwners},
 		{"OlderDiskVotes", mutant.OlderDiskVotes, olderDiskIsRebuilt},
 		{"AgeFromStart", mutant.AgeFromStart, agesSurviveRestarts},
 		{"StripByFastestClock", mutant.StripByFastestClock, fastClockStripsNothing},

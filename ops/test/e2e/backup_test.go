@@ -347,3 +347,39 @@ func backUpADeletedTenant(c *harness.Cluster) {
 		t.Errorf("backup without -out: %d, %s", code, stderr)
 	}
 }
+
+func TestBackupAndDumpOfTheLastNode(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, "")
+	const line = `{"key":"k","value":"v","expires_at_ms":4102444800123}` + "\n"
+	input := line + `{"key":"expired","value":"v","expires_at_ms":1}` + "\n" + `{"key":"deleted","value":"v"}`
+	if _, stderr, code := harness.RunCommand(t, strings.NewReader(input), "load", "-addr", c.GRPC, "-consistency", "all", "-"); code != 0 {
+		t.Fatal(stderr)
+	}
+	if _, stderr, code := c.Command("delete", "-consistency", "all", "deleted"); code != 0 {
+		t.Fatal(stderr)
+	}
+	c.Storage[0].Kill()
+	c.Storage[1].Kill()
+	file := filepath.Join(t.TempDir(), "left.backup")
+	expect := func(p *harness.Process, wantOut, wantErr string, args ...string) string {
+		t.Helper()
+		stdout, stderr, code := p.Command(args...)
+		if code != 0 || !strings.Contains(stdout, wantOut) || !strings.Contains(stderr, wantErr) {
+			t.Fatalf("%v: exit %d, %s%s", args, code, stdout, stderr)
+		}
+		return stdout
+	}
+	const missing = "storage-1 and storage-2 could not be read"
+	if got := expect(c.Process, "", missing, "dump", "-accept-data-loss"); got != line {
+		t.Errorf("dump: %s", got)
+	}
+	expect(c.Process, "3 versions", missing, "backup", "-accept-data-loss", "-out", file)
+	expect(c.Process, "it was read without a quorum", "", "restore", "-check", file)
+
+	other := harness.StartDev(t, t.TempDir())
+	expect(other, "3 written", "was read without a quorum", "restore", file)
+	if got := expect(other, "", "", "dump"); got != line {
+		t.Errorf("dump after the restore: %s", got)
+	}
+}

@@ -1,0 +1,146 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// salvage reads without a quorum, for an export that accepts data loss. Of each key it returns
+// the highest version among the replicas that respond. That may be lower than an acknowledged
+// one, or belong to a write that failed. It writes nothing back, so it never turns such a
+// version into a committed one.
+type salvage struct {
+	failed map[string]error // the last error of each node that has had one, by id
+}
+
+// missing returns the ids of the nodes that have failed, sorted.
+func (s *salvage) missing() []string { return slices.Sorted(maps.Keys(s.failed)) }
+
+// list returns the next keys. It fails if only empty disks respond, or none: that result
+// would look like a tenant without keys.
+func (s *salvage) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest) ([]cluster.FoundKey, *coord.Position, error) {
+	peers := slices.Clone(v.Members)
+	for _, p := range v.NextMembers {
+		if !cluster.Contains(peers, p) {
+			peers = append(peers, p)
+		}
+	}
+	pages, errs := make([]coord.ScanPage, len(peers)), make([]error, len(peers))
+	var all sync.WaitGroup
+	for i, p := range peers {
+		all.Go(func() { pages[i], errs[i] = s.scan(ctx, p, req) })
+	}
+	all.Wait()
+	if ctx.Err() != nil {
+		return nil, nil, cluster.AbandonError(ctx)
+	}
+	quorum := &coord.QuorumError{Phase: "list keys", Level: coord.One, Need: 1}
+	var responses []cluster.ScanResponse
+	for i, p := range peers {
+		if errors.As(errs[i], new(*coord.StaleRingError)) {
+			return nil, nil, errs[i]
+		}
+		if errs[i] != nil {
+			s.failed[p.Node.ID] = errs[i]
+			quorum.Replicas = append(quorum.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: errs[i]})
+			continue
+		}
+		if !topology.Lost(v.Migration, p.Node.ID) {
+			quorum.Have++
+		}
+		pages[i].Items = owned(v, tenant, p, pages[i].Items)
+		responses = append(responses, cluster.ScanResponse{Peer: p, Page: pages[i]})
+	}
+	if quorum.Have == 0 {
+		return nil, nil, quorum
+	}
+	found, next := cluster.MergeScans(responses)
+	return found, next, nil
+}
+
+// errSilent marks a node that is not asked again, because each page would wait for it.
+var errSilent = errors.New("no response in time")
+
+// scan asks a node for a page. Until its first failure, it waits for a node that restarts.
+func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
+	before := s.failed[p.Node.ID]
+	if errors.Is(before, errSilent) {
+		return page, before
+	}
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	for ends := time.Now().Add(protocol.RetryLimit); ctx.Err() == nil; {
+		if err = p.Unavailable(); err == nil {
+			page, err = p.Scan(ctx, req)
+		}
+		if err != nil && ctx.Err() != nil {
+			break
+		}
+		if before != nil || !errors.Is(err, coord.ErrReplicaUnavailable) || time.Now().After(ends) {
+			return page, err
+		}
+		select {
+		case <-time.After(protocol.PollMax):
+		case <-ctx.Done():
+		}
+	}
+	return page, errSilent
+}
+
+// owned removes the keys that a node is no longer a replica of. It receives no writes for
+// them, so they may have been deleted long ago.
+func owned(v *cluster.View, tenant *coord.Tenant, p *cluster.Peer, items []coord.ScanItem) []coord.ScanItem {
+	var place cluster.Placement
+	return slices.DeleteFunc(items, func(item coord.ScanItem) bool {
+		v.Place(&place, tenant.Keyspace, item.Position.Token, tenant.ReplicationFactor)
+		return !cluster.Contains(place.Peers(), p) && mutant.Planted != mutant.SalvageFromFormerOwners
+	})
+}
+
+// versions reads each key from a node that has listed its highest version. It fails if none
+// of them responds, so that the export continues with a new listing.
+func (s *salvage) versions(v *cluster.View, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
+	all, errs := make([]coord.KeyVersion, len(window)), make([]error, len(window))
+	var reads sync.WaitGroup
+	for i := range window {
+		all[i] = coord.KeyVersion{Key: window[i].Key, Version: coord.Version{Head: window[i].Newest}}
+		if !window[i].Newest.Tombstone {
+			reads.Go(func() { all[i].Version, errs[i] = readHolders(v, &window[i]) })
+		}
+	}
+	reads.Wait()
+	for _, err := range errs {
+		if err != nil {
+			return nil, err
+		}
+	}
+	return slices.DeleteFunc(all, func(k coord.KeyVersion) bool { return !k.Version.Exists() }), nil
+}
+
+func readHolders(v *cluster.View, k *cluster.FoundKey) (coord.Version, error) {
+	quorum := &coord.QuorumError{Phase: "read", Level: coord.One, Need: 1}
+	for _, p := range k.Holders {
+		call := &coord.Call{
+			Kind: coord.CallRead, Keyspace: k.Keyspace, Key: k.Key, Token: k.Token, Epoch: v.Topology.Epoch,
+			Generation: p.Disk.Generation(), Deadline: time.Now().Add(cluster.BackgroundTimeout),
+		}
+		calls := cluster.NewCallGroup()
+		calls.Start(p.Replica, call)
+		calls.Wait()
+		if call.Err == nil || errors.As(call.Err, new(*coord.StaleRingError)) {
+			return call.Held, call.Err
+		}
+		quorum.Replicas = append(quorum.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: call.Err})
+	}
+	return coord.Version{}, quorum
+}

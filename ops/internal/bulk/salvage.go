@@ -1,0 +1,35 @@
+package bulk
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// salvage prints the live values of an export that needs no quorum.
+func (d *dumper) salvage(ctx context.Context, w io.Writer) (missing remote.MissingNodes, err error) {
+	req := &pb.ExportVersionsRequest{TenantId: d.opts.Tenant, AcceptDataLoss: true}
+	err = d.conn.Export(ctx, req, func(m *pb.ExportVersionsResponse) error {
+		missing.Add(m)
+		for _, v := range m.GetVersions() {
+			head, _, err := coord.DecodeHead(v.GetHead(), nil)
+			if err != nil {
+				return fmt.Errorf("read %q: %w", v.GetKey(), err)
+			}
+			if !head.Live(time.Now()) || !strings.HasPrefix(v.GetKey(), d.opts.Prefix) {
+				continue
+			}
+			if err := d.printEntry(w, Entry{Key: v.GetKey(), Value: v.GetValue(), Expires: time.Unix(0, head.Expires).UnixMilli()}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return missing, err
+}

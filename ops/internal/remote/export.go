@@ -1,0 +1,79 @@
+package remote
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// errCutOff means that a stream ended without its last message.
+var errCutOff = status.Error(codes.Unavailable, "the coordinator ended the export early")
+
+// Export calls receive for each message of an export. It resumes a broken stream, and
+// changes req for that.
+func (c *Conn) Export(ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error) error {
+	req.MaxResponseBytes = MaxMessageBytes
+	return c.Resume(ctx, Transient, func() (bool, error) { return c.exportOnce(ctx, req, receive) })
+}
+
+// exportOnce reads one stream to its end.
+func (c *Conn) exportOnce(ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error) (progressed bool, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.ExportVersions(ctx, req)
+	if err != nil {
+		return false, err
+	}
+	for {
+		m, err := stream.Recv()
+		if err == io.EOF {
+			return progressed, errCutOff
+		}
+		if err != nil {
+			return progressed, err
+		}
+		progressed = true
+		if err := receive(m); err != nil {
+			return progressed, err
+		}
+		if req.ResumeToken = m.GetResumeToken(); req.ResumeToken == "" {
+			return progressed, nil
+		}
+	}
+}
+
+// DataLoss describes the result of an export that accepted data loss.
+const DataLoss = "read without a quorum (-accept-data-loss): keys may be missing or outdated, and deleted keys may be back"
+
+// MissingNodes are the sorted ids of the storage nodes that exports have done without.
+type MissingNodes []string
+
+// Add adds the nodes that a message names.
+func (n *MissingNodes) Add(m *pb.ExportVersionsResponse) {
+	*n = append(*n, m.GetMissingNodes()...)
+	slices.Sort(*n)
+	*n = slices.Compact(*n)
+}
+
+// Warning returns DataLoss, with the nodes.
+func (n MissingNodes) Warning() string {
+	if len(n) == 0 {
+		return DataLoss
+	}
+	return DataLoss + "; " + human.Enumerate("and", n...) + " could not be read"
+}
+
+// SuggestDataLoss adds the way out to an error that reports a missing quorum.
+func SuggestDataLoss(err error) error {
+	if reason, _ := Details(status.Convert(err)); reason != "QUORUM_NOT_REACHED" {
+		return err
+	}
+	return fmt.Errorf("%w; if these nodes are lost, -accept-data-loss reads what is left", err)
+}
