@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // salvage reads without a quorum, for an export that accepts data loss. Of each key it returns
@@ -20,7 +21,14 @@ import (
 // one, or belong to a write that failed. It writes nothing back, so it never turns such a
 // version into a committed one.
 type salvage struct {
+	mu     sync.Mutex       // protects failed while nodes are asked
 	failed map[string]error // the last error of each node that has had one, by id
+}
+
+func (s *salvage) fail(p *cluster.Peer, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed[p.Node.ID] = err
 }
 
 // missing returns the ids of the nodes that have failed, sorted.
@@ -38,7 +46,12 @@ func (s *salvage) list(ctx context.Context, v *cluster.View, tenant *coord.Tenan
 	pages, errs := make([]coord.ScanPage, len(peers)), make([]error, len(peers))
 	var all sync.WaitGroup
 	for i, p := range peers {
-		all.Go(func() { pages[i], errs[i] = s.scan(ctx, p, req) })
+		all.Go(func() {
+			if pages[i], errs[i] = s.scan(ctx, p, req); errors.Is(errs[i], coord.ErrCorrupt) {
+				s.fail(p, errs[i])
+				pages[i], errs[i] = s.scanAroundDamage(ctx, p, req)
+			}
+		})
 	}
 	all.Wait()
 	if ctx.Err() != nil {
@@ -51,7 +64,7 @@ func (s *salvage) list(ctx context.Context, v *cluster.View, tenant *coord.Tenan
 			return nil, nil, errs[i]
 		}
 		if errs[i] != nil {
-			s.failed[p.Node.ID] = errs[i]
+			s.fail(p, errs[i])
 			quorum.Replicas = append(quorum.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: errs[i]})
 			continue
 		}
@@ -73,7 +86,9 @@ var errSilent = errors.New("no response in time")
 
 // scan asks a node for a page. Until its first failure, it waits for a node that restarts.
 func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
+	s.mu.Lock()
 	before := s.failed[p.Node.ID]
+	s.mu.Unlock()
 	if errors.Is(before, errSilent) {
 		return page, before
 	}
@@ -86,7 +101,8 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 		if err != nil && ctx.Err() != nil {
 			break
 		}
-		if before != nil || !errors.Is(err, coord.ErrReplicaUnavailable) || time.Now().After(ends) {
+		restarting := errors.Is(err, coord.ErrReplicaUnavailable) && !errors.Is(err, coord.ErrCorrupt)
+		if !restarting || before != nil && !errors.Is(before, coord.ErrCorrupt) || time.Now().After(ends) {
 			return page, err
 		}
 		select {
@@ -95,6 +111,27 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 		}
 	}
 	return page, errSilent
+}
+
+// scanAroundDamage returns a shorter page, which ends before a damaged block. It tries ever
+// narrower spans, and skips the narrowest if that fails too. So the export passes the block, and
+// omits little more than its keys.
+func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
+	end := req.Span.Last
+	if req.After != nil {
+		req.Span.First = req.After.Token
+	}
+	for _, bits := range []int{4, 8, 12} { // the span is at most 2^-bits of the ring
+		req.Span.Last = req.Span.First | ^ring.Token(0)>>bits
+		if page, err = s.scan(ctx, p, req); !errors.Is(err, coord.ErrCorrupt) {
+			break
+		}
+		page, err = coord.ScanPage{}, nil
+	}
+	if page.Next == nil && req.Span.Last < end {
+		page.Next = &coord.Position{Token: req.Span.Last + 1} // before all keys of this token
+	}
+	return page, err
 }
 
 // owned removes the keys that a node is no longer a replica of. It receives no writes for
@@ -108,14 +145,15 @@ func owned(v *cluster.View, tenant *coord.Tenant, p *cluster.Peer, items []coord
 }
 
 // versions reads each key from a node that has listed its highest version. It fails if none
-// of them responds, so that the export continues with a new listing.
+// of them responds, so that the export continues with a new listing. A value that is damaged on
+// all of them is omitted.
 func (s *salvage) versions(v *cluster.View, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	all, errs := make([]coord.KeyVersion, len(window)), make([]error, len(window))
 	var reads sync.WaitGroup
 	for i := range window {
 		all[i] = coord.KeyVersion{Key: window[i].Key, Version: coord.Version{Head: window[i].Newest}}
 		if !window[i].Newest.Tombstone {
-			reads.Go(func() { all[i].Version, errs[i] = readHolders(v, &window[i]) })
+			reads.Go(func() { all[i].Version, errs[i] = s.read(v, &window[i]) })
 		}
 	}
 	reads.Wait()
@@ -127,7 +165,7 @@ func (s *salvage) versions(v *cluster.View, window []cluster.FoundKey) ([]coord.
 	return slices.DeleteFunc(all, func(k coord.KeyVersion) bool { return !k.Version.Exists() }), nil
 }
 
-func readHolders(v *cluster.View, k *cluster.FoundKey) (coord.Version, error) {
+func (s *salvage) read(v *cluster.View, k *cluster.FoundKey) (coord.Version, error) {
 	quorum := &coord.QuorumError{Phase: "read", Level: coord.One, Need: 1}
 	for _, p := range k.Holders {
 		call := &coord.Call{
@@ -140,7 +178,14 @@ func readHolders(v *cluster.View, k *cluster.FoundKey) (coord.Version, error) {
 		if call.Err == nil || errors.As(call.Err, new(*coord.StaleRingError)) {
 			return call.Held, call.Err
 		}
+		if errors.Is(call.Err, coord.ErrCorrupt) {
+			s.fail(p, call.Err)
+			continue
+		}
 		quorum.Replicas = append(quorum.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: call.Err})
+	}
+	if len(quorum.Replicas) == 0 {
+		return coord.Version{}, nil
 	}
 	return coord.Version{}, quorum
 }

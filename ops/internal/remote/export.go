@@ -67,7 +67,7 @@ func (n MissingNodes) Warning() string {
 	if len(n) == 0 {
 		return DataLoss
 	}
-	return DataLoss + "; " + human.Enumerate("and", n...) + " could not be read"
+	return DataLoss + "; " + human.Enumerate("and", n...) + " could not be read, or only in part"
 }
 
 // SuggestDataLoss adds the way out to an error that reports a missing quorum.

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 func TestIncrementalBackupAndRestore(t *testing.T) {
@@ -117,6 +119,45 @@ func TestSalvageTakesTheHighestVersionAndWritesNothing(t *testing.T) {
 	}}.run(t)
 }
 
+// unreadable is a node that can neither list one key nor read the value of another.
+type unreadable struct {
+	coord.Replica
+	listed, read string
+}
+
+func (u unreadable) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	page, err := u.Replica.Scan(ctx, req)
+	if slices.ContainsFunc(page.Items, func(item coord.ScanItem) bool { return item.Position.Key == u.listed }) {
+		return coord.ScanPage{}, coord.ErrCorrupt
+	}
+	return page, err
+}
+
+func (u unreadable) Do(call *coord.Call) {
+	if call.Key == u.read {
+		call.Finish(coord.ErrCorrupt)
+		return
+	}
+	u.Replica.Do(call)
+}
+
+func TestSalvagePassesDamagedBlocks(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		keys, n3 := c.Fill("k", 40, "v"), c.Node("n3")
+		c.Converge()
+		c.Node("n1").Crash()
+		c.Node("n2").Crash()
+		n3.Intercept(unreadable{n3.Store(), keys[0], keys[1]})
+		values, missing, err := salvage(c)
+		c.Must(err)
+		expect(c, "missing nodes", missing, "n1 n2 n3")
+		for _, key := range keys {
+			near := (ring.KeyToken(cluster.Tenant, key)^ring.KeyToken(cluster.Tenant, keys[0]))>>52 == 0
+			expect(c, key+" is exported", values[key] == "v", !near && key != keys[1])
+		}
+	}}.run(t)
+}
+
 var salvageIgnoresFormerOwners = scenario{cluster.Config{Options: func(o *engine.Options) { o.CleanupDelay = 1000 * time.Hour }}, func(c *cluster.Cluster) {
 	keys := c.Fill("k", 30, "v")
 	c.Converge()
@@ -126,7 +167,7 @@ var salvageIgnoresFormerOwners = scenario{cluster.Config{Options: func(o *engine
 	}
 	c.Until("only former owners hold values", func() bool {
 		return !slices.ContainsFunc(c.Node("n1").Contents(), func(item coord.ScanItem) bool {
-			return !item.Head.Tombstone && slices.ContainsFunc(explain(c, item.Position.Key).Replicas, func(r coord.ExplainedReplica) bool { return r.Node == "n1" })
+			return !item.Head.Tombstone && slices.ContainsFunc(explain(c, item.Position.Key).Replicas, func(r coord.ExplainedReplica) bool { return r.Node.ID == "n1" })
 		})
 	})
 	for _, n := range c.Nodes()[1:] {

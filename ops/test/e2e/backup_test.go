@@ -352,11 +352,11 @@ func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, "")
 	const line = `{"key":"k","value":"v","expires_at_ms":4102444800123}` + "\n"
-	input := line + `{"key":"expired","value":"v","expires_at_ms":1}` + "\n" + `{"key":"deleted","value":"v"}`
+	input := line + `{"key":"expired","value":"v","expires_at_ms":1}`
 	if _, stderr, code := harness.RunCommand(t, strings.NewReader(input), "load", "-addr", c.GRPC, "-consistency", "all", "-"); code != 0 {
 		t.Fatal(stderr)
 	}
-	if _, stderr, code := c.Command("delete", "-consistency", "all", "deleted"); code != 0 {
+	if _, stderr, code := c.Command("delete", "-consistency", "all", "warm"); code != 0 {
 		t.Fatal(stderr)
 	}
 	c.Storage[0].Kill()
@@ -377,7 +377,7 @@ func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 	expect(c.Process, "3 versions", missing, "backup", "-accept-data-loss", "-out", file)
 	expect(c.Process, "it was read without a quorum", "", "restore", "-check", file)
 
-	other := harness.StartDev(t, t.TempDir())
+	other := harness.StartDev(t)
 	expect(other, "3 written", "was read without a quorum", "restore", file)
 	if got := expect(other, "", "", "dump"); got != line {
 		t.Errorf("dump after the restore: %s", got)
