@@ -209,7 +209,7 @@ func TestUnknownFormatsAreRejected(t *testing.T) {
 	file := written(t, example())
 	binary.LittleEndian.PutUint32(file[len(magic):], format+1)
 	binary.LittleEndian.PutUint32(file[len(magic)+4:], crc32.Checksum(file[:len(magic)+4], castagnoli))
-	if _, err := read(file); !errors.Is(err, ErrUnknownFormat) || !strings.Contains(err.Error(), "2, but this release supports only 1") {
+	if _, err := read(file); !errors.Is(err, ErrUnknownFormat) || !strings.Contains(err.Error(), "3, but this release supports only 1 to 2") {
 		t.Errorf("a newer format: %v", err)
 	}
 	for text, want := range map[string]string{
