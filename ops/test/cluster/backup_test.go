@@ -88,9 +88,10 @@ func TestSalvageReadsTheLastDisk(t *testing.T) {
 		check("without two nodes", "n1 n2")
 
 		n2.SetReach(cluster.Up)
+		n2.Intercept(cluster.OnlyCatalog{Replica: n2.Store()})
 		n1.LoseDisk()
-		n2.LoseDisk()
 		c.AwaitStatus(c.Add(n1), coord.MigrationInProgress)
+		n2.LoseDisk()
 		_, err := cluster.TakeBackup(c.Context(), c.Engine(), nil)
 		expectError(c, "backup from quorums", err, coord.ErrNoQuorum)
 		check("while a rebuild waits", "n2")
