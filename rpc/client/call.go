@@ -23,6 +23,7 @@ type call struct {
 	level          Level
 	value          []byte
 	idempotencyKey string
+	began          time.Time // of the current attempt
 	due            time.Time
 	full           bool // the caller also wants the clock and what else comes with the response
 	ttl            time.Duration
@@ -88,6 +89,11 @@ func (c *call) repeatable() bool {
 	_, version := c.condition.GetTest().(*coordinatorpb.Condition_Version)
 	return c.idempotencyKey != "" || version || c.unary != nil
 }
+
+// movable reports whether the operation can be repeated elsewhere after it was sent.
+func (c *call) movable() bool { return !c.mutates() || c.repeatable() }
+
+func (c *call) probe() probe { return probe{c.tenant, c.key} }
 
 // seconds returns a lifetime in seconds, rounded up.
 func seconds(ttl time.Duration) int64 { return int64((ttl + time.Second - 1) / time.Second) }

@@ -33,6 +33,8 @@ type Client struct {
 	budget budget
 	calls  sync.Pool
 
+	monitor monitor
+
 	ctx        context.Context // ends when the client is closed
 	cancel     context.CancelFunc
 	background sync.WaitGroup
@@ -55,7 +57,7 @@ func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 	}
 	c := newClient(opts)
 	for _, cc := range conns {
-		c.replace(nil, []*conn{newConn(c.ctx, cc, opts.MaxBytes, func() {})})
+		c.replace(nil, []*conn{newConn(c.ctx, cc, opts.MaxBytes, &c.monitor, func() {})})
 	}
 	return c, nil
 }
@@ -66,6 +68,8 @@ func newClient(opts Options) *Client {
 	c.conns.Store(new([]*conn))
 	c.caches.Store(new([]*Cache))
 	c.budget.credit.Store(maxCredit)
+	c.monitor.conns, c.monitor.suspects = &c.conns, make(chan probe, 1)
+	c.background.Go(func() { c.monitor.run(c.ctx) })
 	return c
 }
 
@@ -76,6 +80,7 @@ func (c *Client) replace(old, added []*conn) {
 	conns := slices.DeleteFunc(slices.Clone(*c.conns.Load()), func(cn *conn) bool { return slices.Contains(old, cn) })
 	conns = append(conns, added...)
 	c.conns.Store(&conns)
+	c.monitor.connsChanged(conns)
 }
 
 // Close closes the client. Operations in flight fail with ErrClosed.
@@ -239,7 +244,8 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 		return err
 	}
 	call.traceparent = traceparent(ctx)
-	call.due = time.Now().Add(c.opts.Timeout)
+	call.began = time.Now()
+	call.due = call.began.Add(c.opts.Timeout)
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(call.due) {
 		call.due = deadline
 	}
@@ -252,8 +258,9 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 		call.full = call.full || len(caches) > 0 // they need the version
 	}
 	var doubt *Error // of the first attempt whose outcome is unknown
+	first := c.next.Add(1)
 	for attempt := 1; ; attempt++ {
-		err := c.attempt(ctx, call)
+		err := c.attempt(ctx, call, first+uint32(attempt-1)) // a retry prefers another connection
 		if err == nil {
 			c.budget.earn()
 			for _, cache := range caches {
@@ -273,27 +280,27 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 		if doubt == nil && err.Outcome == InDoubt {
 			doubt = err
 		}
+		call.began = time.Now()
 	}
 }
 
-// attempt tries an operation once.
-func (c *Client) attempt(ctx context.Context, call *call) *Error {
-	cn, err := c.pick(ctx, call, c.next.Add(1))
+// attempt tries an operation once, preferably on the connection with an index.
+func (c *Client) attempt(ctx context.Context, call *call, index uint32) *Error {
+	cn, err := c.pick(ctx, call, index)
 	if err != nil {
 		return err
 	}
 	if len(call.value) > inlineBytes || call.unary != nil {
-		return cn.invoke(ctx, call)
+		err = cn.invoke(ctx, call)
+	} else if err = cn.do(ctx, call); err == errOmitted {
+		err = cn.invoke(ctx, call)
 	}
-	err = cn.do(ctx, call)
-	if err == errOmitted {
-		return cn.invoke(ctx, call)
-	}
+	cn.standing.observe(call.probe(), err)
 	return err
 }
 
-// pick chooses the connection of every operation and RPC. It begins at index first, and skips
-// connections that are down unless all are.
+// pick chooses the connection of every operation and RPC. It begins at index first, and prefers
+// connections that work to those that are avoided, and these to those that are down.
 func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Error) {
 	conns := *c.conns.Load()
 	if len(conns) == 0 {
@@ -303,10 +310,18 @@ func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Er
 		}
 	}
 	n := uint32(len(conns))
+	var avoided *conn
 	for i := range n {
-		if cn := conns[(first+i)%n]; cn.down.Load() == nil {
+		switch cn := conns[(first+i)%n]; {
+		case cn.down.Load() != nil:
+		case !cn.standing.avoided():
 			return cn, nil
+		case avoided == nil:
+			avoided = cn
 		}
+	}
+	if avoided != nil {
+		return avoided, nil
 	}
 	for _, n := range c.names {
 		n.redial.Need()

@@ -56,7 +56,7 @@ type conn struct {
 }
 
 // newConn returns a conn that ends with ctx.
-func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, onEnd func()) *conn {
+func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, m *monitor, onEnd func()) *conn {
 	ctx, cancel := context.WithCancel(ctx)
 	cn := &conn{
 		cc:       cc,
@@ -70,7 +70,7 @@ func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, onEnd func(
 		wake:     make(chan struct{}, 1),
 		redial:   stream.NewRedial(reopenMin, reopenMax),
 	}
-	cn.inFlight.init()
+	cn.inFlight.init(m)
 	go cn.run()
 	return cn
 }
@@ -89,6 +89,10 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 		cancel()
 		if err != nil {
 			return timedOut(call.mutates(), false, err)
+		}
+		if cn.standing.avoided() {
+			cn.capacity.Release(weight)
+			return left(call.mutates(), false)
 		}
 	}
 	defer cn.capacity.Release(weight)

@@ -18,7 +18,7 @@ import (
 )
 
 // Dial returns a client for the coordinators at the given addresses, separated by
-// commas. The client spreads operations over those that it can reach. It connects when
+// commas. The client spreads operations over those that work. It connects when
 // it is first used, and reconnects when a connection breaks. It does not use an HTTP
 // proxy. An address is one of
 //
@@ -71,7 +71,7 @@ func (c *Client) connect(target string, settings []grpc.DialOption, onEnd func()
 		if err != nil {
 			return nil, err
 		}
-		cn := newConn(c.ctx, cc, c.opts.MaxBytes, onEnd)
+		cn := newConn(c.ctx, cc, c.opts.MaxBytes, &c.monitor, onEnd)
 		cn.owned = true
 		conns = append(conns, cn)
 	}

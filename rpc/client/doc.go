@@ -33,4 +33,13 @@
 // Retries use exponential backoff with jitter, and never come sooner than the coordinator
 // requests. A retry budget limits the retries after overload to a fraction of the successful
 // operations, so that retries do not keep a coordinator overloaded.
+//
+// # Silent coordinators
+//
+// If an operation finds no quorum or has no response after 300 ms, a client with several
+// addresses sends a read of its key to each coordinator. It avoids those that do not serve
+// this probe while another one does, and probes them every second until they do. Operations
+// that wait for them are retried elsewhere after about 0.6 s, if that is safe. Other writes
+// fail after about 1.3 s with ErrUnavailable, and are in doubt. If all coordinators are
+// slow, operations wait until their deadline.
 package client

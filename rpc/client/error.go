@@ -39,7 +39,7 @@ var (
 	ErrDeadlineExceeded       = errors.New("deadline exceeded")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
-	// ErrUnavailable means that the coordinator could not be reached, or is starting.
+	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")
 	// ErrClosed means that the Client was closed.
 	ErrClosed = errors.New("client closed")
@@ -256,6 +256,14 @@ func lost(mutation, begun bool, message string) *Error {
 		e.Outcome = NotApplied
 	}
 	return e
+}
+
+// left returns the error of an operation that has stopped waiting for an avoided coordinator.
+func left(mutation, sent bool) *Error { return lost(mutation, sent, errAvoided.Error()) }
+
+// isolated reports whether the coordinator could not reach something that another one may reach.
+func (e *Error) isolated() bool {
+	return e.Reason == "QUORUM_NOT_REACHED" || e.Reason == "METADATA_UNAVAILABLE"
 }
 
 // unsentBy returns a connection's error as the error of a call that was not sent.

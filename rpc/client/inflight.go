@@ -21,6 +21,8 @@ const expiryInterval = 20 * time.Millisecond
 type inFlight struct {
 	down atomic.Pointer[Error] // why the last stream failed, until there is another one
 
+	standing standing
+
 	// encoding is held while the values of calls are encoded. A call that is taken
 	// from the table while it is being sent must wait for it (awaitEncoding), because
 	// its caller may then change the value.
@@ -34,7 +36,8 @@ type inFlight struct {
 	timer    *time.Timer
 }
 
-func (f *inFlight) init() {
+func (f *inFlight) init(m *monitor) {
+	f.standing.monitor = m
 	f.timer = time.AfterFunc(math.MaxInt64, f.expire)
 	f.timer.Stop()
 }
@@ -132,11 +135,17 @@ func (f *inFlight) takeCalls(response *coordinatorpb.PipelineResponse, calls []*
 	return calls
 }
 
-// expire finishes calls past their deadline.
+// expire finishes calls past their deadline, and those that leave an avoided coordinator.
 func (f *inFlight) expire() {
 	now := time.Now()
 	f.mu.Lock()
 	late, never := f.table.TakeExpired(now)
+	var leaving, unsent []*call
+	if f.standing.monitor.enabled.Load() {
+		leaving, unsent = f.table.TakeIf(func(c *call, sent bool) bool {
+			return f.standing.leaves(c.probe(), c.began, now, !sent || c.movable())
+		})
+	}
 	f.expiring = !f.closed && f.table.Len() > 0
 	if f.expiring {
 		f.timer.Reset(expiryInterval)
@@ -145,8 +154,14 @@ func (f *inFlight) expire() {
 	for _, call := range never {
 		call.finish(timedOut(call.mutates(), false, context.DeadlineExceeded))
 	}
-	if len(late) > 0 {
+	for _, call := range unsent {
+		call.finish(left(call.mutates(), false))
+	}
+	if len(late)+len(leaving) > 0 {
 		f.awaitEncoding()
+	}
+	for _, call := range leaving {
+		call.finish(left(call.mutates(), true))
 	}
 	for _, call := range late {
 		call.finish(timedOut(call.mutates(), true, context.DeadlineExceeded))

@@ -1,13 +1,17 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"path"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
@@ -19,9 +23,10 @@ import (
 //
 //	admin := coordinatorpb.NewCoordinatorServiceClient(c.Conn())
 //
-// RPCs go to the first coordinator that can be reached, and stay there while it can. They are
-// sent at most once, only their context limits their time, and their errors are gRPC statuses.
-// Temporary and Backoff help to retry those that are safe to repeat.
+// RPCs go to the first coordinator that works, and stay there while it does. A unary RPC is
+// repeated at the next coordinator if it only reads, or has certainly had no effect. Only
+// their context limits the time of RPCs, and their errors are gRPC statuses. Temporary and
+// Backoff help with further retries.
 func (c *Client) Conn() grpc.ClientConnInterface { return &failover{client: c} }
 
 // failover sends each RPC on one connection of a client.
@@ -33,40 +38,102 @@ type failover struct {
 var sizeLimits = []grpc.CallOption{grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)}
 
 func (f *failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	return f.send(ctx, func(cc *grpc.ClientConn) (bool, error) {
+	p, reads := probeOf(request), onlyReads(method)
+	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
+		guarded, done := cn.standing.guard(ctx, p, true)
+		defer done()
+		limit := ctx // a write stays, because its coordinator may yet report that it had no effect
+		if reads {
+			limit = guarded
+		}
 		var to peer.Peer
-		err := cc.Invoke(ctx, method, request, response, slices.Concat(sizeLimits, options, []grpc.CallOption{grpc.Peer(&to)})...)
-		return to.Addr != nil, err
+		err = cn.cc.Invoke(limit, method, request, response, slices.Concat(sizeLimits, options, []grpc.CallOption{grpc.Peer(&to)})...)
+		if status.Code(err) == codes.Canceled && context.Cause(limit) == errAvoided {
+			err = left(false, true).GRPCStatus().Err()
+		}
+		return to.Addr != nil, err != nil && (reads || callError(err, true).Outcome == NotApplied), err
 	})
 }
 
 func (f *failover) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (s grpc.ClientStream, err error) {
-	err = f.send(ctx, func(cc *grpc.ClientConn) (bool, error) {
-		s, err = cc.NewStream(ctx, desc, method, slices.Concat(sizeLimits, options)...)
-		return err == nil, err
+	err = f.send(ctx, probe{}, func(cn *conn) (sent, repeat bool, err error) {
+		s, err = cn.cc.NewStream(ctx, desc, method, slices.Concat(sizeLimits, options)...)
+		return err == nil, false, err
 	})
 	return s, err
 }
 
-// send tries one connection after another until the RPC has been sent, each at most once.
-func (f *failover) send(ctx context.Context, rpc func(*grpc.ClientConn) (sent bool, err error)) error {
+// send tries one connection after another while the RPC is unavailable, and was not sent or is
+// safe to repeat. It returns the result of the last attempt that was sent, if there is one.
+func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, repeat bool, err error)) error {
 	waiting := call{kind: coordinatorpb.PipelineOperation_KIND_READ, due: time.Now().Add(f.client.opts.Timeout)}
 	first := f.preferred.Load()
+	var response error
 	for tried := uint32(0); ; tried++ {
 		cn, failed := f.client.pick(ctx, &waiting, first+tried)
 		if failed != nil {
 			return failed
 		}
-		sent, err := rpc(cn.cc)
+		var sent, repeat bool
+		err := cn.connect(ctx, p)
+		if err == nil {
+			sent, repeat, err = rpc(cn)
+		}
 		if sent && tried > 0 {
 			f.preferred.Store(first + tried)
 		}
-		if sent || status.Code(err) != codes.Unavailable {
+		switch {
+		case status.Code(err) != codes.Unavailable, sent && !(repeat && f.client.monitor.enabled.Load()):
 			return err
+		case sent:
+			response = err
+		default:
+			stream.EndBackoff(cn.cc)
 		}
-		stream.EndBackoff(cn.cc)
 		if int(tried)+1 >= len(*f.client.conns.Load()) {
-			return err
+			return cmp.Or(response, err)
 		}
 	}
+}
+
+// connect waits for the result of an attempt to connect, so that an RPC can leave a silent
+// coordinator before it is sent. It fails only if the conn is avoided meanwhile.
+func (cn *conn) connect(ctx context.Context, p probe) error {
+	if !cn.standing.monitor.enabled.Load() {
+		return nil
+	}
+	ctx, done := cn.standing.guard(ctx, p, true)
+	defer done()
+	for state := cn.cc.GetState(); state == connectivity.Idle || state == connectivity.Connecting; state = cn.cc.GetState() {
+		cn.cc.Connect()
+		if !cn.cc.WaitForStateChange(ctx, state) {
+			if context.Cause(ctx) == errAvoided {
+				return left(false, false).GRPCStatus().Err()
+			}
+			break
+		}
+	}
+	return nil
+}
+
+// onlyReads reports whether a unary method of the coordinator's API changes nothing.
+func onlyReads(method string) bool {
+	service, name := path.Split(method)
+	return service == "/"+coordinatorpb.CoordinatorService_ServiceDesc.ServiceName+"/" &&
+		slices.ContainsFunc([]string{"Read", "BatchRead", "Get", "List", "Explain", "Plan"}, func(verb string) bool { return strings.HasPrefix(name, verb) })
+}
+
+// probeOf returns the probe for the key of a request. Other requests get a health check, because
+// their caller may have no right to read keys.
+func probeOf(request any) probe {
+	switch r := request.(type) {
+	case *coordinatorpb.ListKeysRequest:
+		return probe{tenant: r.GetTenantId()}
+	case interface {
+		GetTenantId() string
+		GetKey() string
+	}:
+		return probe{r.GetTenantId(), r.GetKey()}
+	}
+	return probe{}
 }

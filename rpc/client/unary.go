@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
@@ -19,6 +20,8 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
 	defer context.AfterFunc(cn.ctx, cancel)()
+	ctx, done := cn.standing.guard(ctx, c.probe(), c.movable())
+	defer done()
 	var to peer.Peer
 	err := cn.rpc(ctx, c, append(slices.Clone(callOptions), grpc.Peer(&to)))
 	if err == nil {
@@ -28,6 +31,9 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 		return closed(c.mutates(), true)
 	}
 	failed := callError(err, c.mutates())
+	if failed.Code == codes.Canceled && context.Cause(ctx) == errAvoided {
+		return left(c.mutates(), to.Addr != nil)
+	}
 	if to.Addr == nil { // there was no connection
 		stream.EndBackoff(cn.cc)
 		failed.unsent = true

@@ -97,18 +97,23 @@ func (t *Table[C]) TakeSent(id uint64) *C {
 // TakeExpired removes the calls whose deadline has passed. Calling it periodically is cheaper
 // than a timer for each call.
 func (t *Table[C]) TakeExpired(now time.Time) (sent, unsent []*C) {
-	return t.takeIf(func(deadline time.Time) bool { return !now.Before(deadline) })
+	return t.takeIf(func(s *slot[C]) bool { return !now.Before(s.deadline) })
+}
+
+// TakeIf removes the calls that match.
+func (t *Table[C]) TakeIf(match func(call *C, sent bool) bool) (sent, unsent []*C) {
+	return t.takeIf(func(s *slot[C]) bool { return match(s.call, s.sent) })
 }
 
 // TakeAll removes all calls.
 func (t *Table[C]) TakeAll() (sent, unsent []*C) {
-	return t.takeIf(func(time.Time) bool { return true })
+	return t.takeIf(func(*slot[C]) bool { return true })
 }
 
-func (t *Table[C]) takeIf(match func(deadline time.Time) bool) (sent, unsent []*C) {
+func (t *Table[C]) takeIf(match func(*slot[C]) bool) (sent, unsent []*C) {
 	for at := range t.slots {
 		switch s := &t.slots[at]; {
-		case s.call == nil || !match(s.deadline):
+		case s.call == nil || !match(s):
 		case s.sent:
 			sent = append(sent, t.take(uint32(at)))
 		default:

@@ -1,0 +1,99 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// slowAfter is how long a call waits before the coordinators are compared.
+	slowAfter = 300 * time.Millisecond
+	// probeGrace is how much later than the first coordinator the others may respond to a probe.
+	probeGrace = 200 * time.Millisecond
+	// probeTimeout ends a comparison in which no coordinator serves the probe.
+	probeTimeout = 2 * time.Second
+	// Comparisons are at least minProbePause apart, and at most maxProbePause while a
+	// coordinator is avoided.
+	minProbePause = 200 * time.Millisecond
+	maxProbePause = time.Second
+)
+
+// monitor finds the coordinators that are silent or have no quorum, and makes the client avoid
+// them. It sends nothing while all calls succeed in time.
+//
+// A timeout alone cannot tell a faulty coordinator from a slow cluster. So when a call is slow
+// or finds no quorum, the monitor sends a read of its key to all coordinators. Invariant: a
+// coordinator is avoided only if it has not served the latest such probe, and another one has.
+// For example, if c1 is cut off from the storage nodes, only c2 responds, and c1 is avoided. If
+// the nodes are down, neither responds, and calls wait where they are.
+type monitor struct {
+	conns    *atomic.Pointer[[]*conn]
+	enabled  atomic.Bool // the conns lead to more than one address
+	suspects chan probe  // capacity 1
+}
+
+// connsChanged enables the monitor if there is a choice between coordinators.
+func (m *monitor) connsChanged(conns []*conn) {
+	m.enabled.Store(slices.ContainsFunc(conns, func(cn *conn) bool { return cn.cc.Target() != conns[0].cc.Target() }))
+}
+
+// suspect requests a comparison. It does not wait.
+func (m *monitor) suspect(p probe) {
+	select {
+	case m.suspects <- p:
+	default:
+	}
+}
+
+// run compares the coordinators on request, and repeatedly while one is avoided, until ctx ends.
+func (m *monitor) run(ctx context.Context) {
+	var p probe
+	var again <-chan time.Time
+	for {
+		select {
+		case p = <-m.suspects:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+		again = nil
+		if m.compare(ctx, p) {
+			again = time.After(maxProbePause)
+		}
+		if sleep(ctx, minProbePause) != nil {
+			return
+		}
+	}
+}
+
+// compare sends a probe on all conns, and reports whether any is avoided afterwards.
+func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	conns := *m.conns.Load()
+	results := make([]probeResult, len(conns))
+	var grace *time.Timer
+	var first sync.Once
+	var probes sync.WaitGroup
+	for i, cn := range conns {
+		probes.Go(func() {
+			if results[i] = p.send(ctx, cn); results[i] == served {
+				first.Do(func() { grace = time.AfterFunc(probeGrace, cancel) })
+			}
+		})
+	}
+	probes.Wait()
+	anyServed := grace != nil
+	if anyServed {
+		grace.Stop()
+	}
+	for i, cn := range conns {
+		avoid := anyServed && results[i] == stalled
+		cn.standing.setAvoided(avoid)
+		avoided = avoided || avoid
+	}
+	return avoided
+}

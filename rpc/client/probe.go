@@ -1,0 +1,87 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// probe is a request without an effect that shows whether a coordinator can serve a key: a
+// quorum read without the value. Without a tenant it is a health check.
+type probe struct{ tenant, key string }
+
+// probeKey is read for calls that have no key, such as listings. It need not exist.
+const probeKey = "pairdb-probe"
+
+type probeResult uint8
+
+const (
+	// stalled means that the coordinator is silent, or cannot reach what it needs.
+	stalled probeResult = iota
+	// rejected means that it cannot be reached or takes no requests. Calls learn that at
+	// once, so it need not be avoided.
+	rejected
+	served
+)
+
+func (p probe) send(ctx context.Context, cn *conn) probeResult {
+	var err *Error
+	if p.tenant == "" {
+		err = checkHealth(ctx, cn)
+	} else {
+		err = p.read(ctx, cn)
+	}
+	switch {
+	case err == nil:
+		return served
+	case err.isolated(), err.Code == codes.DeadlineExceeded, err.Code == codes.Canceled:
+		return stalled
+	case err.Code == codes.Unavailable, err.Reason == "", errors.Is(err, ErrOverloaded):
+		return rejected
+	}
+	return served // such as KEY_NOT_FOUND
+}
+
+// read uses a stream of its own, because that of the conn may be full.
+func (p probe) read(ctx context.Context, cn *conn) *Error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	pipeline, err := cn.stub.Pipeline(ctx)
+	if err != nil {
+		return callError(err, false)
+	}
+	err = pipeline.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{{
+		Kind: coordinatorpb.PipelineOperation_KIND_READ, TenantId: p.tenant, Key: cmp.Or(p.key, probeKey),
+		Consistency: string(Quorum), MaxValueBytes: 1, TimeoutMs: uint32(probeTimeout.Milliseconds()),
+	}}})
+	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the reason
+		return callError(err, false)
+	}
+	response, err := pipeline.Recv()
+	if err != nil {
+		return callError(err, false)
+	}
+	for _, a := range response.Answers {
+		if a.Status != nil {
+			return operationError(a.Status)
+		}
+	}
+	return nil
+}
+
+func checkHealth(ctx context.Context, cn *conn) *Error {
+	response, err := grpc_health_v1.NewHealthClient(cn.cc).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+	switch {
+	case err != nil:
+		return callError(err, false)
+	case response.Status != grpc_health_v1.HealthCheckResponse_SERVING:
+		return lost(false, false, "the coordinator is not ready")
+	}
+	return nil
+}
