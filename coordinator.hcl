@@ -115,7 +115,8 @@ metadata "postgres" {
 # share, or "badger", for a single coordinator. Exactly one block is required,
 # except with -dev. A request takes effect at most once only while this store keeps
 # its records. A failover or restart of Redis may lose the latest ones, and so may a
-# failover of Postgres to an asynchronous standby.
+# failover of Postgres to an asynchronous standby. The coordinator then logs "lost
+# idempotency records". ops/docs/operations.md lists the arrangements that lose none.
 idempotency "redis" {
   # HOST:PORT, or host and port separately. Environment: REDIS_HOST, REDIS_PORT.
   address = "localhost:6379"
@@ -127,12 +128,17 @@ idempotency "redis" {
   # master_name       = "pairdb"
   # sentinel_password = "" # the password of the sentinels
 
+  # Whether a single address belongs to a Redis cluster, which names its other nodes.
+  cluster = false
+
   # Environment: REDIS_PASSWORD. Default of username: Redis's default user.
   # username = "coordinator"
   password = ""
 
   # Number of Redis replicas that must store a record before it counts, 0 to 16.
-  # A failover to another replica may still lose the record. Not for clusters.
+  # Unless it is the number of all replicas, a failover may lose records, and the
+  # coordinator warns. While fewer replicas respond, requests with an idempotency
+  # key are rejected. Not for clusters.
   wait_replicas = 0
 
   # Database number, 0 to 1048576.

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/backends/redis"
+	"github.com/pairdb/coordinator/backends/rollback"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -29,6 +30,10 @@ type Options struct {
 	PostgresIdempotency *postgres.IdempotencyOptions
 	// IdempotencyDatabase is the database for PostgresIdempotency; nil means the metadata database.
 	IdempotencyDatabase *postgres.Options
+	// IdempotencyTTL is the TTL of that store. Lost is called with a message when it has lost
+	// records before their end.
+	IdempotencyTTL time.Duration
+	Lost           func(message string)
 
 	// NodeID is the node id to take; coord.AutoNodeID takes a free one.
 	NodeID string
@@ -53,7 +58,9 @@ type Metadata interface {
 type Stores struct {
 	Metadata    Metadata
 	Idempotency coord.Idempotency
-	Identity    coord.Identity
+	// Watched wraps Idempotency. Requests must use it, so that a loss of records is noticed.
+	Watched  *rollback.Detector
+	Identity coord.Identity
 
 	mu   sync.Mutex // guards open
 	open struct {
@@ -112,8 +119,11 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("open the idempotency store: %w", err)
 	}
+	s.Watched = rollback.Watch(rollback.Options{
+		Store: s.Idempotency, TTL: o.IdempotencyTTL, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID, Warn: o.Lost,
+	})
 	s.mu.Lock()
-	s.open.idempotency = s.Idempotency
+	s.open.idempotency = s.Watched
 	s.mu.Unlock()
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/dgraph-io/badger/v4"
 	"github.com/google/uuid"
 
+	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -132,6 +133,6 @@ func (c *Idempotency) older(now time.Time) error {
 	if c.directory.Older.IsZero() || !now.Before(until) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s is an older copy, so retries could take effect twice; requests with an idempotency key are rejected until %s (to accept the risk, delete the directory and restart)",
-		coord.ErrIdempotencyUnavailable, c.opts.Dir, until.Format(time.RFC3339))
+	return fmt.Errorf("%w: %s is %w, so retries could take effect twice; requests with an idempotency key are rejected until %s (to accept the risk, delete the directory and restart)",
+		coord.ErrIdempotencyUnavailable, c.opts.Dir, idempotency.ErrOlderCopy, until.Format(time.RFC3339))
 }

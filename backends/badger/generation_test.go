@@ -5,11 +5,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -65,7 +65,7 @@ func TestOlderCopyIsRejected(t *testing.T) {
 	opts.Dir = copied
 	for range 2 { // another start changes nothing
 		c = open(opts)
-		if _, err := reserve(t, c, coord.AttemptID{1}); !errors.Is(err, coord.ErrIdempotencyUnavailable) || !strings.Contains(err.Error(), "older copy") {
+		if _, err := reserve(t, c, coord.AttemptID{1}); !errors.Is(err, coord.ErrIdempotencyUnavailable) || !errors.Is(err, idempotency.ErrOlderCopy) {
 			t.Fatalf("with an older copy: error %v", err)
 		}
 		if err := c.Ping(t.Context()); err == nil {

@@ -20,8 +20,8 @@ const (
 	checkTimeout = 5 * time.Second
 )
 
-// Check returns a sentence for each setting of the server that may lose records, in a
-// fixed order. In a cluster it checks all primaries, and fails if one does not respond.
+// Check returns a sentence for each setting of the server that may lose records or cannot be
+// read, in a fixed order. In a cluster it checks all primaries, and fails if one does not respond.
 func (s *Store) Check(ctx context.Context) ([]string, error) {
 	var mu sync.Mutex
 	var all []string
@@ -78,21 +78,26 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 	switch {
 	case info["aof_enabled"] == "0":
 		add("has appendonly off: a restart loses idempotency records, and a repeated request may take effect twice; set it to yes")
+	case info["aof_enabled"] == "1" && fsync == "":
+		add("does not permit CONFIG GET, so appendfsync cannot be checked: unless it is always, a crash of its machine may lose idempotency records")
 	case fsync == "no":
 		add("has appendfsync no: a crash of its machine may lose the idempotency records of half a minute; set it to everysec or always")
 	}
 	replicas, err := strconv.Atoi(info["connected_slaves"])
-	_, bounded := info["min_slaves_good_slaves"] // present only if the minimum is set
 	wait := s.opts.WaitReplicas
 	switch {
 	case err != nil || info["role"] == "slave":
 	case replicas < wait:
 		add("has %d replicas, and writes wait for %d: idempotent requests are rejected", replicas, wait)
-	case replicas > wait && wait > 0:
-		add("has %d replicas, and writes wait for %d: a failover to another replica may lose idempotency records", replicas, wait)
-	case replicas > 0 && wait == 0 && !bounded:
-		add("has %d replicas and no min-replicas-to-write: a primary that is cut off confirms idempotency records that are later dropped; "+
-			"set it to 1 or more, with a short min-replicas-max-lag", replicas)
+	case replicas > 0 && s.opts.cluster():
+		add("has %d replicas, and a cluster cannot wait for them: a failover may lose idempotency records; Postgres with synchronous standbys loses none", replicas)
+	case replicas > wait:
+		add("has %d replicas, and writes wait for %d: a failover may lose idempotency records, even with min-replicas-to-write; set wait_replicas = %[1]d", replicas, wait)
+	}
+	for _, field := range []string{"maxmemory_policy", "aof_enabled", "connected_slaves"} {
+		if _, ok := info[field]; !ok {
+			add("does not report %s, so it cannot be checked: the server may lose idempotency records", field)
+		}
 	}
 	return risks
 }
@@ -108,9 +113,11 @@ func parseInfo(text string) map[string]string {
 	return info
 }
 
-// watch checks the settings until ctx ends, and warns about new risks.
+// watch checks the settings until ctx ends, and warns about new risks, and about the first of
+// a series of failed checks.
 func (s *Store) watch(ctx context.Context) {
 	var known []string
+	failing := false
 	for {
 		wait := checkEvery
 		asking, cancel := context.WithTimeout(ctx, checkTimeout)
@@ -118,6 +125,9 @@ func (s *Store) watch(ctx context.Context) {
 		cancel()
 		if err != nil {
 			wait = checkAgain
+			if !failing && ctx.Err() == nil {
+				s.opts.Warn(fmt.Sprintf("cannot check whether Redis may lose idempotency records; its user needs the commands INFO and CONFIG GET: %v", err))
+			}
 		} else {
 			for _, risk := range risks {
 				if !slices.Contains(known, risk) {
@@ -126,6 +136,7 @@ func (s *Store) watch(ctx context.Context) {
 			}
 			known = risks
 		}
+		failing = err != nil
 		if !backoff.Sleep(ctx, wait) {
 			return
 		}

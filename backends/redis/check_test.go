@@ -45,7 +45,7 @@ func TestCheckNamesWhatPutsRecordsAtRisk(t *testing.T) {
 	set("appendfsync", "everysec")
 	want(s)
 	replica := redistest.Start(t, redistest.Options{AppendOnly: true, ReplicaOf: primary})
-	want(s, "1 replicas and no min-replicas-to-write")
+	want(s, "set wait_replicas = 1")
 	want(open(t, on(replica)), "is a replica")
 	opts := on(primary)
 	opts.WaitReplicas = 1
@@ -53,7 +53,10 @@ func TestCheckNamesWhatPutsRecordsAtRisk(t *testing.T) {
 	opts.WaitReplicas = 2
 	want(open(t, opts), "1 replicas, and writes wait for 2: idempotent requests are rejected")
 	set("min-replicas-to-write", "1")
-	want(s)
+	want(s, "set wait_replicas = 1")
+	_, err := primary.Do(t.Context(), "ACL", "SETUSER", "default", "-config")
+	must(t, err)
+	want(s, "appendfsync cannot be checked", "set wait_replicas = 1")
 	must(t, primary.Kill())
 	if _, err := s.Check(t.Context()); err == nil {
 		t.Error("a check of a dead server succeeds")
@@ -72,6 +75,25 @@ func TestCheckOfAClusterNamesTheNode(t *testing.T) {
 	single := open(t, on(servers[0]))
 	if risks, err := single.Check(t.Context()); err != nil || len(risks) != 2 || !strings.Contains(risks[1], "node of a Redis Cluster") {
 		t.Errorf("asked as a single server: %q, %v", risks, err)
+	}
+}
+
+func TestWarnReportsThatItCannotCheck(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Options{AppendOnly: true})
+	_, err := server.Do(t.Context(), "ACL", "SETUSER", "default", "-info")
+	must(t, err)
+	opts := on(server)
+	warned := make(chan string, 10)
+	opts.Warn = func(message string) { warned <- message }
+	open(t, opts)
+	select {
+	case message := <-warned:
+		if !strings.Contains(message, "cannot check") {
+			t.Errorf("warned of %q", message)
+		}
+	case <-time.After(20 * time.Second):
+		t.Error("nothing was warned of")
 	}
 }
 

@@ -27,14 +27,15 @@
 //     it confirmed in between.
 //
 // With min-replicas-to-write 1, a primary without replicas stops confirming after
-// min-replicas-max-lag. That limits the last case, but not the third.
-// Options.WaitReplicas limits both: AssignVersion, and a Reserve that finds an assigned version,
+// min-replicas-max-lag. That only shortens the last case, and not even that while another
+// replica still follows the old primary, as in a planned failover.
+// Options.WaitReplicas addresses both: AssignVersion, and a Reserve that finds an assigned version,
 // succeed only when that many replicas have the record (WAIT). If it is the number of
 // all replicas, any of them can take over without a loss, and idempotent requests fail while
 // one is down. If it is lower, a replica without the record may take over. WAIT counts
 // replicas that have the record in memory, not on disk. It is not available with
-// Cluster, where each node has its own replicas; set min-replicas-to-write there.
+// Cluster, where each node has its own replicas.
 //
-// Check reports which of these cases a server's settings permit. If no record may be
-// lost, keep them in Postgres.
+// Check reports which of these cases a server's settings permit, and package rollback notices
+// a loss. If no record may be lost, and a server may fail, keep them in Postgres.
 package redis

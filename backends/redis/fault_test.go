@@ -231,8 +231,10 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 		}
 		return err
 	})
+	// WAIT may cover only the writes of its own connection, and another coordinator has made none.
+	other := open(t, s.opts)
 	refused(t, func() error {
-		_, err := s.Reserve(t.Context(), idempotentRequest(2), fingerprint(2), attempt(3), time.Minute)
+		_, err := other.Reserve(t.Context(), idempotentRequest(2), fingerprint(2), attempt(3), time.Minute)
 		return err
 	})
 	must(t, replica.Resume())

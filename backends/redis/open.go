@@ -59,8 +59,8 @@ type Options struct {
 	WaitReplicas int
 
 	// Warn, unless it is nil, is called with each setting of the server that may lose
-	// records, when the store first finds it. The store checks at the start and then
-	// every minute. Calls do not overlap.
+	// records, when the store first finds it, and when it cannot check them. The store checks
+	// at the start and then every minute. Calls do not overlap.
 	Warn func(message string)
 }
 
@@ -105,7 +105,7 @@ func (o *Options) check() error {
 		"key prefix %q: want at most %d bytes, and no braces, which would put all records on one node of a cluster", o.KeyPrefix, maxPrefixBytes)
 	if o.cluster() {
 		fault(o.DB == 0, "database %d: a cluster has only database 0", o.DB)
-		fault(o.WaitReplicas == 0, "a cluster cannot wait for replicas: set min-replicas-to-write on its nodes")
+		fault(o.WaitReplicas == 0, "a cluster cannot wait for replicas, because each of its nodes has its own")
 	}
 	return errors.Join(faults...)
 }

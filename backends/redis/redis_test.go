@@ -157,7 +157,7 @@ func TestOpenReportsEveryFault(t *testing.T) {
 	if err == nil {
 		t.Fatal("Open accepts it")
 	}
-	for _, want := range []string{`address "nowhere"`, "database 2", "min-replicas-to-write", "negative", "braces", "TTL"} {
+	for _, want := range []string{`address "nowhere"`, "database 2", "cannot wait for replicas", "negative", "braces", "TTL"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not say %q: %v", want, err)
 		}

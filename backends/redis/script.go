@@ -24,8 +24,8 @@ func newScript(name, source string, decides bool) *script {
 //
 // ARGV[3] of reserveScript and assignScript is "1" if the store waits for replicas. The script then
 // writes an assigned record that it finds again, unchanged. The WAIT that follows on the
-// connection covers only writes of that connection, and the replicas may not have the
-// record yet.
+// connection is certain to cover only writes of that connection, and the replicas may not have
+// the record yet.
 var (
 	// reserveScript: ARGV record, lease in ms, wait. It returns 1 if it has set the
 	// record, otherwise the existing one.

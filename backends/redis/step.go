@@ -95,8 +95,8 @@ func (s *Store) queue(st *step, key []byte) error {
 		return errClosed
 	}
 	queue := s.queues[0]
-	if n := len(s.queues); n > 1 {
-		queue = s.queues[slot(key)*n/slots]
+	if s.opts.cluster() {
+		queue = s.queues[shard(key)]
 	}
 	select {
 	case queue <- st:

@@ -38,6 +38,7 @@ const (
 	RetryAssignsAgain
 	UnassignedSent
 	AssignByAnyone
+	NewestSampleOnly
 	NoFingerprint
 	CurrentSetOnly
 	PendingSetOnly

@@ -242,6 +242,11 @@ func (b *block) idempotency(dst *Idempotency) {
 func (b *block) redisAddress(dst *Redis) {
 	address, addresses, hostAttr, portAttr := b.attr("address"), b.attr("addresses"), b.attr("host"), b.attr("port")
 	b.text(&dst.MasterName, "master_name", checkID)
+	b.boolean(&dst.Cluster, "cluster")
+	if dst.Cluster && dst.MasterName != "" {
+		b.report(firstRange(b.at, b.attr("cluster")), "Cluster with sentinels",
+			"A Redis Cluster has no sentinels; remove idempotency.cluster or idempotency.master_name.")
+	}
 	given := 0
 	for _, one := range []bool{address != nil, addresses != nil, hostAttr != nil || portAttr != nil} {
 		if one {

@@ -105,6 +105,7 @@ type PostgresIdempotency struct {
 type Redis struct {
 	Addresses        []string // HOST:PORT each
 	MasterName       string
+	Cluster          bool   // even a single address belongs to a cluster
 	Username         string // empty: Redis's default user
 	Password         Secret
 	SentinelPassword Secret

@@ -63,6 +63,7 @@ func sampleNames() map[string]bool {
 // processMetrics are metrics that package process registers.
 var processMetrics = []string{
 	"coordinator_connections", "coordinator_connections_rejected_total", "coordinator_idempotency_queued", "storage_connections",
+	"coordinator_idempotency_losses_total",
 }
 
 func TestProcessMetricsExist(t *testing.T) {

@@ -48,7 +48,7 @@ func (c *coordinator) startEngine(ctx context.Context, server *api.Server) error
 		Identity:         c.stores.Identity,
 		AutoNodeID:       c.cfg.NodeID == coord.AutoNodeID,
 		Metadata:         c.stores.Metadata,
-		Idempotency:      c.stores.Idempotency,
+		Idempotency:      c.stores.Watched,
 		Hints:            c.stores.Metadata,
 		Connect:          func(n coord.StorageNode) (coord.Replica, error) { return c.nodes.connect(n, remote) },
 		Zone:             c.cfg.Zone,

@@ -23,6 +23,9 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 		NodeID:  cfg.NodeID,
 		Opening: state.Check,
 		Waiting: waitingFor(state, log),
+
+		IdempotencyTTL: cfg.Idempotency.TTL,
+		Lost:           warn,
 	}
 	if s := cfg.Metadata.SQLite; s != nil {
 		o.SQLite = &sqlite.Options{Path: s.Path}
@@ -49,7 +52,7 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 			retries = -1 // none; 0 means the default there
 		}
 		o.Redis = &redis.Options{
-			Addresses: r.Addresses, MasterName: r.MasterName,
+			Addresses: r.Addresses, MasterName: r.MasterName, Cluster: r.Cluster,
 			Username: r.Username, Password: redis.NewSecret(r.Password.Reveal()), SentinelPassword: redis.NewSecret(r.SentinelPassword.Reveal()),
 			DB: r.DB, Dial: protection.DialRedis, MaxRetries: retries, PoolSize: r.PoolSize, MinIdleConns: r.MinIdleConns,
 			WaitReplicas: r.WaitReplicas, TTL: ttl, Warn: warn,
@@ -103,6 +106,7 @@ func measureStores(page *metrics.Set, s *backends.Stores) {
 		_, bytes := s.Metadata.Traffic()
 		return uint64(bytes)
 	})
+	page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", s.Watched.Losses)
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		pool("metadata", store.PoolStats)
 	}

@@ -6,10 +6,14 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
 )
+
+// ErrOlderCopy means that a store rejects calls because it knows that it has gone back.
+var ErrOlderCopy = errors.New("an older copy")
 
 // HashBytes is the length of a Hash: too long for two keys with the same hash to be
 // found, and short, because stores keep it for every record.

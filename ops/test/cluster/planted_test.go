@@ -26,6 +26,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"NoMessageBound", mutant.NoMessageBound, lateMessageRevivesNothing},
 		{"PrepareFromDisk", mutant.PrepareFromDisk, prepareSeesUnsyncedWrite},
 		{"AssignByAnyone", mutant.AssignByAnyone, lateAssignmentIsIgnored},
+		{"NewestSampleOnly", mutant.NewestSampleOnly, lostRecordsAreNoticed},
 		{"SameIncarnation", mutant.SameIncarnation, restartIssuesOtherVersions},
 		{"CollectAtMajority", mutant.CollectAtMajority, tombstonesWaitForAllReplicas},
 		{"LowWaterMarksLeft", mutant.LowWaterMarksLeft, lowWaterMarksMove},

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/rollback"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
@@ -144,6 +146,62 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 }}
 
 func TestLateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) }
+
+// laggingStore is an idempotency store with a replica that takes over without some records.
+type laggingStore struct {
+	coord.Idempotency
+	failedOver atomic.Bool
+}
+
+// locate hides the records of requests that are named "lost" after the failover.
+func (s *laggingStore) locate(key coord.IdempotentRequest) coord.IdempotentRequest {
+	if s.failedOver.Load() && key.IdempotencyKey == "lost" {
+		key.IdempotencyKey = "lost, on the replica"
+	}
+	return key
+}
+
+func (s *laggingStore) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+	return s.Idempotency.Reserve(ctx, s.locate(key), fp, attempt, lease)
+}
+
+func (s *laggingStore) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	return s.Idempotency.AssignVersion(ctx, s.locate(key), attempt, version, response)
+}
+
+// The idempotency store loses one record, and confirms others before the next check.
+var lostRecordsAreNoticed = scenario{cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
+	store := new(laggingStore)
+	var detector *rollback.Detector
+	e := c.AddCoordinator(func(o *engine.Options) {
+		store.Idempotency = o.Idempotency
+		detector = rollback.Watch(rollback.Options{
+			Store: store, TTL: cluster.IdempotencyTTL, Checkpoints: o.Metadata, NodeID: o.Identity.Writer.ID,
+			Warn: func(message string) { c.Logf("%s", message) },
+		})
+		o.Idempotency = detector
+	}).Engine()
+	defer detector.Close()
+	write := func(idempotencyKey string) (duplicate bool) {
+		result, err := e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: idempotencyKey})
+		c.Must(err)
+		time.Sleep(150 * time.Millisecond)
+		return result.Duplicate
+	}
+	write("expires")
+	time.Sleep(2 * cluster.IdempotencyTTL)
+	expect(c, "losses after a record has expired", detector.Losses(), 0)
+	write("kept")
+	write("lost")
+	store.failedOver.Store(true)
+	expect(c, "the retry is recognised", write("lost"), false)
+	write("later")
+	time.Sleep(3 * time.Second)
+	expect(c, "losses after the failover", detector.Losses(), 1)
+	expect(c, "a retry of a record that was looked up is recognised", write("later"), true)
+}}
+
+func TestLostRecordsAreNoticed(t *testing.T) { lostRecordsAreNoticed.run(t) }
 
 // A coordinator restarts within one tick of its wall clock.
 var restartIssuesOtherVersions = scenario{cluster.Config{Coordinators: 1, Options: func(o *engine.Options) {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
+	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -167,6 +168,54 @@ func TestOneKeyOneEffect(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A coordinator reports that its idempotency store has lost records.
+func TestLostIdempotencyRecords(t *testing.T) {
+	t.Parallel()
+	// begin starts a coordinator, and returns it after a request with an idempotency key.
+	begin := func(t *testing.T, dir, store string) *harness.Process {
+		p := harness.StartConfigured(t, "c", dir, store+"\nstorage { embedded = 1 }\n")
+		for _, command := range []string{"tenant create default -rf 1", "incr n -idempotency-key once"} {
+			if _, stderr, code := p.Command(strings.Fields(command)...); code != 0 {
+				t.Fatalf("%s: %s", command, stderr)
+			}
+		}
+		return p
+	}
+	reports := func(t *testing.T, p *harness.Process) {
+		harness.Eventually(t, harness.StartTimeout, p.Logged("lost idempotency records"))
+		if losses := harness.Metric(t, p, "coordinator_idempotency_losses_total"); losses != 1 {
+			t.Errorf("%v losses are counted, want 1", losses)
+		}
+	}
+	t.Run("Redis Cluster with one address", func(t *testing.T) {
+		t.Parallel()
+		servers := redistest.StartCluster(t, 2)
+		p := begin(t, t.TempDir(), fmt.Sprintf("idempotency \"redis\" {\n address = %q\n cluster = true\n}", servers[0].Addr()))
+		harness.Eventually(t, harness.StartTimeout, p.Logged(servers[1].Addr()+": has appendonly off"))
+		for _, server := range servers {
+			if _, err := server.Do(t.Context(), "FLUSHALL"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		reports(t, p)
+	})
+	t.Run("Postgres", func(t *testing.T) {
+		t.Parallel()
+		server := postgrestest.Start(t)
+		database := server.Database(t)
+		p := begin(t, t.TempDir(), fmt.Sprintf(`idempotency "postgres" { url = %q }`, database))
+		server.Administer(t, database, "DELETE FROM idempotency_records")
+		reports(t, p)
+	})
+	t.Run("Badger, during a restart", func(t *testing.T) {
+		t.Parallel()
+		dir := t.TempDir()
+		store := func() string { return fmt.Sprintf(`idempotency "badger" { path = %q }`, t.TempDir()) }
+		begin(t, dir, store()).Terminate()
+		reports(t, harness.StartConfigured(t, "c", dir, store()+"\nstorage { embedded = 1 }\n"))
+	})
 }
 
 // Requests that do not need a failed Postgres or Redis are still served.

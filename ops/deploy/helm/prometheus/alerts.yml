@@ -140,6 +140,15 @@ groups:
           summary: "{{ $labels.dependency }} takes {{ $value | humanizeDuration }} to respond to {{ $labels.instance }}"
           description: "Measured once per scrape."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#dependencyslow
+      - alert: IdempotencyRecordsLost
+        # A coordinator may find a loss before its first scrape.
+        expr: increase(coordinator_idempotency_losses_total[1h]) > 0 or (coordinator_idempotency_losses_total > 0 unless coordinator_idempotency_losses_total offset 1h)
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has found that the idempotency store has lost records"
+          description: "A retry of a request whose record is lost takes effect again."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#idempotencyrecordslost
       - alert: MetadataPoolExhausted
         expr: coordinator_metadata_pool_acquired / coordinator_metadata_pool_max > 0.9
         for: 5m

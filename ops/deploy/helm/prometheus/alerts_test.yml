@@ -278,6 +278,33 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="DependencyDown", alertstate="firing"}))
         eval_time: 3m
         exp_samples: []
+  - name: IdempotencyRecordsLost fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_idempotency_losses_total{instance="c1:9090", job="coordinator"}'
+        values: '0x65 1x5'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="IdempotencyRecordsLost", alertstate="firing"}))
+        eval_time: 68m
+        exp_samples: [{value: 1}]
+  - name: IdempotencyRecordsLost fires after a loss before the first scrape
+    interval: 1m
+    input_series:
+      - series: 'coordinator_idempotency_losses_total{instance="c1:9090", job="coordinator"}'
+        values: '1x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="IdempotencyRecordsLost", alertstate="firing"}))
+        eval_time: 3m
+        exp_samples: [{value: 1}]
+  - name: IdempotencyRecordsLost is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_idempotency_losses_total{instance="c1:9090", job="coordinator"}'
+        values: '1x70'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="IdempotencyRecordsLost", alertstate="firing"}))
+        eval_time: 68m
+        exp_samples: []
   - name: DependencySlow fires
     interval: 1m
     input_series:

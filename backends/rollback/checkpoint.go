@@ -1,0 +1,86 @@
+package rollback
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// saveInterval is the least time between two periodic saves.
+const saveInterval = 10 * time.Second
+
+// Checkpoints stores small documents by name. coord.Metadata implements it.
+type Checkpoints interface {
+	Checkpoint(ctx context.Context, name string) ([]byte, error)
+	SaveCheckpoint(ctx context.Context, name string, data []byte) error
+}
+
+// checkpoint hands the newest samples to the next process. Its calls are repeated in a later
+// round if they fail. One goroutine uses it.
+type checkpoint struct {
+	store   Checkpoints
+	name    string
+	samples *samples
+
+	loaded  bool
+	saved   []sample
+	savedAt time.Time
+}
+
+// storedSample has bytes instead of strings, because JSON replaces invalid UTF-8.
+type storedSample struct {
+	Tenant         []byte          `json:"tenant"`
+	Key            []byte          `json:"key"`
+	IdempotencyKey []byte          `json:"idempotency_key"`
+	Attempt        coord.AttemptID `json:"attempt"`
+	Confirmed      time.Time       `json:"confirmed"`
+	Until          time.Time       `json:"until"`
+}
+
+// load adds the samples of the previous process, once.
+func (c *checkpoint) load(ctx context.Context) {
+	if c.loaded {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	data, err := c.store.Checkpoint(ctx, c.name)
+	c.loaded = err == nil
+	var stored []storedSample
+	if err != nil || json.Unmarshal(data, &stored) != nil {
+		return // the next save replaces a checkpoint that cannot be read
+	}
+	for _, s := range stored {
+		if s.Confirmed.After(time.Now()) {
+			continue // the clock was set back, so the record may expire before Until
+		}
+		key := coord.IdempotentRequest{Tenant: string(s.Tenant), Key: string(s.Key), IdempotencyKey: string(s.IdempotencyKey)}
+		c.saved = append(c.saved, sample{key: key, attempt: s.Attempt, confirmed: s.Confirmed, until: s.Until})
+	}
+	for _, s := range c.saved {
+		c.samples.add(s)
+	}
+}
+
+func (c *checkpoint) due() bool { return c.loaded && time.Since(c.savedAt) >= saveInterval }
+
+// save stores the newest samples if they have changed.
+func (c *checkpoint) save(ctx context.Context) {
+	newest := c.samples.newest()
+	if slices.EqualFunc(newest, c.saved, func(a, b sample) bool { return a.attempt == b.attempt }) {
+		return
+	}
+	stored := make([]storedSample, len(newest))
+	for i, s := range newest {
+		stored[i] = storedSample{[]byte(s.key.Tenant), []byte(s.key.Key), []byte(s.key.IdempotencyKey), s.attempt, s.confirmed, s.until}
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	c.savedAt = time.Now()
+	if data, err := json.Marshal(stored); err == nil && c.store.SaveCheckpoint(ctx, c.name, data) == nil {
+		c.saved = newest
+	}
+}

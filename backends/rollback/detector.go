@@ -1,0 +1,151 @@
+package rollback
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/internal/backoff"
+	"github.com/pairdb/coordinator/backends/internal/idempotency"
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	checkInterval = time.Second
+	// callTimeout limits each call of a store in the background.
+	callTimeout = time.Second
+)
+
+// Options configure a Detector. All fields except TTL are required.
+type Options struct {
+	Store coord.Idempotency
+	// TTL is how long Store keeps records. Default coord.DefaultIdempotencyTTL.
+	TTL time.Duration
+	// Checkpoints keeps samples for the next process with the same NodeID.
+	Checkpoints Checkpoints
+	NodeID      string
+	// Warn is called for each loss. Calls do not overlap.
+	Warn func(message string)
+}
+
+// sharded is a store whose parts can go back independently. Each shard gets its own samples.
+type sharded interface {
+	// Shard returns the part that has a record. There are at most a few dozen.
+	Shard(coord.IdempotentRequest) int
+}
+
+// Detector is an idempotency store that watches the store which it wraps. It is safe for
+// concurrent use.
+type Detector struct {
+	coord.Idempotency
+	opts    Options
+	samples *samples
+	losses  atomic.Uint64
+
+	stop    context.CancelFunc
+	running sync.WaitGroup
+}
+
+// Watch starts a Detector. Closing it closes the store.
+func Watch(opts Options) *Detector {
+	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
+	shard := func(coord.IdempotentRequest) int { return 0 }
+	if store, ok := opts.Store.(sharded); ok {
+		shard = store.Shard
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	d := &Detector{Idempotency: opts.Store, opts: opts, samples: newSamples(shard), stop: stop}
+	d.running.Go(func() { d.run(ctx) })
+	return d
+}
+
+// Losses returns how many checks have found that records are missing.
+func (d *Detector) Losses() uint64 { return d.losses.Load() }
+
+// AssignVersion implements coord.Idempotency.
+func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	// The store's clock may be faster. It is a wall clock, which continues while a machine sleeps.
+	until := time.Now().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
+	record, err := d.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+	if s := (sample{key: key, attempt: attempt, confirmed: time.Now(), until: until}); err == nil && s.matches(&record) {
+		d.samples.assigned(s, &version)
+	}
+	return record, err
+}
+
+// Complete implements coord.Idempotency.
+func (d *Detector) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+	d.samples.completed(key, &version)
+	return d.Idempotency.Complete(ctx, key, version, level)
+}
+
+// Close implements coord.Idempotency. It saves the newest samples, so the metadata store must
+// still be open.
+func (d *Detector) Close() error {
+	d.stop()
+	d.running.Wait()
+	return d.Idempotency.Close()
+}
+
+func (d *Detector) run(ctx context.Context) {
+	saved := checkpoint{store: d.opts.Checkpoints, name: "idempotency-samples/" + d.opts.NodeID, samples: d.samples}
+	defer saved.save(context.WithoutCancel(ctx))
+	for backoff.Sleep(ctx, checkInterval) {
+		saved.load(ctx)
+		lost := d.check(ctx)
+		if lost || saved.due() {
+			saved.save(ctx)
+		}
+	}
+}
+
+// check looks up all samples, and reports whether any is lost.
+func (d *Detector) check(ctx context.Context) bool {
+	var lost []sample
+	for _, shard := range d.samples.byShard() {
+		lost = append(lost, d.checkShard(ctx, shard)...)
+	}
+	if len(lost) == 0 {
+		return false
+	}
+	first := slices.MinFunc(lost, byConfirmation)
+	d.losses.Add(1)
+	d.opts.Warn(fmt.Sprintf("lost idempotency records: the store no longer has a record that it confirmed at %s, and others may be missing; "+
+		"a retry of such a request takes effect again", first.confirmed.UTC().Format(time.RFC3339)))
+	return true
+}
+
+// checkShard looks up the samples of a shard, oldest first, and returns those that are lost.
+func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sample) {
+	var found *sample
+	for _, s := range samples {
+		record, err := d.lookUp(ctx, s.key)
+		switch {
+		case err != nil && !errors.Is(err, idempotency.ErrOlderCopy):
+			return lost // the health check reports a store that does not respond
+		case s.matches(&record):
+			if found != nil {
+				d.samples.remove(*found)
+			}
+			found = &s
+		default:
+			d.samples.remove(s)
+			if time.Now().Before(s.until) {
+				lost = append(lost, s)
+			}
+		}
+	}
+	return lost
+}
+
+// lookUp returns a record without changing it: no record is reserved by the zero attempt.
+func (d *Detector) lookUp(ctx context.Context, key coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return d.Idempotency.AssignVersion(ctx, key, coord.AttemptID{}, coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "lookup"}}, nil)
+}

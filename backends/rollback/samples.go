@@ -1,0 +1,132 @@
+package rollback
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+const (
+	// slotLength is the time for which one record of each shard is a sample.
+	slotLength = 100 * time.Millisecond
+	// pendingFor is how long a record may take from its assignment to its completion.
+	pendingFor = time.Minute
+	// maxPending and maxSamples bound the memory. Further records do not become samples.
+	maxPending = 1 << 14
+	maxSamples = 1 << 10
+)
+
+// sample is a record that the store has confirmed.
+type sample struct {
+	key       coord.IdempotentRequest
+	attempt   coord.AttemptID
+	confirmed time.Time
+	until     time.Time // the record does not expire before
+}
+
+func (s *sample) matches(r *coord.IdempotencyRecord) bool {
+	return r.State >= coord.RecordAssigned && r.Attempt == s.attempt
+}
+
+func byConfirmation(a, b sample) int { return a.confirmed.Compare(b.confirmed) }
+
+// assignment identifies a version in a record.
+type assignment struct {
+	key       coord.IdempotentRequest
+	timestamp int64
+	writer    coord.Writer
+}
+
+type slot struct {
+	shard  int
+	number int64
+}
+
+// samples selects the records to look up. It is safe for concurrent use.
+type samples struct {
+	shard func(coord.IdempotentRequest) int
+
+	mu      sync.Mutex
+	pending map[assignment]sample // assigned, and not completed yet
+	last    map[slot]sample
+}
+
+func newSamples(shard func(coord.IdempotentRequest) int) *samples {
+	return &samples{shard: shard, pending: map[assignment]sample{}, last: map[slot]sample{}}
+}
+
+func (all *samples) slotOf(s sample) slot {
+	if mutant.Planted == mutant.NewestSampleOnly {
+		return slot{}
+	}
+	return slot{all.shard(s.key), s.confirmed.UnixNano() / int64(slotLength)}
+}
+
+func (all *samples) assigned(s sample, version *coord.Head) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if len(all.pending) < maxPending {
+		all.pending[assignment{s.key, version.Timestamp, version.Writer}] = s
+	}
+}
+
+func (all *samples) completed(key coord.IdempotentRequest, version *coord.Head) {
+	a := assignment{key, version.Timestamp, version.Writer}
+	all.mu.Lock()
+	s, ok := all.pending[a]
+	delete(all.pending, a)
+	all.mu.Unlock()
+	if ok {
+		all.add(s)
+	}
+}
+
+// add makes s a sample, unless its slot has a later one.
+func (all *samples) add(s sample) {
+	at := all.slotOf(s)
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if other, taken := all.last[at]; taken && !s.confirmed.Before(other.confirmed) || !taken && len(all.last) < maxSamples {
+		all.last[at] = s
+	}
+}
+
+// remove does nothing if a later sample has replaced s.
+func (all *samples) remove(s sample) {
+	at := all.slotOf(s)
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.last[at].attempt == s.attempt {
+		delete(all.last, at)
+	}
+}
+
+// byShard drops what has expired, and returns the samples of each shard, oldest first.
+func (all *samples) byShard() map[int][]sample {
+	now := time.Now()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	maps.DeleteFunc(all.pending, func(_ assignment, s sample) bool { return now.Sub(s.confirmed) > pendingFor })
+	maps.DeleteFunc(all.last, func(_ slot, s sample) bool { return !now.Before(s.until) })
+	shards := map[int][]sample{}
+	for at, s := range all.last {
+		shards[at.shard] = append(shards[at.shard], s)
+	}
+	for _, shard := range shards {
+		slices.SortFunc(shard, byConfirmation)
+	}
+	return shards
+}
+
+// newest returns the newest sample of each shard, oldest first.
+func (all *samples) newest() (newest []sample) {
+	for _, shard := range all.byShard() {
+		newest = append(newest, shard[len(shard)-1])
+	}
+	slices.SortFunc(newest, byConfirmation)
+	return newest
+}

@@ -1,0 +1,5 @@
+metadata "sqlite" {}
+idempotency "redis" {
+  master_name = "pairdb"
+  cluster     = true # ERROR: Cluster with sentinels
+}
