@@ -24,7 +24,8 @@ import (
 var (
 	faultsFor   = flag.Duration("faults.for", 20*time.Second, "how long TestFaults starts rounds, of a minute or, if it is shorter, this time")
 	faultsSeed  = flag.Uint64("faults.seed", 1, "the seed of the first round of TestFaults; each further round adds one")
-	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; default: those except "clock"`)
+	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; default: those except "clock", and in short runs "silent"`)
+	faultsQuick = flag.Bool("faults.quick", false, "fail TestFaults if an operation takes more than 2 s although everything that it needs is available")
 )
 
 const (
@@ -36,6 +37,8 @@ const (
 	// that it needed was available. In a short run, avoidableFew may fail all the same.
 	avoidableLimit = 10_000
 	avoidableFew   = 3
+	// slowAfter is how long an operation may take if everything that it needs is available.
+	slowAfter = 2 * time.Second
 )
 
 // TestFaults disturbs two coordinators, three storage nodes, Postgres and Redis with a
@@ -75,15 +78,18 @@ func TestFaults(t *testing.T) {
 	if total.avoidable > avoidableFew && total.avoidable*avoidableLimit > total.operations {
 		t.Errorf("more than one of %d operations failed although everything that it needed was available", avoidableLimit)
 	}
+	if *faultsQuick && total.slow > 0 {
+		t.Errorf("%d operations took more than %v although everything that they needed was available", total.slow, slowAfter)
+	}
 }
 
 // chooseFaults returns the named faults. For "all", it returns those that the machine allows.
-// Without names, it also omits those that need another build of the program.
+// Without names, it also omits those that need another build of the program, and long ones in a short run.
 func chooseFaults(t *testing.T, names string) (chosen []fault) {
 	t.Helper()
 	if names == "" || names == "all" {
 		for _, f := range allFaults {
-			if f.rebuilds && names == "" {
+			if names == "" && (f.rebuilds || f.long && *faultsFor < roundTime) {
 				continue
 			}
 			if f.lacks != nil {

@@ -44,6 +44,7 @@ type round struct {
 	mu         sync.Mutex
 	outages    []*outage
 	failures   []failure
+	slow       []failure // operations that took longer than slowAfter, with or without an error
 	operations int
 	once       map[string]string // acknowledged values of keys that are written only once
 	counted    int64             // acknowledged increments of sumKey
@@ -63,6 +64,8 @@ type outage struct {
 	server   *server
 	from, to time.Time // to is zero while it lasts
 }
+
+func (o *outage) String() string { return o.fault.name + ":" + o.server.name }
 
 func (o *outage) includes(at time.Time) bool {
 	return !at.Before(o.from) && (o.to.IsZero() || at.Before(o.to))
@@ -89,7 +92,19 @@ func (r *round) run(ctx context.Context) {
 	for id := range faultClients {
 		running.Go(func() { r.use(ctx, id) })
 	}
+	running.Go(func() { r.list(ctx) })
 	running.Wait()
+}
+
+// list lists the keys of the clients' first operations again and again, until ctx ends.
+func (r *round) list(ctx context.Context) {
+	for ; ctx.Err() == nil; harness.Pause(ctx, 500*time.Millisecond) {
+		listing := failure{from: time.Now()}
+		for _, err := range r.client.Keys(context.Background(), fmt.Sprintf("%d-0-", r.seed)) {
+			listing.err = err
+		}
+		r.count(listing)
+	}
 }
 
 // disturb applies one random fault after the other. The choice does not depend on time.
@@ -297,8 +312,10 @@ func (r *round) count(f failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.operations++
+	if f.to = time.Now(); f.to.Sub(f.from) > slowAfter {
+		r.slow = append(r.slow, f)
+	}
 	if f.err != nil {
-		f.to = time.Now()
 		r.failures = append(r.failures, f)
 	}
 }
@@ -390,8 +407,8 @@ func (r *round) judge() {
 
 // tally adds up rounds.
 type tally struct {
-	operations, failed, avoidable int
-	struck, near                  map[string]int // by fault
+	operations, failed, avoidable, slow int
+	struck, near                        map[string]int // by fault
 }
 
 // aftermath is how long after a fault a failed operation is counted for it.
@@ -411,20 +428,25 @@ func (t *tally) add(r *round) {
 			continue
 		}
 		t.avoidable++
-		var near []string
-		counted := map[string]bool{}
-		for _, o := range r.outages {
-			if o.from.After(f.to) || o.to.Add(aftermath).Before(f.from) {
-				continue
-			}
-			near = append(near, o.fault.name+" "+o.server.name)
-			if !counted[o.fault.name] {
-				counted[o.fault.name] = true
-				t.near[o.fault.name]++
+		near := r.near(f)
+		for _, kind := range r.faults {
+			if slices.ContainsFunc(near, func(o *outage) bool { return o.fault.name == kind.name }) {
+				t.near[kind.name]++
 			}
 		}
-		r.t.Logf("avoidable failure after %v, near [%s]: %v", f.to.Sub(f.from).Round(time.Millisecond), strings.Join(near, ", "), f.err)
+		r.t.Logf("avoidable failure after %v, near %v: %v", f.to.Sub(f.from).Round(time.Millisecond), near, f.err)
 	}
+	for _, f := range r.slow {
+		if !r.excused(f) {
+			t.slow++
+			r.t.Logf("slow operation (write: %t) of %v, near %v", f.write, f.to.Sub(f.from).Round(time.Millisecond), r.near(f))
+		}
+	}
+}
+
+// near returns the outages during an operation or shortly before it.
+func (r *round) near(f failure) []*outage {
+	return slices.DeleteFunc(slices.Clone(r.outages), func(o *outage) bool { return o.from.After(f.to) || o.to.Add(aftermath).Before(f.from) })
 }
 
 // table shows how often each fault struck, and how many operations failed during it or
@@ -439,5 +461,6 @@ func (t *tally) table(faults []fault) string {
 	w.Flush()
 	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: a quorum and, for idempotency keys, Redis were available",
 		t.operations, t.failed, t.avoidable)
+	fmt.Fprintf(&text, "\n%d took more than %v although they had all that", t.slow, slowAfter)
 	return text.String()
 }

@@ -32,6 +32,8 @@ type fault struct {
 	orderly bool
 	// rebuilds means that the fault needs another build of the program, which takes minutes.
 	rebuilds bool
+	// long means that the fault lasts several seconds, so that runs of less than a round omit it.
+	long bool
 	// lacks returns what the machine lacks for the fault. It may be nil.
 	lacks func(t *testing.T) error
 	// strike disturbs the server, calls hold, and then restores the server.
@@ -52,6 +54,7 @@ var allFaults = []fault{
 	{name: "store", roles: anyStore, strike: crash},
 	{name: "standby", roles: []role{rolePostgres}, strike: promoteStandby},
 	{name: "cut", roles: anyServer, strike: cutLink},
+	{name: "silent", roles: anyServer, long: true, strike: silenceLink},
 	{name: "slow", roles: anyServer, serving: true, strike: slowLink},
 	{name: "full", roles: []role{roleStorage}, lacks: mountDisks, strike: fillDisk},
 	{name: "clock", roles: anyProcess, orderly: true, rebuilds: true, strike: shiftClock},
@@ -102,6 +105,14 @@ func cutLink(s *server, hold func()) {
 	s.link.Cut()
 	hold()
 	s.link.Mend()
+}
+
+// silenceLink lasts longer than an operation may take.
+func silenceLink(s *server, hold func()) {
+	s.link.Silence(func() {
+		time.Sleep(slowAfter)
+		hold()
+	})
 }
 
 func slowLink(s *server, hold func()) {

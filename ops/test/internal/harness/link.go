@@ -8,7 +8,7 @@ import (
 )
 
 // Link is a TCP proxy in front of a server. It keeps its address when the server
-// returns at another one, and can break connections or delay what they carry.
+// returns at another one, and can break connections, or delay or hold what they carry.
 type Link struct {
 	Address  string
 	listener net.Listener
@@ -18,6 +18,7 @@ type Link struct {
 	refuses bool
 	delay   time.Duration // of each piece that is forwarded
 	clients map[net.Conn]bool
+	silence chan struct{} // nothing is forwarded until it is closed; may be nil
 }
 
 // StartLink starts a link that leads nowhere until LeadTo is called.
@@ -81,9 +82,12 @@ func (l *Link) copy(to, from net.Conn) {
 	for {
 		n, err := from.Read(buffer)
 		l.mu.Lock()
-		delay := l.delay
+		delay, silence := l.delay, l.silence
 		l.mu.Unlock()
 		time.Sleep(delay)
+		if silence != nil {
+			<-silence
+		}
 		if _, writeErr := to.Write(buffer[:n]); err != nil || writeErr != nil {
 			return
 		}
@@ -119,4 +123,14 @@ func (l *Link) Slow(delay time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.delay = delay
+}
+
+// Silence keeps all connections open and accepts new ones, but forwards nothing while during runs.
+func (l *Link) Silence(during func()) {
+	over := make(chan struct{})
+	defer close(over)
+	l.mu.Lock()
+	l.silence = over
+	l.mu.Unlock()
+	during()
 }
