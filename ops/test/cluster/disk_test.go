@@ -180,6 +180,8 @@ var lostDisksAreRebuiltTogether = scenario{cluster.Config{Nodes: 4}, func(c *clu
 	awaitWayOut(c, first, "coordinator node add -accept-data-loss n1 n1:1")
 	_, err := c.Engine().AcceptLostDisks(c.Context(), "n2")
 	c.Must(err)
+	t := c.Topology()
+	expect(c, "rebuilds that were taken over", len(t.Migration(first.ID).AlsoLost)+len(t.Migration(second.ID).AlsoLost), 1)
 	expectValues(c, keys, "v")
 	c.Await(first)
 	c.Await(second)
