@@ -166,13 +166,17 @@ var salvageIgnoresFormerOwners = scenario{cluster.Config{Options: func(o *engine
 	for _, key := range keys {
 		c.Put(key, "")
 	}
-	c.Until("only former owners hold values", func() bool {
-		return !slices.ContainsFunc(c.Node("n1").Contents(), func(item coord.ScanItem) bool {
-			return !item.Head.Tombstone && slices.ContainsFunc(explain(c, item.Position.Key).Replicas, func(r coord.ExplainedReplica) bool { return r.Node.ID == "n1" })
-		})
+	time.Sleep(time.Second) // until the third replicas have the deletions
+	former := slices.IndexFunc(c.Nodes(), func(n *cluster.Node) bool {
+		return slices.ContainsFunc(n.Contents(), func(item coord.ScanItem) bool { return !item.Head.Tombstone })
 	})
-	for _, n := range c.Nodes()[1:] {
-		n.Crash()
+	if former < 0 {
+		c.Fatalf("no node has kept a value")
+	}
+	for i, n := range c.Nodes() {
+		if i != former {
+			n.Crash()
+		}
 	}
 	values, _, err := salvage(c)
 	c.Must(err)
