@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // Kinds of errors. Every error of this module's engine and stores wraps one of
@@ -157,3 +158,13 @@ func (e *OlderDiskError) Error() string {
 
 // Unwrap returns ErrReplicaRejected.
 func (e *OlderDiskError) Unwrap() error { return ErrReplicaRejected }
+
+// StalledError says for how long a frozen disk has not finished a commit.
+type StalledError time.Duration
+
+func (e StalledError) Error() string {
+	return fmt.Sprintf("its disk is frozen: a commit has been waiting for %v", time.Duration(e).Round(time.Second))
+}
+
+// Unwrap returns ErrReplicaUnavailable.
+func (StalledError) Unwrap() error { return ErrReplicaUnavailable }

@@ -2,6 +2,8 @@ package coord
 
 import (
 	"time"
+
+	"github.com/pairdb/coordinator/ring"
 )
 
 // MigrationKind is the kind of a topology change.
@@ -74,6 +76,14 @@ type Migration struct {
 	// AlsoLost are other nodes whose empty disks the migration fills too. Their own
 	// migrations stay pending, and end with it.
 	AlsoLost []string `json:"also_lost,omitempty"`
+	// Damaged contains, by node id, spans that a rebuild treats as lost although the rest of
+	// the disk is intact. It is set while the rebuild is in progress.
+	Damaged map[string][]ring.Span `json:"damaged,omitempty"`
+	// Partial limits a replacement to Damaged. The node keeps its disk.
+	Partial bool `json:"partial,omitempty"`
+	// Discarding is set while nodes may delete what they hold of Damaged. The copy begins
+	// in a later epoch.
+	Discarding bool `json:"discarding,omitempty"`
 	// Joint is the epoch of the first step, or 0 before it.
 	Joint uint64 `json:"joint,omitempty"`
 	// Attempt changes when the copy must begin again, because the metadata store may have

@@ -51,6 +51,9 @@ type StorageNode struct {
 	// Generation is the highest known generation of its disk. A disk with a
 	// lower one is an older copy, and has no vote.
 	Generation uint64 `json:"generation,omitempty"`
+	// Synced is set only in order to connect to a node that has moved. It is Heartbeat.Synced
+	// of the former connection.
+	Synced uint64 `json:"-"`
 }
 
 // Address returns HOST:PORT.

@@ -177,10 +177,25 @@ type Replica interface {
 	// UUID, in one step, if the disk's generation is below the given one. It
 	// reports whether the disk has this UUID now.
 	Clear(ctx context.Context, below uint64, uuid string) (bool, error)
+	// Discard deletes the keys in the damaged spans (see NodeDescription.Damaged) that lie
+	// within the given ones, so that they can be written again. Promises and low-water marks
+	// stay. The epoch must not be 0, and is checked as in ScanRequest.
+	Discard(ctx context.Context, epoch uint64, spans []ring.Span) error
 	// Close finishes all calls in flight with ErrReplicaUnavailable and frees
 	// the replica's resources. No method may be called after it.
 	Close() error
 }
+
+// Witness is implemented by a storage node that can outlive its connections.
+type Witness interface {
+	// Witness tells the node the highest Heartbeat.Synced that it has reported to the caller
+	// from the disk with a UUID. If it has lost that commit, the generation of the disk is 0
+	// from now on, which makes it an older copy. It does not wait for the disk.
+	Witness(uuid string, synced uint64)
+}
+
+// MaxDamagedSpans is the maximum length of NodeDescription.Damaged.
+const MaxDamagedSpans = 64
 
 // MaxSizes is the maximum number of keyspaces in a call of Replica.Sizes.
 const MaxSizes = 1000
@@ -197,6 +212,11 @@ type Heartbeat struct {
 	// Wall is the node's wall clock at the same moment, and At is that moment on
 	// the clock of this process, with its monotonic part.
 	Wall, At time.Time
+	// Synced identifies the newest commit that the node has synced, or is 0. It includes
+	// every write that the node has acknowledged. A connection keeps the highest (see Witness).
+	Synced uint64
+	// Ailing is set while the node's description has Damaged or Stalled.
+	Ailing bool
 }
 
 // WallAt returns the node's wall clock at a moment of this process.
@@ -217,6 +237,10 @@ type NodeDescription struct {
 	Generation       uint64 // of its disk, see Replica.Advance
 	Epoch            uint64 // the highest that the node knows
 	Cluster          string // id of the cluster that the node belongs to; empty while it has no keys and no tenant records
+	// Damaged are the tokens of which the node cannot read everything, sorted and disjoint.
+	// Calls that need the damaged blocks fail with ErrCorrupt.
+	Damaged []ring.Span
+	Stalled time.Duration // how long a commit has been waiting for a frozen disk, or 0
 }
 
 // Position is a place in a replica's key order, which is by token, then

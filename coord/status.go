@@ -50,6 +50,8 @@ type NodeState struct {
 	ClockKnown       bool          // the node has reported its wall clock
 	ClockOffset      time.Duration // how far its wall clock is ahead of the time that this coordinator uses
 	Backlog          HintBacklog   // its hints and dirty ranges
+	DamagedShare     float64       // of all tokens, 0 to 1, as last reported by the node
+	Rebuilding       bool          // its disk, or a part of it, is being filled from other replicas
 }
 
 // RunningCoordinator is a coordinator of the cluster, as it describes itself.

@@ -117,6 +117,15 @@ func (t *Topology) Migration(id string) *Migration {
 	return nil
 }
 
+// Rebuilding reports whether the replacement of a node's disk, or of a part of it, is waiting
+// or in progress.
+func (t *Topology) Rebuilding(id string) bool {
+	return slices.ContainsFunc(t.Migrations, func(m Migration) bool {
+		unfinished := m.Status == MigrationPending || m.Status == MigrationInProgress
+		return unfinished && (m.Kind == MigrationReplace && m.Node == id || m.Damaged[id] != nil)
+	})
+}
+
 // Node returns the registered node with an id, or nil.
 func (t *Topology) Node(id string) *StorageNode {
 	at := slices.IndexFunc(t.Nodes, func(n StorageNode) bool { return n.ID == id })

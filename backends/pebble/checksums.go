@@ -122,6 +122,7 @@ func (n *Node) countTree() {
 	})
 	if err == nil {
 		n.tree.complete(counted)
+		n.post(n.correctKeyCount)
 	} else if !errors.Is(err, errStopped) {
 		n.warn(fmt.Errorf("count the hash tree: %w", err))
 	}

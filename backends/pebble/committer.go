@@ -123,7 +123,7 @@ func (c *committer) process(calls []*coord.Call) {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
 			n.read(call) // it waited here for its epoch
 			continue
-		case rejection != nil && call.Kind == coord.CallApply:
+		case rejection != nil && needsSpace(call):
 			err = rejection
 		case expired(call, now):
 			err = errLate
@@ -373,9 +373,11 @@ func (c *committer) makeDurable(b *batch) error {
 	for i := range c.changes {
 		n.cache.stage(c.changes[i].before, c.changes[i].after)
 	}
+	position := n.synced.stage(b)
 	if err := b.commit(); err != nil {
 		return err
 	}
+	n.synced.position.Store(position)
 	n.cache.committed.Store(int64(c.now.clock))
 	n.commits.count.Add(1)
 	n.commits.nanoseconds.Add(int64(time.Since(began)))

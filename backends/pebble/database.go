@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	iofs "io/fs"
+	"math/bits"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strings"
@@ -21,6 +23,46 @@ import (
 // upgraded when it is opened; earlier releases then cannot open it.
 const formatMajorVersion = pebble.FormatTableFormatV6
 
+const (
+	// DefaultMemoryBytes is the default of NodeOptions.MemoryBytes.
+	DefaultMemoryBytes = 64 << 20
+	// MinMemoryBytes is the least that NodeOptions.MemoryBytes may be.
+	MinMemoryBytes = 16 << 20
+)
+
+// memTables is how many memtables there may be: one is filled while others are flushed.
+const memTables = 4
+
+// memory divides NodeOptions.MemoryBytes. What remains is for batches and scans.
+type memory struct {
+	memTable    uint64 // size of each of memTables; together a quarter
+	blockCache  int64  // a quarter
+	keyCache    int64  // an eighth
+	writeQueue  int64  // a quarter for waiting writes
+	readQueue   int64  // a 16th for waiting reads
+	treeEntries int    // a 32nd
+}
+
+func divideMemory(total int64) memory {
+	return memory{
+		memTable:    uint64(total / 4 / memTables),
+		blockCache:  total / 4,
+		keyCache:    total / 8,
+		writeQueue:  total / 4,
+		readQueue:   total / 16,
+		treeEntries: int(total / 32 / leafEntryBytes),
+	}
+}
+
+// treeBits makes as many leaves as there are entries for 16 tenants in each.
+func (m memory) treeBits() uint8 { return uint8(bits.Len(uint(m.treeEntries / 16))) }
+
+// randomMemTable is between 60 and 100 % of the size. Replicas get the same writes: with
+// memtables of one size, all of them would flush at the same moment.
+func (m memory) randomMemTable() uint64 {
+	return uint64((0.6 + 0.4*rand.Float64()) * float64(m.memTable))
+}
+
 // options are Pebble's, for the database of a node.
 func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options {
 	o := &pebble.Options{
@@ -35,10 +77,7 @@ func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options 
 		// The statistics help to free the space of deletions, which Node.reclaim does. Pebble
 		// would read them from a damaged table in a busy loop.
 		DisableTableStats: true,
-		EventListener: &pebble.EventListener{
-			BackgroundError: log.background,
-			DataCorruption:  func(info pebble.DataCorruptionInfo) { log.background(info.Details) },
-		},
+		EventListener:     &pebble.EventListener{BackgroundError: log.background},
 	}
 	// Pebble counts memtables as part of the block cache.
 	o.CacheSize = m.blockCache + memTables*int64(o.MemTableSize)
@@ -47,7 +86,7 @@ func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options 
 }
 
 // openDatabase locks a directory, and opens the database in it or creates one.
-func openDatabase(dir string, fs *files, m memory, maxOpenFiles int, log logger) (*pebble.DB, *pebble.Lock, error) {
+func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*pebble.DB, *pebble.Lock, error) {
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return nil, nil, err
 	}
@@ -64,7 +103,6 @@ func openDatabase(dir string, fs *files, m memory, maxOpenFiles int, log logger)
 	} else if err != nil {
 		return nil, nil, fmt.Errorf("%w (%w)", ErrInUse, err)
 	}
-	o := options(fs, m, maxOpenFiles, log)
 	o.Lock = lock
 	// Pebble would create a new database if it does not find the manifest, and remove the tables.
 	o.ErrorIfNotExists = slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") })
@@ -98,10 +136,10 @@ func explain(err error) error {
 	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
 		reason = info.Path + ": " + reason
 	}
-	return fmt.Errorf("%w: %s (%s)", coord.ErrCorrupt, reason, repairAdvice)
+	return fmt.Errorf("%w: %s", coord.ErrCorrupt, reason)
 }
 
-const repairAdvice = "to repair the node, start it with an empty data directory and -join, or restore a backup"
+const repairAdvice = "keep this directory, and start the node with another one and -join: it is then rebuilt from the other replicas"
 
 // logger passes on what Pebble reports.
 type logger struct {
@@ -170,7 +208,9 @@ func (b *batch) keep(err error) {
 func (b *batch) commit() error {
 	if b.err == nil && !b.Empty() {
 		b.node.files.must.Store(b.sync)
+		b.node.commitBegan.Store(max(int64(time.Since(b.node.opened)), 1))
 		b.err = b.Commit(pebble.Sync)
+		b.node.commitBegan.Store(0)
 		b.node.generation.changed.Store(true)
 	}
 	if b.err != nil {

@@ -23,5 +23,10 @@
 // A commit that fails may leave a hole in the log, and the next opening discards
 // everything behind it. The node therefore stops at the first failed commit: it
 // acknowledges nothing more, finishes every call with coord.ErrReplicaUnavailable, and
-// reports the error through Node.Failed, so that the process can end (files.go).
+// reports the error through Node.Failed, so that the process can end (files.go). So does
+// a node whose directory was removed.
+//
+// A damaged block fails the calls that need it. The node reports the tokens around it, and
+// deletes them only when a coordinator is ready to rebuild them. It repairs its indexes, its
+// change log and its own state without help (damage.go).
 package pebble

@@ -68,6 +68,11 @@ type task struct {
 // Done implements coord.Caller.
 func (t *task) Done(c *coord.Call) { t.done <- c.Err }
 
+// post has the committer run a function, unless too many calls are waiting. It does not wait.
+func (n *Node) post(do func() error) {
+	n.enqueue(n.writes, &coord.Call{Kind: callTask, Caller: &task{do, make(chan error, 1)}})
+}
+
 // run has the committer run a function at an epoch, and waits for it.
 func (n *Node) run(ctx context.Context, epoch uint64, do func() error) error {
 	t := &task{do, make(chan error, 1)}

@@ -1,11 +1,14 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // generation is the number by which coordinators recognise an older copy of the data
@@ -24,6 +27,69 @@ func (g *generation) load(n *Node) error {
 }
 
 func (g *generation) check(known uint64) error { return coord.CheckGeneration(g.disk.Load(), known) }
+
+// syncedCommits numbers the synced commits, so that coordinators can tell the node of commits
+// that it has lost with the end of its log (see coord.Witness).
+//
+// Each incarnation begins far above the earlier ones, as in the change log. So new commits do
+// not reuse the numbers of lost ones: those fall between resumed and first.
+type syncedCommits struct {
+	position atomic.Uint64 // of the newest one
+	resumed  atomic.Uint64 // position at the start of the node
+	first    uint64        // of this incarnation
+	missed   atomic.Uint64 // a lost position that a coordinator knows
+	key      []byte        // followed by room for the value
+}
+
+func (s *syncedCommits) load(n *Node) error {
+	position, err := n.number(syncedKey)
+	s.position.Store(position)
+	s.resumed.Store(position)
+	s.first = max(position+1, n.incarnation*changesPerMillisecond)
+	s.key = append(make([]byte, 0, len(syncedKey)+8), syncedKey...)
+	return err
+}
+
+// stage numbers a commit, and returns the position after it. A node that does not sync may
+// lose its commits, so they get no number. Only the committer calls it.
+func (s *syncedCommits) stage(b *batch) (position uint64) {
+	if position = s.position.Load(); b.node.opts.Sync {
+		position = max(position+1, s.first)
+		b.set(s.key, binary.BigEndian.AppendUint64(s.key[len(s.key):], position))
+	}
+	return position
+}
+
+func (s *syncedCommits) lost(position uint64) bool {
+	return position > s.resumed.Load() && (position < s.first || position > s.position.Load())
+}
+
+// Witness implements coord.Witness. Without a UUID, the caller has not registered the disk yet,
+// and means whichever the node has.
+func (n *Node) Witness(uuid string, synced uint64) {
+	n.content.RLock()
+	uuid = cmp.Or(uuid, n.uuid)
+	own := n.uuid == uuid
+	n.content.RUnlock()
+	if !own || !n.synced.lost(synced) || mutant.Planted == mutant.ShortLogVotes {
+		return
+	}
+	n.synced.missed.Store(max(synced, n.synced.missed.Load()))
+	if n.generation.disk.Swap(0) != 0 {
+		n.opts.Warn("the disk lacks writes that this node has acknowledged: it is an older copy, or has lost the end of its log; the node has no vote until it is rebuilt")
+	}
+	n.post(func() error {
+		if n.uuid != uuid || !n.synced.lost(synced) {
+			return nil // it was cleared or accepted meanwhile
+		}
+		n.generation.disk.Store(0) // it may have been raised meanwhile
+		b := n.newBatch()
+		defer b.Close()
+		b.sync = true
+		b.setNumber(generationKey, 0)
+		return b.commit()
+	})
+}
 
 // Advance implements coord.Replica.
 func (n *Node) Advance(ctx context.Context, known, least uint64) (uint64, error) {
@@ -47,8 +113,17 @@ func (n *Node) advance(known, least uint64) error {
 	defer b.Close()
 	b.sync = true
 	b.setNumber(generationKey, next)
+	position := n.synced.position.Load()
+	if least > 0 { // the disk is accepted, whatever it has lost
+		position = max(position, n.synced.first, n.synced.missed.Load())
+		b.setNumber(syncedKey, position)
+	}
 	if err := b.commit(); err != nil {
 		return err
+	}
+	if least > 0 {
+		n.synced.position.Store(position)
+		n.synced.resumed.Store(position)
 	}
 	g.disk.Store(next)
 	g.changed.Store(false)

@@ -37,7 +37,7 @@ const maxSequentialSkip = 8
 // visitKeyspace is like visit, but skips long runs of records of other keyspaces. Its work is
 // proportional to the size of the keyspace. An empty keyspace means all of them.
 func (n *Node) visitKeyspace(ctx context.Context, records *pebble.Iterator, keyspace string, first, end []byte, each visitor) error {
-	if keyspace == "" {
+	if keyspace == "" || n.unindexed.Load() {
 		return n.visit(ctx, records, first, end, each)
 	}
 	lower, upper := appendIndexPrefix(nil, keyspace), appendIndexPrefix(nil, keyspace)
@@ -127,4 +127,50 @@ func (n *Node) buildIndexes(who identity) error {
 	who.Format = dataFormat
 	b.setIdentity(who)
 	return b.commit()
+}
+
+// reindexPage is how many entries one commit of reindex writes.
+const reindexPage = 4096
+
+// reindex adds the next entries to the indexes, after they have lost some. Only the committer calls it.
+func (n *Node) reindex() error {
+	if err := n.space.rejection(); err != nil {
+		return err
+	}
+	records, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsRecord}, UpperBound: []byte{nsRecord + 1}})
+	if err != nil {
+		return explain(err)
+	}
+	defer records.Close()
+	b := n.newBatch()
+	defer b.Close()
+	for records.SeekGE(n.indexed); records.Valid() && b.Count() < reindexPage; records.Next() {
+		token, keyspace, key, err := splitKey(records.Key())
+		if err != nil {
+			return err
+		}
+		at := coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}
+		b.set(appendIndexKey(nil, &at), nil)
+		if rec, err := decodeRecord(records.Value(), n.ids.bytes); err == nil && expiring(&rec.head) {
+			b.setExpiry(nil, expiry{rec.head.Expires, at}, liveBytes(at.Key, &rec.head, rec.size))
+			n.expiries.first = expiry{}
+			n.expiries.last.Store(max(n.expiries.last.Load(), rec.head.Expires))
+		}
+	}
+	if err := records.Error(); err != nil {
+		return explain(err)
+	}
+	if records.Valid() {
+		n.indexed = bytes.Clone(records.Key())
+		return b.commit()
+	}
+	b.remove([]byte(unindexedKey))
+	if err := b.commit(); err != nil {
+		return err
+	}
+	n.running.Go(n.countTree) // values without an entry may have expired
+	n.content.Lock()          // a scan may hold an iterator from before the commit
+	defer n.content.Unlock()
+	n.unindexed.Store(false)
+	return nil
 }

@@ -32,6 +32,10 @@ func (n *Node) maintain() {
 		case now := <-expire.C:
 			n.expire(now)
 		case <-measure.C:
+			n.checkDirectory()
+			if n.files.failure() != nil {
+				continue
+			}
 			n.warn(n.space.measure())
 			if n.space.plenty(ballastBytes) {
 				n.warn(n.files.ballast.renew())

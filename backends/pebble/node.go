@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -43,6 +44,9 @@ type NodeOptions struct {
 	// MaxClockOffset is how far the timestamp of a new write may be ahead of Wall;
 	// default coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration
+
+	// ScrubPeriod is how often each table is read and checked; default: a week.
+	ScrubPeriod time.Duration
 
 	// Wall is the wall clock; default time.Now.
 	Wall func() time.Time
@@ -81,6 +85,9 @@ func (o NodeOptions) withDefaults() NodeOptions {
 	if o.MaxClockOffset == 0 {
 		o.MaxClockOffset = coord.DefaultMaxClockOffset
 	}
+	if o.ScrubPeriod == 0 {
+		o.ScrubPeriod = 7 * 24 * time.Hour
+	}
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
@@ -107,6 +114,8 @@ func (o *NodeOptions) check() error {
 		return fmt.Errorf("MemoryBytes is %d, want at least %d", o.MemoryBytes, MinMemoryBytes)
 	case o.MaxQueuedCalls < 0, o.MaxClockOffset < 0:
 		return errors.New("limits must not be negative")
+	case o.ScrubPeriod < time.Second:
+		return fmt.Errorf("ScrubPeriod is %v, want at least a second", o.ScrubPeriod)
 	}
 	return nil
 }
@@ -129,10 +138,16 @@ type Node struct {
 	promises      *coord.Promises
 	promised      atomic.Int64 // all ballots that were promised before the current epoch are below it
 	generation    generation
+	synced        syncedCommits
 	changes       changeLog
 	age           runningTime
 	expiries      expiryIndex
 	committer     *committer
+	scrubber      *scrub.Scrubber
+	unindexed     atomic.Bool // the indexes lack entries
+	indexed       []byte      // the record at which the committer continues to add them
+	opened        time.Time
+	commitBegan   atomic.Int64 // after opened; 0: no commit is in progress
 
 	// content is held to read from the database, and by clear. It protects uuid.
 	content sync.RWMutex
@@ -167,6 +182,9 @@ func OpenNode(opts NodeOptions) (*Node, error) {
 		_ = space.measure() // err is the reason
 		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", space.free.Load()>>20, opts.MemoryBytes>>22, err)
 	}
+	if errors.Is(err, coord.ErrCorrupt) {
+		err = fmt.Errorf("%w (%s)", err, repairAdvice)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open storage node %s in %s: %w", opts.ID, opts.Dir, err)
 	}
@@ -183,6 +201,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 	}
 	n := &Node{
 		opts:   opts,
+		opened: time.Now(),
 		files:  newFiles(opts.FS, opts.Dir, opts.Sync),
 		cache:  newCache(m.keyCache),
 		ids:    newInternTable(),
@@ -199,8 +218,14 @@ func openNode(opts NodeOptions) (*Node, error) {
 		_ = n.space.measure() // the periodic measurement reports errors
 		log.background(err)
 	}
+	o := options(n.files, m, opts.MaxOpenFiles, log)
+	n.scrubber = scrub.New(opts.Dir, o, opts.ScrubPeriod)
+	o.EventListener.DataCorruption = func(info pebble.DataCorruptionInfo) {
+		n.scrubber.Suspect(info.Path)
+		log.background(info.Details)
+	}
 	var err error
-	if n.db, n.lock, err = openDatabase(opts.Dir, n.files, m, opts.MaxOpenFiles, log); err != nil {
+	if n.db, n.lock, err = openDatabase(opts.Dir, n.files, o, log); err != nil {
 		return nil, err
 	}
 	if err = n.loadState(); err == nil {
@@ -265,6 +290,14 @@ func (n *Node) loadState() error {
 	if err := n.loadExpiries(); err != nil {
 		return err
 	}
+	if err := n.synced.load(n); err != nil {
+		return err
+	}
+	unindexed, err := n.number(unindexedKey)
+	if err != nil {
+		return err
+	}
+	n.unindexed.Store(unindexed != 0)
 	b := n.newBatch()
 	defer b.Close()
 	if err := n.loadProgress(b); err != nil {
@@ -288,6 +321,7 @@ func (n *Node) start(m memory) {
 	n.running.Go(n.maintain)
 	n.running.Go(n.countTree)
 	n.running.Go(n.reclaim)
+	n.running.Go(n.scrub)
 	n.files.running.Store(true)
 }
 
@@ -310,13 +344,8 @@ func (n *Node) Do(call *coord.Call) {
 		return
 	}
 	switch call.Kind {
-	case coord.CallApply:
-		if err := n.space.rejection(); err != nil {
-			call.Finish(err)
-			return
-		}
-	case coord.CallDrop, coord.CallPrepare: // a drop frees space, a prepare needs little
-		if err := n.space.shortage(ballastBytes / 4); err != nil {
+	case coord.CallApply, coord.CallDrop, coord.CallPrepare:
+		if err := n.space.admit(call); err != nil {
 			call.Finish(err)
 			return
 		}
@@ -371,7 +400,11 @@ func (n *Node) Failed() <-chan error { return n.failed }
 
 // Heartbeat implements coord.Replica.
 func (n *Node) Heartbeat() coord.Heartbeat {
-	return coord.Heartbeat{Incarnation: n.incarnation, Clock: n.clock(), Wall: n.opts.Wall(), At: time.Now()}
+	damaged, _ := n.scrubber.Stats()
+	return coord.Heartbeat{
+		Incarnation: n.incarnation, Clock: n.clock(), Wall: n.opts.Wall(), At: time.Now(),
+		Synced: n.synced.position.Load(), Ailing: damaged > 0 && n.damagedSpans() != nil || n.stalled() > 0,
+	}
 }
 
 // Describe implements coord.Replica. The number of keys is exact. The number of bytes is
@@ -392,6 +425,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{
 		ID: n.opts.ID, UUID: n.uuid, Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
 		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.cluster(),
+		Damaged: n.damagedSpans(), Stalled: n.stalled(),
 	}, nil
 }
 

@@ -53,6 +53,19 @@ func (d *diskSpace) write(bytes int64) {
 // measured each time, so that writes are accepted as soon as there is room again.
 func (d *diskSpace) rejection() error { return d.shortage(d.minFree) }
 
+// admit is like rejection for a call. Deletions and drops are the way to free space, so they
+// may use the reserve, and so may the prepares that precede conditional deletions.
+func (d *diskSpace) admit(call *coord.Call) error {
+	if needsSpace(call) {
+		return d.rejection()
+	}
+	return d.shortage(min(d.minFree, ballastBytes/4))
+}
+
+func needsSpace(call *coord.Call) bool {
+	return call.Kind == coord.CallApply && !call.Version.Tombstone
+}
+
 // shortage is like rejection, for an operation that needs less free space.
 func (d *diskSpace) shortage(minFree uint64) error {
 	if d.free.Load() < minFree {

@@ -4,10 +4,13 @@ import "time"
 
 // NodeStats is the state of a storage node, for metrics. Counters start with the node.
 type NodeStats struct {
-	Keys             int64   // tombstones included
-	DiskUsedFraction float64 // of the file system, 0 to 1
-	DiskFreeBytes    uint64  // on the file system
-	DiskFull         bool    // writes are rejected
+	Keys             int64         // tombstones included
+	DiskUsedFraction float64       // of the file system, 0 to 1
+	DiskFreeBytes    uint64        // on the file system
+	DiskFull         bool          // writes are rejected
+	DiskStalled      time.Duration // as coord.NodeDescription.Stalled
+	DamagedTables    int
+	CheckedTables    uint64
 
 	QueuedReads, QueuedWrites int   // waiting calls
 	QueuedBytes               int64 // of both
@@ -57,6 +60,8 @@ func (n *Node) Stats() NodeStats {
 		s.Tables = append(s.Tables, level.TablesCount)
 		s.TableBytes += level.TablesSize
 	}
+	s.DiskStalled = n.stalled()
+	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	var bytes int64
 	s.QueuedReads, bytes = n.reads.length()
 	s.QueuedWrites, s.QueuedBytes = n.writes.length()

@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/internal/race"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // memory is a replica without a disk, to measure the engine alone.
@@ -57,6 +58,7 @@ func (*memory) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 func (*memory) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*memory) Strip(context.Context, int64) (bool, error)              { return false, nil }
 func (*memory) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
+func (*memory) Discard(context.Context, uint64, []ring.Span) error      { return nil }
 func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }

@@ -91,4 +91,7 @@ const (
 	StripByFastestClock
 	StrippedLooksWhole
 	HeldLeaseCollected
+	ShortLogVotes
+	DiscardedRangeVotes
+	DiscardWithoutSources
 )

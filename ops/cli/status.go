@@ -92,6 +92,12 @@ func nodeNotes(n *pb.NodeStatus) (notes []string) {
 	if !n.GetReachable() {
 		add("is down: %s", n.GetUnavailableReason())
 	}
+	if n.GetRebuilding() {
+		add("is being rebuilt, and has no vote for these keys until that ends: coordinator migration list")
+	} else if share := n.GetDamagedShare(); share > 0 {
+		add("has corrupt tables in %.3g %% of the ring. It is healed as soon as the other replicas can supply these keys."+
+			" If they are lost for good: coordinator node add -accept-data-loss %s %s", 100*share, n.GetNode().GetNodeId(), nodeRow(n.GetNode())[1])
+	}
 	if at := n.GetOldestHintAt(); at > 0 {
 		add("has missed %d writes, the oldest %s ago. It gets them when it is up.", n.GetHints(), age(at))
 	} else if n.GetHints() > 0 {

@@ -47,7 +47,7 @@ func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Re
 	if node := e[n.ID]; node != nil {
 		return borrowed{node}, nil
 	}
-	remote.Address, remote.NodeID, remote.UUID = n.Address(), n.ID, n.UUID
+	remote.Address, remote.NodeID, remote.UUID, remote.Synced = n.Address(), n.ID, n.UUID, n.Synced
 	return storage.Dial(remote)
 }
 

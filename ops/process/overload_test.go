@@ -21,6 +21,7 @@ import (
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -94,6 +95,7 @@ func (*capped) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 func (*capped) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*capped) Strip(context.Context, int64) (bool, error)              { return false, nil }
 func (*capped) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
+func (*capped) Discard(context.Context, uint64, []ring.Span) error      { return nil }
 func (c *capped) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }

@@ -2,10 +2,12 @@ package process
 
 import (
 	"context"
+	"errors"
 	"io"
 	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
@@ -121,9 +123,38 @@ func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	}
 	s.onClose("storage node", node.Close)
 	s.watch(node.Failed())
-	s.health.Check("disk", func(context.Context) error { return node.Unavailable() })
+	s.health.Require("disk", func(context.Context) error { return node.Probe() })
+	s.health.Require("vote", func(ctx context.Context) error { return checkVote(ctx, node, s.opts.Join.Coordinator != "") })
 	page.Storage(func() metrics.Store { return metrics.Store(node.Stats()) })
 	return node, nil
+}
+
+// checkVote returns why a node has no vote, by its own copy of the topology. Orchestrators must
+// not stop another node meanwhile. A node that joins and has no topology yet may replace a lost disk.
+func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
+	held, err := node.Catalog(ctx, coord.CatalogRequest{})
+	switch {
+	case err != nil:
+		return err
+	case len(held.Topology) == 0 && joins:
+		return errors.New("the node has not joined a cluster yet")
+	case len(held.Topology) == 0:
+		return nil
+	}
+	t, err := coord.DecodeTopology(held.Topology)
+	if err != nil {
+		return err
+	}
+	// The generation is raised before it is recorded, so it is read after the topology.
+	who, err := node.Describe(ctx)
+	switch member := t.Node(who.ID); {
+	case err != nil || member == nil:
+		return err
+	case t.Rebuilding(who.ID), member.UUID != "" && member.UUID != who.UUID:
+		return errors.New("the node is being rebuilt")
+	default:
+		return coord.CheckGeneration(who.Generation, member.Generation)
+	}
 }
 
 // join registers the node with a coordinator in the background, if it was told to.

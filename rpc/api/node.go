@@ -169,6 +169,9 @@ func nodeStatusMessage(n *coord.NodeState) *coordinatorpb.NodeStatus {
 		Reachable: n.Unavailable == nil,
 		LatencyUs: n.Latency.Microseconds(),
 
+		DamagedShare: n.DamagedShare,
+		Rebuilding:   n.Rebuilding,
+
 		Hints:       n.Backlog.Hints,
 		HintBytes:   n.Backlog.Bytes,
 		DirtyRanges: int32(n.Backlog.DirtyRanges),

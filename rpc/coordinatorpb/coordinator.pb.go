@@ -5878,7 +5878,9 @@ type NodeStatus struct {
 	DirtyRanges       int32                  `protobuf:"varint,8,opt,name=dirty_ranges,json=dirtyRanges,proto3" json:"dirty_ranges,omitempty"`      // token ranges with lost hints, whose replicas must be compared
 	// How far the wall clock of the node is ahead of the time that the coordinator uses,
 	// in milliseconds. Absent if it is unknown.
-	ClockOffsetMs *int64 `protobuf:"varint,9,opt,name=clock_offset_ms,json=clockOffsetMs,proto3,oneof" json:"clock_offset_ms,omitempty"`
+	ClockOffsetMs *int64  `protobuf:"varint,9,opt,name=clock_offset_ms,json=clockOffsetMs,proto3,oneof" json:"clock_offset_ms,omitempty"`
+	DamagedShare  float64 `protobuf:"fixed64,10,opt,name=damaged_share,json=damagedShare,proto3" json:"damaged_share,omitempty"` // of all tokens, 0 to 1: the node cannot read all of their keys
+	Rebuilding    bool    `protobuf:"varint,11,opt,name=rebuilding,proto3" json:"rebuilding,omitempty"`                          // its disk, or a part of it, is being filled from other replicas
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5974,6 +5976,20 @@ func (x *NodeStatus) GetClockOffsetMs() int64 {
 		return *x.ClockOffsetMs
 	}
 	return 0
+}
+
+func (x *NodeStatus) GetDamagedShare() float64 {
+	if x != nil {
+		return x.DamagedShare
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetRebuilding() bool {
+	if x != nil {
+		return x.Rebuilding
+	}
+	return false
 }
 
 type ListCoordinatorsRequest struct {
@@ -7627,7 +7643,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aproduct\x18\x02 \x01(\tR\aproduct\x12\x1c\n" +
 	"\treachable\x18\x03 \x01(\bR\treachable\x12-\n" +
-	"\x12unavailable_reason\x18\x04 \x01(\tR\x11unavailableReason\"\xf3\x02\n" +
+	"\x12unavailable_reason\x18\x04 \x01(\tR\x11unavailableReason\"\xb8\x03\n" +
 	"\n" +
 	"NodeStatus\x12:\n" +
 	"\x04node\x18\x01 \x01(\v2&.pairdb.coordinator.v1.StorageNodeInfoR\x04node\x12\x1c\n" +
@@ -7640,7 +7656,12 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"hint_bytes\x18\x06 \x01(\x03R\thintBytes\x12$\n" +
 	"\x0eoldest_hint_at\x18\a \x01(\x03R\foldestHintAt\x12!\n" +
 	"\fdirty_ranges\x18\b \x01(\x05R\vdirtyRanges\x12+\n" +
-	"\x0fclock_offset_ms\x18\t \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01B\x12\n" +
+	"\x0fclock_offset_ms\x18\t \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01\x12#\n" +
+	"\rdamaged_share\x18\n" +
+	" \x01(\x01R\fdamagedShare\x12\x1e\n" +
+	"\n" +
+	"rebuilding\x18\v \x01(\bR\n" +
+	"rebuildingB\x12\n" +
 	"\x10_clock_offset_ms\"\x19\n" +
 	"\x17ListCoordinatorsRequest\"f\n" +
 	"\x18ListCoordinatorsResponse\x12J\n" +

@@ -5273,6 +5273,22 @@ func (m *NodeStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Rebuilding {
+		i--
+		if m.Rebuilding {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x58
+	}
+	if m.DamagedShare != 0 {
+		i -= 8
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(math.Float64bits(float64(m.DamagedShare))))
+		i--
+		dAtA[i] = 0x51
+	}
 	if m.ClockOffsetMs != nil {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ClockOffsetMs))
 		i--
@@ -8654,6 +8670,12 @@ func (m *NodeStatus) SizeVT() (n int) {
 	}
 	if m.ClockOffsetMs != nil {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.ClockOffsetMs))
+	}
+	if m.DamagedShare != 0 {
+		n += 9
+	}
+	if m.Rebuilding {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -23109,6 +23131,37 @@ func (m *NodeStatus) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.ClockOffsetMs = &v
+		case 10:
+			if wireType != 1 {
+				return fmt.Errorf("proto: wrong wireType = %d for field DamagedShare", wireType)
+			}
+			var v uint64
+			if (iNdEx + 8) > l {
+				return io.ErrUnexpectedEOF
+			}
+			v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			iNdEx += 8
+			m.DamagedShare = float64(math.Float64frombits(v))
+		case 11:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Rebuilding", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Rebuilding = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

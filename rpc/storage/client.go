@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -28,6 +29,8 @@ type Options struct {
 	// another id or data directory is not used. Empty strings match every node.
 	NodeID string
 	UUID   string
+	// Synced is coord.Heartbeat.Synced of an earlier client of this data directory.
+	Synced uint64
 	// TLS secures the connections; nil means plaintext.
 	TLS credentials.TransportCredentials
 
@@ -116,6 +119,7 @@ func Dial(opts Options) (*Client, error) {
 		return nil, err
 	}
 	clock := new(nodeClock)
+	clock.synced.Store(opts.Synced)
 	// A large value may take longer to cross the network than a small one.
 	large := newLink(&opts, clock, linkLimits{calls: opts.MaxLargeCalls, bytes: opts.MaxLargeBytes,
 		inFlight: opts.MaxLargeInFlight, hungAfter: 10 * opts.HungAfter, large: true}, nil)
@@ -204,6 +208,8 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Generation:       resp.Generation,
 		Epoch:            resp.Epoch,
 		Cluster:          strings.Clone(resp.Cluster),
+		Damaged:          ring.Union(readSpans(resp.Damaged), coord.MaxDamagedSpans),
+		Stalled:          time.Duration(resp.Stalled),
 	}, nil
 }
 
@@ -281,10 +287,7 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, notSent("checksums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
-	m := &storagepb.ChecksumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: make([]*storagepb.Span, len(req.Spans))}
-	for i, span := range req.Spans {
-		m.Spans[i] = spanMessage(span)
-	}
+	m := &storagepb.ChecksumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: spanMessages(req.Spans)}
 	resp, err := c.stub.Checksums(ctx, m, c.waits())
 	if err != nil {
 		return nil, unaryError(ctx, "checksums of "+c.opts.name(), err)
@@ -361,6 +364,16 @@ func (c *Client) Clear(ctx context.Context, below uint64, uuid string) (bool, er
 		return false, unaryError(ctx, "clear the disk of "+c.opts.name(), err)
 	}
 	return resp.Cleared, nil
+}
+
+// Discard deletes the keys of the node's damaged spans.
+func (c *Client) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
+	defer cancel()
+	if _, err := c.stub.Discard(ctx, &storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)}, c.waits()); err != nil {
+		return unaryError(ctx, "discard the damaged ranges of "+c.opts.name(), err)
+	}
+	return nil
 }
 
 // Close closes the connections. Calls in flight fail with coord.ErrReplicaUnavailable.

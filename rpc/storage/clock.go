@@ -13,6 +13,7 @@ import (
 // safe for concurrent use.
 type nodeClock struct {
 	latest atomic.Pointer[coord.Heartbeat] // nil before the first report
+	synced atomic.Uint64                   // the highest that was reported
 
 	writing sync.Mutex
 	// started is when the node's own clock was 0. It is too late by the time that the
@@ -29,6 +30,9 @@ const driftShare = 1000
 func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 	c.writing.Lock()
 	defer c.writing.Unlock()
+	if m.Synced > c.synced.Load() {
+		c.synced.Store(m.Synced)
+	}
 	clock := time.Duration(m.Clock)
 	started := now.Add(-clock)
 	if last := c.latest.Load(); last != nil && last.Incarnation == m.Incarnation {
@@ -40,13 +44,14 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 		}
 	}
 	c.started = started
-	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock)})
+	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock), Ailing: m.Ailing})
 }
 
-// last returns the last report. It is zero if there is none.
-func (c *nodeClock) last() coord.Heartbeat {
+// last returns the last report, with the highest Synced. The rest is zero if there is none.
+func (c *nodeClock) last() (h coord.Heartbeat) {
 	if last := c.latest.Load(); last != nil {
-		return *last
+		h = *last
 	}
-	return coord.Heartbeat{}
+	h.Synced = c.synced.Load()
+	return h
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"os"
 	"testing"
 
 	"github.com/pairdb/coordinator/backends/pebble"
@@ -61,4 +62,44 @@ func TestStorageConformance(t *testing.T) {
 			return servePebble(t, s.options, Options{})
 		},
 	})
+}
+
+func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
+	t.Parallel()
+	for name, lose := range map[string]bool{"intact": false, "lost": true} {
+		t.Run(name, func(t *testing.T) {
+			options := pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1, Sync: true}
+			s := servePebble(t, options, Options{})
+			if _, err := s.Advance(t.Context(), 0, 0); err != nil {
+				t.Fatal(err)
+			}
+			s.stop(t)
+			before := t.TempDir()
+			if err := os.CopyFS(before, os.DirFS(options.Dir)); err != nil {
+				t.Fatal(err)
+			}
+			s = servePebble(t, options, Options{})
+			who, err := s.Describe(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			do := func(call coord.Call) error {
+				done := make(ended, 1)
+				call.Keyspace, call.Key, call.Generation, call.Caller = "t", "k", who.Generation, done
+				s.Do(&call)
+				return done.wait(t).Err
+			}
+			written := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}}}
+			if err := do(coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Version: written}); err != nil {
+				t.Fatal(err)
+			}
+			if s.stop(t); lose {
+				options.Dir = before
+			}
+			s = servePebble(t, options, Options{Synced: s.Heartbeat().Synced})
+			if err := do(coord.Call{Kind: coord.CallRead}); (err != nil) != lose {
+				t.Errorf("the first read: got error %v", err)
+			}
+		})
+	}
 }

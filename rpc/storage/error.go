@@ -49,6 +49,9 @@ func unaryError(ctx context.Context, what string, err error) error {
 	if cause := ctx.Err(); cause != nil {
 		kinds = append(kinds, cause)
 	}
+	if status.Code(err) == codes.DataLoss {
+		kinds = append(kinds, coord.ErrCorrupt)
+	}
 	return &callError{text: what + ": " + status.Convert(err).Message(), kinds: kinds}
 }
 

@@ -71,12 +71,15 @@ func (s *Server) respondToHello(ctx context.Context, hello *storagepb.Coordinato
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
+	if w, ok := s.opts.Replica.(coord.Witness); ok {
+		w.Witness(hello.Uuid, hello.Synced)
+	}
 	now := s.opts.Replica.Heartbeat()
 	return &storagepb.ExchangeResponse{
 		Hello: &storagepb.NodeHello{
 			LowestVersion: speaks.lowest, HighestVersion: speaks.highest, Version: version, Id: d.ID, Uuid: d.UUID,
 		},
-		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(),
+		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(), Synced: now.Synced, Ailing: now.Ailing,
 	}, nil
 }
 
@@ -199,6 +202,7 @@ func (x *exchange) send(tasks []*task) error {
 	now := x.server.opts.Replica.Heartbeat()
 	m := &x.replies.message
 	m.Incarnation, m.Clock, m.Wall = now.Incarnation, uint64(now.Clock), now.Wall.UnixNano()
+	m.Synced, m.Ailing = now.Synced, now.Ailing
 	err := x.stream.SendMsg(m)
 	for i, t := range tasks {
 		x.replies.versions[i].clear()

@@ -92,7 +92,7 @@ func (l *link) greet(s operations) error {
 	speaks := spoken()
 	// If Send fails, Recv returns the reason.
 	_ = s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{
-		LowestVersion: speaks.lowest, HighestVersion: speaks.highest,
+		LowestVersion: speaks.lowest, HighestVersion: speaks.highest, Uuid: l.opts.UUID, Synced: l.clock.synced.Load(),
 	}})
 	m, err := s.Recv()
 	if err != nil {

@@ -147,6 +147,22 @@ func readSpan(m *storagepb.Span) ring.Span {
 	return ring.Span{First: ring.Token(m.First), Last: ring.Token(m.Last)}
 }
 
+func spanMessages(spans []ring.Span) []*storagepb.Span {
+	messages := make([]*storagepb.Span, len(spans))
+	for i, s := range spans {
+		messages[i] = spanMessage(s)
+	}
+	return messages
+}
+
+func readSpans(messages []*storagepb.Span) []ring.Span {
+	spans := make([]ring.Span, len(messages))
+	for i, m := range messages {
+		spans[i] = readSpan(m)
+	}
+	return spans
+}
+
 func lowWaterMarkMessages(marks []coord.LowWaterMark) []*storagepb.LowWaterMark {
 	messages := make([]*storagepb.LowWaterMark, len(marks))
 	for i, f := range marks {

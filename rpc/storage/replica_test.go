@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // memoryReplica is a replica in memory whose responses a test can hold back.
@@ -322,3 +323,5 @@ func (e ended) wait(t testing.TB) *coord.Call {
 		return nil
 	}
 }
+
+func (*memoryReplica) Discard(context.Context, uint64, []ring.Span) error { return nil }

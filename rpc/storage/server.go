@@ -21,7 +21,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -32,7 +31,7 @@ const scanPageBytes = 4 << 20
 // ServerOptions configure a Server. Fields that are zero have the default in brackets.
 type ServerOptions struct {
 	// Replica is served to coordinators. It is required, and its owner closes it
-	// after Stop.
+	// after Stop. If it is a coord.Witness, it hears each coordinator before its operations.
 	Replica coord.Replica
 	// TLS secures connections; nil means plaintext.
 	TLS credentials.TransportCredentials
@@ -175,7 +174,7 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 	}
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
-		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
+		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster, Damaged: spanMessages(d.Damaged), Stalled: int64(d.Stalled),
 	}, nil
 }
 
@@ -260,6 +259,22 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 	return &storagepb.ClearResponse{Cleared: cleared}, nil
 }
 
+// Discard deletes the keys of damaged spans.
+func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*storagepb.DiscardResponse, error) {
+	switch {
+	case s.server.isStopping():
+		return nil, errStopping
+	case len(req.Spans) > coord.MaxDamagedSpans:
+		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxDamagedSpans)
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
+	defer cancel()
+	if err := s.server.opts.Replica.Discard(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
+		return nil, unaryStatus(err)
+	}
+	return new(storagepb.DiscardResponse), nil
+}
+
 // Scan lists a page of keys, which is cut if the message would be too large.
 func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storagepb.ScanResponse, error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
@@ -340,11 +355,7 @@ func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest
 		return nil, err
 	}
 	defer end()
-	spans := make([]ring.Span, len(req.Spans))
-	for i, m := range req.Spans {
-		spans[i] = readSpan(m)
-	}
-	checksums, err := s.server.opts.Replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: spans, Keyspace: req.Keyspace})
+	checksums, err := s.server.opts.Replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: readSpans(req.Spans), Keyspace: req.Keyspace})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil

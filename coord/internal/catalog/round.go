@@ -83,7 +83,7 @@ func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool)
 		}
 	}
 	topology.Unfinished(t, func(m *coord.Migration) bool {
-		if topology.Rebuilds(m) {
+		if topology.Lost(m, m.Node) {
 			delete(voters, m.Node)
 		}
 		if m.AcceptLoss && forRing {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // describeTimeout is the timeout of a request for a node's description.
@@ -29,7 +30,7 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	var all sync.WaitGroup
 	for i := range states {
 		s := &states[i]
-		if s.Unavailable != nil {
+		if s.Unavailable != nil && !errors.As(s.Unavailable, new(coord.StalledError)) {
 			continue
 		}
 		all.Go(func() {
@@ -42,7 +43,8 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 				return
 			}
 			responded()
-			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction
+			s.Unavailable = nil
+			addDescription(s, &who)
 		})
 	}
 	all.Wait()
@@ -117,12 +119,20 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: backlogs[n.ID]}
 		s.ClockOffset, s.ClockKnown = c.clockOffset(p)
 		if who := p.described.Load(); who != nil {
-			s.Keys, s.DiskUsedFraction = who.Keys, who.DiskUsedFraction
+			addDescription(&s, who)
 		}
+		s.Rebuilding = v.Topology.Rebuilding(n.ID)
 		if s.Unavailable == nil {
 			s.Unavailable = p.frozen(now)
 		}
 		states = append(states, s)
 	}
 	return states
+}
+
+func addDescription(s *coord.NodeState, who *coord.NodeDescription) {
+	s.Keys, s.DiskUsedFraction, s.DamagedShare = who.Keys, who.DiskUsedFraction, ring.Share(who.Damaged)
+	if s.Unavailable == nil && who.Stalled > 0 {
+		s.Unavailable = coord.StalledError(who.Stalled)
+	}
 }

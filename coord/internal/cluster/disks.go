@@ -25,6 +25,10 @@ import (
 // the topology. Every call states the generation that is known of the node's
 // disk, and a node with a lower one rejects the call.
 //
+// A node that has lost only the end of its log has the right generation. Each connection
+// therefore tells it the last synced commit that it has reported (coord.Witness). If the node
+// lacks that one, it gives up its generation.
+//
 // The node is then treated like one with an empty disk: its disk is cleared and
 // rebuilt from the other replicas. If these are not enough, nothing is cleared,
 // and an operator decides (see AcceptOlder).
@@ -113,11 +117,12 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 	}
 }
 
-// uncompared returns the nodes that have restarted, or whose generation was
-// raised, since their disk was compared.
+// uncompared returns the nodes that have restarted, whose generation was raised, or that have
+// begun or ceased to report trouble, since their disk was compared.
 func (v *View) uncompared() (peers []*Peer) {
 	for _, p := range v.Peers {
-		if p.NodeClock().Incarnation != p.Disk.compared.Load() && p.Replica.Unavailable() == nil {
+		h := p.Replica.Heartbeat()
+		if (h.Incarnation != p.Disk.compared.Load() || h.Ailing != p.ailing()) && p.Replica.Unavailable() == nil {
 			peers = append(peers, p)
 		}
 	}

@@ -35,7 +35,7 @@ func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.S
 func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
 	members := v.Members
 	if v.Migration != nil {
-		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return topology.Lost(v.Migration, p.Node.ID) })
+		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return topology.LostAnywhere(v.Migration, p.Node.ID) })
 	}
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // Peer is a storage node, with the response times and failures seen in its
@@ -41,6 +42,20 @@ func (p *Peer) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		p.Disk.compare(who.Generation, known)
 	}
 	return who, err
+}
+
+// Damaged returns the tokens of which the node could not read everything when it was last asked.
+func (p *Peer) Damaged() []ring.Span {
+	if who := p.described.Load(); who != nil {
+		return who.Damaged
+	}
+	return nil
+}
+
+// ailing reports whether the node had damage or a frozen disk when it was last asked.
+func (p *Peer) ailing() bool {
+	who := p.described.Load()
+	return who != nil && (who.Damaged != nil || who.Stalled > 0)
 }
 
 // Unavailable returns why the node has no vote now, or nil.

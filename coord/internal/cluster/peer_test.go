@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // idleReplica is a replica that is never called. Only its availability
@@ -36,6 +37,7 @@ func (idleReplica) Checksums(context.Context, coord.ChecksumRequest) ([]coord.Sp
 func (idleReplica) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (idleReplica) Strip(context.Context, int64) (bool, error)              { return false, nil }
 func (idleReplica) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
+func (idleReplica) Discard(context.Context, uint64, []ring.Span) error      { return nil }
 func (idleReplica) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }

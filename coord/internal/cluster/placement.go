@@ -71,7 +71,7 @@ func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, toke
 		p.PendingCount++
 	}
 	for i, peer := range p.current[:p.currentCount] {
-		p.survives[i] = !topology.Lost(m, peer.Node.ID)
+		p.survives[i] = !topology.LostAt(m, peer.Node.ID, token)
 		p.lost = p.lost || !p.survives[i]
 	}
 	p.loose = m.AcceptLoss

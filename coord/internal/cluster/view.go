@@ -59,7 +59,11 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 			c.note(p, &n)
 			continue // current registration data is in the topology
 		}
-		replica, err := c.options.Connect(n)
+		target := n
+		if p := old.Peers[n.ID]; p != nil && (p.Node.UUID == n.UUID || p.Node.UUID == "") && p.Node.Joined == n.Joined {
+			target.Synced = p.Replica.Heartbeat().Synced
+		}
+		replica, err := c.options.Connect(target)
 		if err != nil {
 			closeNew(peers, old)
 			return fmt.Errorf("open storage node %s at %s: %w", n.ID, n.Address(), err)

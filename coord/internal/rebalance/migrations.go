@@ -124,6 +124,8 @@ func withWayOut(m *coord.Migration, err error) error {
 	}
 	way := "coordinator migration cancel " + m.ID
 	switch {
+	case m.Kind == coord.MigrationReplace && blamesDamage(err):
+		return fmt.Errorf("%w; to do without the damaged ranges: coordinator node add -accept-data-loss %s %s", err, m.Node, m.Joining.Address())
 	case m.Kind == coord.MigrationReplace:
 		way = fmt.Sprintf("start them with empty disks, and run: coordinator node add -accept-data-loss %s %s", m.Node, m.Joining.Address())
 	case m.Kind == coord.MigrationRemove && !m.Force:
@@ -225,9 +227,12 @@ func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord
 // execute copies the data of the migration in progress, and takes its second
 // step.
 func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
+	if v.Migration.Discarding {
+		return r.discard(ctx, v)
+	}
 	cp := &streaming{r: r, v: v, m: v.Migration, window: 4}
 	if err := cp.run(ctx); err != nil {
-		return fmt.Errorf("copy for migration %s: %w", v.Migration.ID, err)
+		return fmt.Errorf("copy for migration %s: %w", v.Migration.ID, errors.Join(err, r.includeDamage(ctx, v, err)))
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // RegisterNode adds a node from the configuration, unless a node with its id
@@ -106,11 +107,26 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 }
 
 // AcceptLostDisks lets the rebuild of a node use the replicas that are left (see
-// topology.AcceptLostDisks), and returns its migration.
+// topology.AcceptLostDisks), and returns its migration. For a node with damaged tables,
+// it begins the rebuild.
 func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild coord.Migration, err error) {
 	defer r.notify()
+	var damaged []ring.Span
+	if p := r.cluster.View().Peers[id]; p != nil && p.Unavailable() == nil {
+		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+		who, _ := p.Describe(bounded) // a node that does not respond cannot be healed
+		cancel()
+		damaged = who.Damaged
+	}
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		if step.Next, err = topology.AcceptLostDisks(t, id, r.cluster.Wall().UTC()); err != nil {
+		if damaged != nil && t.Node(id) != nil && topology.Replacement(t, id) == nil {
+			m := r.newMigration(coord.MigrationReplace, id)
+			m.AcceptLoss = true
+			step.Next, err = topology.BeginHealing(t, m, damaged, m.CreatedAt)
+		} else {
+			step.Next, err = topology.AcceptLostDisks(t, id, r.cluster.Wall().UTC())
+		}
+		if err != nil {
 			return step, err
 		}
 		if rebuild = *topology.Replacement(&step.Next, id); step.Next.Version == t.Version {

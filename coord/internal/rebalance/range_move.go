@@ -40,12 +40,19 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	}
 	var moved []rangeMove
 	for _, r := range ring.Ranges(v.Ring, from, next, to) {
-		s := rangeMove{r.Span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
-		if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, m) }) {
-			moved = append(moved, s)
+		for _, span := range splitAtDamage(r.Span, m) {
+			s := rangeMove{span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
+			if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, m) }) {
+				moved = append(moved, s)
+			}
 		}
 	}
 	return moved
+}
+
+// lost reports whether a migration treats what a node holds of the span as lost.
+func (s *rangeMove) lost(m *coord.Migration, p *cluster.Peer) bool {
+	return topology.LostAt(m, p.Node.ID, s.First)
 }
 
 // moves reports whether the keys of a tenant with rf replicas move.
@@ -55,7 +62,7 @@ func (s *rangeMove) moves(rf int, m *coord.Migration) bool {
 		return true
 	}
 	for _, p := range old {
-		if topology.Lost(m, p.Node.ID) || !cluster.Contains(new, p) {
+		if s.lost(m, p) || !cluster.Contains(new, p) {
 			return true
 		}
 	}
@@ -66,7 +73,7 @@ func (s *rangeMove) moves(rf int, m *coord.Migration) bool {
 func (s *rangeMove) asked(m *coord.Migration) []*cluster.Peer {
 	var all []*cluster.Peer
 	for _, p := range append(slices.Clone(s.old), s.new...) {
-		if !cluster.Contains(all, p) && (!topology.Lost(m, p.Node.ID) || cluster.Contains(s.new, p)) {
+		if !cluster.Contains(all, p) && (!s.lost(m, p) || cluster.Contains(s.new, p)) {
 			all = append(all, p)
 		}
 	}
@@ -88,7 +95,7 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 	for _, rf := range factors {
 		old, have, left := cluster.First(s.old, rf), 0, 0
 		for _, p := range old {
-			if !topology.Lost(m, p.Node.ID) {
+			if !s.lost(m, p) {
 				left++
 			}
 		}
@@ -96,14 +103,14 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 		if m.AcceptLoss {
 			need = min(need, 1)
 		}
-		if m.AcceptLoss || len(m.AlsoLost) > 0 || m.Kind == coord.MigrationReplace && m.Older == 0 {
+		if m.AcceptLoss || len(m.AlsoLost) > 0 || m.Kind == coord.MigrationReplace && m.Older == 0 && !m.Partial {
 			need = min(need, left) // what had no other replica is lost already
 		}
 		if mutant.Planted == mutant.CopyFromOne {
 			need = 1
 		}
 		for _, p := range old {
-			if !topology.Lost(m, p.Node.ID) && responded(p) {
+			if !s.lost(m, p) && responded(p) {
 				have++
 			}
 		}

@@ -42,11 +42,12 @@ func New(c *cluster.Cluster, x *kv.Executor, metadata coord.Metadata, options Op
 	return &Rebalancer{options: options, cluster: c, kv: x, metadata: metadata, wake: make(chan struct{}, 1)}
 }
 
-// Run runs the queued migrations and rebuilds older disks until ctx ends. One
+// Run runs the queued migrations and rebuilds older and damaged disks until ctx ends. One
 // coordinator is enough, but it is safe if several do it.
 func (r *Rebalancer) Run(ctx context.Context) {
 	var disks sync.WaitGroup
 	disks.Go(func() { r.watchDisks(ctx) })
+	disks.Go(func() { r.healAll(ctx) })
 	r.migrate(ctx)
 	disks.Wait()
 }

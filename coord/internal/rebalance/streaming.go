@@ -193,7 +193,7 @@ func (cp *streaming) count(ctx context.Context, moves []rangeMove) (keys int64) 
 	var replicaRanges []cluster.ReplicaRange
 	for i := range moves {
 		for _, p := range moves[i].asked(cp.m) {
-			if p.Unavailable() == nil && !p.Lagging() && !topology.Lost(cp.m, p.Node.ID) { // a replaced disk is empty
+			if p.Unavailable() == nil && !p.Lagging() && !moves[i].lost(cp.m, p) { // a replaced disk is empty
 				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: moves[i].Span, Replicas: []*cluster.Peer{p}})
 				break
 			}

@@ -18,10 +18,10 @@ func Rebuilds(m *coord.Migration) bool {
 	return m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force
 }
 
-// Lost reports whether a migration, which may be nil, treats the data of a node as lost.
+// Lost reports whether a migration, which may be nil, treats all data of a node as lost.
 // Such a node has no vote among the replicas before the change.
 func Lost(m *coord.Migration, id string) bool {
-	return m != nil && Rebuilds(m) && (m.Node == id || slices.Contains(m.AlsoLost, id))
+	return m != nil && Rebuilds(m) && (m.Node == id && !m.Partial || slices.Contains(m.AlsoLost, id))
 }
 
 // seat gives a member's place to the data directory that replaces its own.
@@ -50,6 +50,9 @@ func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 	m := Replacement(&next, joining.ID)
 	if m.Joining.UUID != joining.UUID {
 		m.Older = 0 // there is nothing to clear
+		if m.Partial {
+			m.Partial, m.AcceptLoss = false, false // any consent was for the damaged spans
+		}
 	}
 	if m.Joining = &joining; Lost(next.Current(), joining.ID) {
 		seat(&next, &joining)

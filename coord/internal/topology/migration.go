@@ -100,7 +100,9 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	case coord.MigrationRemove:
 		n.Status = coord.NodeDraining
 	case coord.MigrationReplace:
-		seat(&next, m.Joining)
+		if !m.Partial {
+			seat(&next, m.Joining)
+		}
 	}
 	return next, nil
 }
@@ -240,5 +242,6 @@ func endMigration(t *coord.Topology, status coord.MigrationStatus, now time.Time
 	m.Status, m.EndedAt = status, now
 	ended := *m
 	m.Zones = nil // each node has its own by then
+	m.Damaged = nil
 	return next, ended, nil
 }

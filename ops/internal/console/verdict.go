@@ -159,12 +159,16 @@ func (f *facts) judgeNodes(add func(s severity, what, means, do string)) {
 			waiting += n.Backlog.Hints
 		}
 		missing[n.ID] = n.Unavailable != nil
+		if n.DamagedShare > 0 && !n.Rebuilding {
+			add(warning, fmt.Sprintf("%s has corrupt tables.", n.ID), fmt.Sprintf("It has no vote for some keys in %.3g %% of the ring.", 100*n.DamagedShare),
+				fmt.Sprintf("It is healed by itself if the other replicas have these keys. If they are lost for good: `coordinator node add -accept-data-loss %s %s`", n.ID, n.Address()))
+		}
 		if n.DiskUsedFraction > diskFilling {
 			full = append(full, fmt.Sprintf("%s (%.0f %%)", n.ID, 100*n.DiskUsedFraction))
 		}
 	}
 	m := f.Migration
-	if m != nil && m.Kind == coord.MigrationReplace {
+	if m != nil && m.Kind == coord.MigrationReplace && !m.Partial {
 		missing[m.Node] = true // it has no vote until it is rebuilt
 	}
 	how, means := f.reach(missing)
@@ -217,6 +221,9 @@ func describe(m *coord.Migration) string {
 	case coord.MigrationRemove:
 		return m.Node + " leaves"
 	case coord.MigrationReplace:
+		if m.Partial {
+			return "the damaged ranges of " + m.Node + " are rebuilt"
+		}
 		return "the disk of " + m.Node + " is rebuilt"
 	case coord.MigrationZones:
 		return "replicas are spread over the zones"

@@ -30,6 +30,7 @@ const (
 	IdempotencyTTL = 20 * time.Second
 	TombstoneGrace = 90 * time.Second
 	RepairInterval = 20 * time.Second
+	ScrubPeriod    = 2 * time.Minute
 )
 
 // patience is how long Eventually waits, in virtual time.

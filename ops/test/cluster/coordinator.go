@@ -67,7 +67,7 @@ func (co *Coordinator) Start() {
 			if n == nil {
 				return nil, fmt.Errorf("unknown host %q", target.Host)
 			}
-			return newLink(p, co.Route(n), n, target.UUID), nil
+			return newLink(p, co.Route(n), n, target), nil
 		},
 		Wall:         co.clock.now,
 		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,

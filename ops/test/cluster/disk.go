@@ -1,10 +1,22 @@
 package cluster
 
 import (
+	"bytes"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // disk is a file system whose write-ahead log can stall.
@@ -91,3 +103,123 @@ func (f logFile) Sync() error {
 }
 
 func (f logFile) SyncData() error { return f.Sync() }
+
+// LoseLogEnd restarts the node without the second half of its write-ahead log.
+func (n *Node) LoseLogEnd() {
+	n.Crash()
+	n.cluster.Logf("%s loses the end of its log", n.ID)
+	name := slices.Max(n.filesEndingIn(".log"))
+	content := n.readFile(name)
+	n.writeFile(name, content[:len(content)/2])
+	n.Start()
+}
+
+// Pad writes keys of the node, with values that cannot be compressed, so that records fill
+// several blocks of its next table. It returns the value of each key.
+func (n *Node) Pad(count int) map[string]string {
+	c, values := n.cluster, map[string]string{}
+	for i := 0; len(values) < count; i++ {
+		req := coord.WriteRequest{Tenant: Tenant, Key: fmt.Sprint("pad", i), Value: make([]byte, 800), Level: coord.All}
+		_, _ = rand.Read(req.Value) // it never fails
+		c.Eventually("write "+req.Key, func() error {
+			x, err := c.Engine().Explain(c.ctx, Tenant, req.Key, coord.All)
+			for _, r := range x.Replicas {
+				if r.Node.ID == n.ID {
+					values[req.Key] = string(req.Value)
+					_, err = c.Engine().Write(c.ctx, req)
+				}
+			}
+			return err
+		})
+	}
+	return values
+}
+
+// Damage restarts the node with a corrupt block of records in its newest table: the one with a
+// token, or else the nearest. It needs Pad. The node's own state stays intact, so it can start.
+// Damage returns when the node has noticed.
+func (n *Node) Damage(token ring.Token) {
+	n.Restart()                        // writes the log to a table
+	time.Sleep(150 * time.Millisecond) // compactions take no virtual time, but wait for a timer
+	n.Crash()
+	name := slices.Max(n.filesEndingIn(".sst"))
+	content := n.readFile(name)
+	at := n.blockOf(name, binary.BigEndian.AppendUint64([]byte{'r'}, uint64(token)))
+	n.cluster.Logf("%s gets a corrupt block at byte %d of %s", n.ID, at, name)
+	content[at+10] ^= 0xff
+	n.writeFile(name, content)
+	n.Start()
+	n.cluster.Until(n.ID+" notices the damage", func() bool { return n.Store().Stats().DamagedTables > 0 })
+}
+
+// blockOf returns the offset of the block of a table that is nearest to a key, among those that
+// are between other records.
+func (n *Node) blockOf(name string, key []byte) (offset uint64) {
+	c := n.cluster
+	f, err := n.files.Open(name)
+	c.Must(err)
+	readable, err := sstable.NewSimpleReadable(f)
+	c.Must(err)
+	r, err := sstable.NewReader(c.ctx, readable, sstable.ReaderOptions{})
+	c.Must(err)
+	defer r.Close()
+	it, err := r.NewIter(sstable.NoTransforms, []byte{'r'}, []byte{'r' + 1}, sstable.AssertNoBlobHandles)
+	c.Must(err)
+	defer it.Close()
+	var offsets []uint64 // of the blocks with records
+	nearest := 0
+	for kv := it.SeekGE([]byte{'r'}, 0); kv != nil; kv = it.Next() {
+		through, err := r.EstimateDiskUsage([]byte{0}, kv.K.UserKey, sstable.NoReadEnv)
+		c.Must(err)
+		if !slices.Contains(offsets, through) {
+			offsets = append(offsets, through) // where the next block begins
+		}
+		if bytes.Compare(kv.K.UserKey[:len(key)], key) <= 0 {
+			nearest = len(offsets) - 1
+		}
+	}
+	if len(offsets) < 3 {
+		c.Fatalf("invalid run: the records of %s fill only %d blocks of %s", n.ID, len(offsets), name)
+	}
+	return offsets[min(max(nearest, 1), len(offsets)-2)-1]
+}
+
+// AwaitHealthy waits until no member has damage, and no migration is left.
+func (c *Cluster) AwaitHealthy() {
+	c.Eventually("the cluster is healthy", func() error {
+		for _, n := range c.Members() {
+			if n.Store().Stats().DamagedTables > 0 {
+				return fmt.Errorf("%s: %w", n.ID, coord.ErrCorrupt)
+			}
+		}
+		t := c.Topology()
+		return migrating(&t)
+	})
+	c.Refresh()
+}
+
+func (n *Node) filesEndingIn(suffix string) []string {
+	names, err := n.files.List("/")
+	n.cluster.Must(err)
+	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, suffix) })
+}
+
+func (n *Node) readFile(name string) []byte {
+	f, err := n.files.Open(name)
+	n.cluster.Must(err)
+	defer f.Close()
+	content, err := io.ReadAll(f)
+	n.cluster.Must(err)
+	return content
+}
+
+// writeFile replaces a file, durably.
+func (n *Node) writeFile(name string, content []byte) {
+	f, err := n.files.Create(name, vfs.WriteCategoryUnspecified)
+	n.cluster.Must(err)
+	_, err = f.Write(content)
+	n.cluster.Must(errors.Join(err, f.Sync(), f.Close()))
+	dir, err := n.files.OpenDir("/")
+	n.cluster.Must(err)
+	n.cluster.Must(errors.Join(dir.Sync(), dir.Close()))
+}

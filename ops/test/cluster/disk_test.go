@@ -2,15 +2,19 @@ package cluster_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // expectNoStaleRead reads keys whose only intact copy is out of reach.
@@ -218,5 +222,212 @@ func TestDiskIsLostAgainDuringItsRebuild(t *testing.T) {
 		n2.Restart()
 		c.Await(m)
 		expect(c, "keys on n1", len(n1.Contents()), len(keys))
+	}}.run(t)
+}
+
+var shortLogHasNoVote = scenario{cluster.Config{Coordinators: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	keys := missWrites(c, n3, 40, "v")
+	n2.SetReach(cluster.Rejected)
+	n3.SetReach(cluster.Up)
+	before := c.Topology().Nodes[0]
+	n1.LoseLogEnd()
+	expectNoStaleRead(c, keys[len(keys)-1:])
+	n1.Restart()
+	c.Coordinators[0].Crash()
+	c.Coordinators[0].Start()
+	expectNoStaleRead(c, keys[len(keys)-1:])
+	c.Heal()
+	c.AwaitRebuild(before)
+	c.Refresh()
+	n2.Crash()
+	expectValues(c, keys, "v")
+}}
+
+func TestShortLogHasNoVote(t *testing.T) { shortLogHasNoVote.run(t) }
+
+func TestShortLogsCanBeAccepted(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		keys, n1, n2 := c.Fill("k", 40, "v"), c.Node("n1"), c.Node("n2")
+		c.Converge()
+		n2.Crash()
+		n1.LoseLogEnd()
+		n2.LoseLogEnd()
+		c.Until("both coordinators know of both disks", func() bool { return total(c, olderDisks) == 4 })
+		_, err := c.Engine().AcceptOlder(c.Context(), []string{"n1", "n2"})
+		c.Must(err)
+		n1.Restart()
+		n2.Restart()
+		c.Until("the disks vote", func() bool { return total(c, olderDisks) == 0 })
+		_, err = c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[0], Value: []byte("w"), Level: coord.All})
+		c.Must(err)
+	}}.run(t)
+}
+
+const middle = ring.Token(1 << 63)
+
+func expectAll(c *cluster.Cluster, values map[string]string) {
+	for key, value := range values {
+		expect(c, key+" has its value", c.Get(key) == value, true)
+	}
+}
+
+func nodeState(c *cluster.Cluster, n *cluster.Node) (state coord.NodeState) {
+	for _, s := range c.Engine().Status(c.Context()).Nodes {
+		if s.ID == n.ID {
+			state = s
+		}
+	}
+	return state
+}
+
+// unreadableKeys returns the keys that a node fails to read.
+func unreadableKeys(c *cluster.Cluster, n *cluster.Node, values map[string]string) (keys []string) {
+	for key := range values {
+		token := ring.KeyToken(cluster.Tenant, key)
+		_, err := n.Store().Scan(c.Context(), coord.ScanRequest{Span: ring.Span{First: token, Last: token}, Limit: 1})
+		if errors.Is(err, coord.ErrCorrupt) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// failsAfterDiscard makes the only intact replica unreachable once a node has deleted its damage.
+type failsAfterDiscard struct {
+	coord.Replica
+	source *cluster.Node
+	done   *atomic.Bool
+}
+
+func (f failsAfterDiscard) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+	defer f.done.Store(true)
+	f.source.Intercept(cluster.OnlyCatalog{Replica: f.source.Store()})
+	return f.Replica.Discard(ctx, epoch, spans)
+}
+
+// Only n1 and n2 have the newest values, so a range that n1 has deleted must not outvote n2.
+var damageIsHealed = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	n3.SetReach(cluster.Rejected)
+	values := map[string]string{}
+	for i := range 40 {
+		key, value := fmt.Sprint("k", i), ""
+		for len(value) < 800 {
+			value += rand.Text()
+		}
+		values[key] = value
+		c.Put(key, value)
+	}
+	time.Sleep(6 * time.Second) // writes retry a replica until their timeout
+	before := c.Topology().Nodes[0]
+	n1.Damage(middle)
+	lost, discarded := unreadableKeys(c, n1, values), new(atomic.Bool)
+	n1.Intercept(failsAfterDiscard{n1.Store(), n2, discarded})
+	n3.SetReach(cluster.Up)
+	c.Until("n1 discards the damage", discarded.Load)
+	time.Sleep(time.Second)
+	expect(c, "n1 is being rebuilt", nodeState(c, n1).Rebuilding, true)
+	expectNoStaleRead(c, lost)
+	for _, item := range n1.Contents() { // it still votes for the others
+		expect(c, "the value is intact", c.Get(item.Position.Key) == values[item.Position.Key], true)
+	}
+	n2.Restart()
+	c.AwaitHealthy()
+	expect(c, "disk of n1", c.Topology().Nodes[0].UUID, before.UUID)
+	expect(c, "keys on n1", n1.Store().Stats().Keys, 40)
+	n2.Crash()
+	n1.Restart()
+	expectAll(c, values)
+}}
+
+func TestDamageIsHealed(t *testing.T) { damageIsHealed.run(t) }
+
+var damageWaitsForSources = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n2 := c.Node("n1"), c.Node("n2")
+	values := n1.Pad(40)
+	n2.Intercept(cluster.OnlyCatalog{Replica: n2.Store()})
+	n1.Damage(middle)
+	lost := unreadableKeys(c, n1, values)
+	time.Sleep(10 * time.Second)
+	share := nodeState(c, n1).DamagedShare
+	expect(c, "a part of the ring is reported as damaged", 0 < share && share < 0.5, true)
+	expect(c, "unreadable keys", len(unreadableKeys(c, n1, values)), len(lost))
+	readable := maps.Clone(values)
+	for _, key := range lost {
+		delete(readable, key)
+	}
+	expectAll(c, readable)
+	n2.Restart()
+	c.AwaitHealthy()
+	c.Converge()
+	expectAll(c, values)
+}}
+
+func TestDamageWaitsForSources(t *testing.T) { damageWaitsForSources.run(t) }
+
+func TestNodesWithDifferentDamageHealEachOther(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		values := c.Node("n1").Pad(60)
+		c.Node("n3").Crash()
+		c.Node("n1").Damage(0)
+		c.Node("n2").Damage(^ring.Token(0))
+		c.Heal()
+		c.AwaitHealthy()
+		c.Converge()
+		expectAll(c, values)
+	}}.run(t)
+}
+
+func TestSameDamageOnTwoNodesNeedsConsent(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n1 := c.Node("n1")
+		values := n1.Pad(40)
+		c.Node("n3").Crash()
+		n1.Damage(middle)
+		c.Node("n2").Damage(middle)
+		c.Heal()
+		time.Sleep(20 * time.Second)
+		expect(c, "damaged tables of n1", n1.Store().Stats().DamagedTables, 1)
+		_, err := c.Engine().AcceptLostDisks(c.Context(), "n1")
+		c.Must(err)
+		c.AwaitHealthy()
+		c.Converge()
+		expectAll(c, values)
+	}}.run(t)
+}
+
+func TestDamageDoesNotStopARebuildForGood(t *testing.T) {
+	for _, rf := range []int{2, 3} {
+		t.Run(fmt.Sprint("replication factor ", rf), scenario{cluster.Config{Nodes: rf, ReplicationFactor: rf}, func(c *cluster.Cluster) {
+			n1, n2 := c.Node("n1"), c.Node("n2")
+			values := n1.Pad(40)
+			n1.LoseDisk()
+			n2.Damage(middle)
+			who, err := n2.Store().Describe(c.Context())
+			c.Must(err)
+			m := c.Add(n1)
+			awaitWayOut(c, m, "damaged ranges: coordinator node add -accept-data-loss n1 n1:1")
+			_, err = c.Engine().AcceptLostDisks(c.Context(), "n1")
+			c.Must(err)
+			c.Await(m)
+			c.AwaitHealthy()
+			if rf == 2 { // no replica is left of the damaged range
+				maps.DeleteFunc(values, func(key, _ string) bool { return who.Damaged[0].Contains(ring.KeyToken(cluster.Tenant, key)) })
+			}
+			expectAll(c, values)
+		}}.run)
+	}
+}
+
+func TestFrozenDiskIsReported(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n1 := c.Node("n1")
+		n1.StallDisk()
+		frozen := func(err error) bool { return errors.As(err, new(coord.StalledError)) }
+		c.Until("the idle node notices", func() bool { return frozen(n1.Store().Probe()) })
+		c.Until("the coordinator notices", func() bool { return frozen(nodeState(c, n1).Unavailable) })
+		n1.ResumeDisk()
+		c.Until("the node is back", func() bool { return n1.Store().Probe() == nil && nodeState(c, n1).Unavailable == nil })
 	}}.run(t)
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 var (
@@ -26,17 +27,19 @@ type link struct {
 
 	session   atomic.Pointer[nodeProcess] // whose disk was checked
 	heartbeat atomic.Pointer[coord.Heartbeat]
+	synced    atomic.Uint64 // the highest that the node has reported
 }
 
-func newLink(owner *process, route *Route, node *Node, uuid string) *link {
-	l := &link{route: route, node: node, uuid: uuid}
+func newLink(owner *process, route *Route, node *Node, target coord.StorageNode) *link {
+	l := &link{route: route, node: node, uuid: target.UUID}
+	l.synced.Store(target.Synced)
 	l.ctx, l.close = context.WithCancel(owner.ctx)
 	l.heartbeat.Store(new(coord.Heartbeat))
 	return l
 }
 
 // connect returns the process at the other end, or nil. Like the real
-// transport, it checks the disk's UUID once per connection.
+// transport, it checks the disk's UUID and its last synced commit once per connection.
 func (l *link) connect() *nodeProcess {
 	p := l.node.running.Load()
 	reach, _ := l.route.state()
@@ -51,6 +54,7 @@ func (l *link) connect() *nodeProcess {
 	p.run(l.ctx, func(ctx context.Context) {
 		who, err := p.store.Describe(ctx)
 		expected = err == nil && (l.uuid == "" || l.uuid == who.UUID)
+		p.store.Witness(l.uuid, l.synced.Load())
 	})
 	if !expected {
 		return nil
@@ -71,6 +75,7 @@ func exchange[T any](ctx context.Context, l *link, a access, serve func(context.
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
 	var err error
+	var synced uint64
 	arrived := make(chan bool, 1)
 	net := &l.route.cluster.network
 	net.inFlight.Go(func() {
@@ -78,17 +83,25 @@ func exchange[T any](ctx context.Context, l *link, a access, serve func(context.
 			p.run(ctx, func(ctx context.Context) {
 				p.disk.admit(a)
 				result, err = serve(ctx, p.replica())
+				synced = p.store.Heartbeat().Synced
 			}) &&
 			!p.dead() && l.route.carry(ctx, response) && !net.loses()
 	})
 	select {
 	case ok := <-arrived:
 		if ok && ctx.Err() == nil {
+			l.witness(synced)
 			return result, err
 		}
 		return none, errNoResponse
 	case <-ctx.Done():
 		return none, fmt.Errorf("%w: %w", errNoResponse, ctx.Err())
+	}
+}
+
+func (l *link) witness(synced uint64) {
+	for known := l.synced.Load(); synced > known && !l.synced.CompareAndSwap(known, synced); {
+		known = l.synced.Load()
 	}
 }
 
@@ -138,7 +151,9 @@ func (l *link) Heartbeat() coord.Heartbeat {
 			l.heartbeat.Store(&h)
 		}
 	}
-	return *l.heartbeat.Load()
+	h := *l.heartbeat.Load()
+	h.Synced = l.synced.Load()
+	return h
 }
 
 func (l *link) Close() error {
@@ -209,4 +224,11 @@ func (l *link) Clear(ctx context.Context, below uint64, uuid string) (bool, erro
 	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (bool, error) {
 		return r.Clear(ctx, below, uuid)
 	})
+}
+
+func (l *link) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+	_, err := exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (struct{}, error) {
+		return struct{}{}, r.Discard(ctx, epoch, spans)
+	})
+	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 var (
@@ -144,7 +145,7 @@ func (n *nemesis) changeTopology() (await func()) {
 	c.Must(err)
 	spare := len(members) > max(tenant.ReplicationFactor, 3)
 	var m coord.Migration
-	switch kind := n.rand.IntN(7); {
+	switch kind := n.rand.IntN(8); {
 	case kind == 0 && spare:
 		m = c.Remove(node, coord.Removal{})
 	case kind == 1 && spare:
@@ -164,6 +165,11 @@ func (n *nemesis) changeTopology() (await func()) {
 		topology := c.Topology()
 		node.Revert(snapshot)
 		return func() { c.AwaitRebuild(*topology.Node(node.ID)) }
+	case kind == 6:
+		node.Pad(24)
+		node.Damage(ring.Token(n.rand.Uint64()))
+		n.pause(time.Second)
+		return c.AwaitHealthy
 	}
 	return func() { c.Await(m) }
 }

@@ -111,6 +111,9 @@ func TestPodsAreConfinedBoundedAndProbed(t *testing.T) {
 		if c.Resources.Requests.Cpu().IsZero() || c.Resources.Limits.Memory().IsZero() {
 			t.Errorf("%s: no request of processor time or no limit of memory", app)
 		}
+		if c.StartupProbe != nil && c.StartupProbe.HTTPGet.Path != "/health/live" {
+			t.Errorf("%s: a process that is not ready for long would be restarted", app)
+		}
 		for what, probe := range map[string]*corev1.Probe{"live": c.LivenessProbe, "ready": c.ReadinessProbe} {
 			if probe == nil || probe.HTTPGet == nil || probe.HTTPGet.Path != "/health/"+what || !hasPort(pod, probe.HTTPGet.Port.StrVal) {
 				t.Errorf("%s: probe of %s is %+v", app, what, probe)

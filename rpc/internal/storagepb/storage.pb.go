@@ -264,6 +264,8 @@ type ExchangeResponse struct {
 	Clock         uint64                 `protobuf:"fixed64,3,opt,name=clock,proto3" json:"clock,omitempty"`            // the node's own clock: its accumulated running time in nanoseconds
 	Incarnation   uint64                 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // increases with each start of the node
 	Wall          int64                  `protobuf:"fixed64,5,opt,name=wall,proto3" json:"wall,omitempty"`              // the node's wall clock: nanoseconds since 1970
+	Synced        uint64                 `protobuf:"fixed64,6,opt,name=synced,proto3" json:"synced,omitempty"`          // identifies the newest commit that the node has synced; 0: none
+	Ailing        bool                   `protobuf:"varint,7,opt,name=ailing,proto3" json:"ailing,omitempty"`           // Describe reports damage or a frozen disk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -333,13 +335,31 @@ func (x *ExchangeResponse) GetWall() int64 {
 	return 0
 }
 
+func (x *ExchangeResponse) GetSynced() uint64 {
+	if x != nil {
+		return x.Synced
+	}
+	return 0
+}
+
+func (x *ExchangeResponse) GetAiling() bool {
+	if x != nil {
+		return x.Ailing
+	}
+	return false
+}
+
 // CoordinatorHello states the versions of this protocol that the coordinator speaks.
 type CoordinatorHello struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	LowestVersion  uint32                 `protobuf:"varint,1,opt,name=lowest_version,json=lowestVersion,proto3" json:"lowest_version,omitempty"`
 	HighestVersion uint32                 `protobuf:"varint,2,opt,name=highest_version,json=highestVersion,proto3" json:"highest_version,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The highest synced that the coordinator has received from the data directory with this
+	// uuid. If the node has lost that commit, its disk is an older copy.
+	Uuid          string `protobuf:"bytes,3,opt,name=uuid,proto3" json:"uuid,omitempty"`
+	Synced        uint64 `protobuf:"fixed64,4,opt,name=synced,proto3" json:"synced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CoordinatorHello) Reset() {
@@ -382,6 +402,20 @@ func (x *CoordinatorHello) GetLowestVersion() uint32 {
 func (x *CoordinatorHello) GetHighestVersion() uint32 {
 	if x != nil {
 		return x.HighestVersion
+	}
+	return 0
+}
+
+func (x *CoordinatorHello) GetUuid() string {
+	if x != nil {
+		return x.Uuid
+	}
+	return ""
+}
+
+func (x *CoordinatorHello) GetSynced() uint64 {
+	if x != nil {
+		return x.Synced
 	}
 	return 0
 }
@@ -974,6 +1008,8 @@ type DescribeResponse struct {
 	Epoch            uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`           // the highest that the node knows
 	Generation       uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"` // of the disk
 	Cluster          string                 `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`        // whose catalog the node holds
+	Damaged          []*Span                `protobuf:"bytes,10,rep,name=damaged,proto3" json:"damaged,omitempty"`       // tokens of which the node cannot read everything; at most 64
+	Stalled          int64                  `protobuf:"varint,11,opt,name=stalled,proto3" json:"stalled,omitempty"`      // nanoseconds for which a commit has been waiting for a frozen disk
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1062,6 +1098,20 @@ func (x *DescribeResponse) GetCluster() string {
 		return x.Cluster
 	}
 	return ""
+}
+
+func (x *DescribeResponse) GetDamaged() []*Span {
+	if x != nil {
+		return x.Damaged
+	}
+	return nil
+}
+
+func (x *DescribeResponse) GetStalled() int64 {
+	if x != nil {
+		return x.Stalled
+	}
+	return 0
 }
 
 type SizesRequest struct {
@@ -2890,6 +2940,94 @@ func (x *ClearResponse) GetCleared() bool {
 	return false
 }
 
+type DiscardRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"` // as in Operation, but not 0
+	Spans         []*Span                `protobuf:"bytes,2,rep,name=spans,proto3" json:"spans,omitempty"`  // damage outside of them stays; at most 64
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardRequest) Reset() {
+	*x = DiscardRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardRequest) ProtoMessage() {}
+
+func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
+func (*DiscardRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *DiscardRequest) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *DiscardRequest) GetSpans() []*Span {
+	if x != nil {
+		return x.Spans
+	}
+	return nil
+}
+
+type DiscardResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardResponse) Reset() {
+	*x = DiscardResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardResponse) ProtoMessage() {}
+
+func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
+func (*DiscardResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+}
+
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
 
 const file_internal_storagepb_storage_proto_rawDesc = "" +
@@ -2899,16 +3037,20 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2#.pairdb.storage.v1.CoordinatorHelloR\x05hello\x12<\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\v2\x1c.pairdb.storage.v1.OperationR\n" +
-	"operations\"\xc6\x01\n" +
+	"operations\"\xf6\x01\n" +
 	"\x10ExchangeResponse\x122\n" +
 	"\x05hello\x18\x01 \x01(\v2\x1c.pairdb.storage.v1.NodeHelloR\x05hello\x122\n" +
 	"\areplies\x18\x02 \x03(\v2\x18.pairdb.storage.v1.ReplyR\areplies\x12\x14\n" +
 	"\x05clock\x18\x03 \x01(\x06R\x05clock\x12 \n" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x12\n" +
-	"\x04wall\x18\x05 \x01(\x10R\x04wall\"b\n" +
+	"\x04wall\x18\x05 \x01(\x10R\x04wall\x12\x16\n" +
+	"\x06synced\x18\x06 \x01(\x06R\x06synced\x12\x16\n" +
+	"\x06ailing\x18\a \x01(\bR\x06ailing\"\x8e\x01\n" +
 	"\x10CoordinatorHello\x12%\n" +
 	"\x0elowest_version\x18\x01 \x01(\rR\rlowestVersion\x12'\n" +
-	"\x0fhighest_version\x18\x02 \x01(\rR\x0ehighestVersion\"\x99\x01\n" +
+	"\x0fhighest_version\x18\x02 \x01(\rR\x0ehighestVersion\x12\x12\n" +
+	"\x04uuid\x18\x03 \x01(\tR\x04uuid\x12\x16\n" +
+	"\x06synced\x18\x04 \x01(\x06R\x06synced\"\x99\x01\n" +
 	"\tNodeHello\x12%\n" +
 	"\x0elowest_version\x18\x01 \x01(\rR\rlowestVersion\x12'\n" +
 	"\x0fhighest_version\x18\x02 \x01(\rR\x0ehighestVersion\x12\x18\n" +
@@ -2967,7 +3109,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xe4\x01\n" +
+	"\x0fDescribeRequest\"\xb1\x02\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -2978,7 +3120,10 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\b \x01(\x04R\n" +
 	"generation\x12\x18\n" +
-	"\acluster\x18\t \x01(\tR\aclusterJ\x04\b\a\x10\b\",\n" +
+	"\acluster\x18\t \x01(\tR\acluster\x121\n" +
+	"\adamaged\x18\n" +
+	" \x03(\v2\x17.pairdb.storage.v1.SpanR\adamaged\x12\x18\n" +
+	"\astalled\x18\v \x01(\x03R\astalledJ\x04\b\a\x10\b\",\n" +
 	"\fSizesRequest\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"%\n" +
 	"\rSizesResponse\x12\x14\n" +
@@ -3126,7 +3271,11 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05below\x18\x01 \x01(\x04R\x05below\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\")\n" +
 	"\rClearResponse\x12\x18\n" +
-	"\acleared\x18\x01 \x01(\bR\acleared*}\n" +
+	"\acleared\x18\x01 \x01(\bR\acleared\"U\n" +
+	"\x0eDiscardRequest\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
+	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\"\x11\n" +
+	"\x0fDiscardResponse*}\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_HEAD\x10\x01\x12\r\n" +
@@ -3150,7 +3299,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x10CODE_LARGE_VALUE\x10\x05\x12\x13\n" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
-	"\vCODE_OUTBID\x10\b2\x88\a\n" +
+	"\vCODE_OUTBID\x10\b2\xda\a\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12J\n" +
@@ -3162,7 +3311,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06Floors\x12 .pairdb.storage.v1.FloorsRequest\x1a!.pairdb.storage.v1.FloorsResponse\x12P\n" +
 	"\aAdvance\x12!.pairdb.storage.v1.AdvanceRequest\x1a\".pairdb.storage.v1.AdvanceResponse\x12P\n" +
 	"\aChanges\x12!.pairdb.storage.v1.ChangesRequest\x1a\".pairdb.storage.v1.ChangesResponse\x12J\n" +
-	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponseB6Z4github.com/pairdb/coordinator/rpc/internal/storagepbb\x06proto3"
+	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponse\x12P\n" +
+	"\aDiscard\x12!.pairdb.storage.v1.DiscardRequest\x1a\".pairdb.storage.v1.DiscardResponseB6Z4github.com/pairdb/coordinator/rpc/internal/storagepbb\x06proto3"
 
 var (
 	file_internal_storagepb_storage_proto_rawDescOnce sync.Once
@@ -3177,7 +3327,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                 // 0: pairdb.storage.v1.Kind
 	(Intent)(0),               // 1: pairdb.storage.v1.Intent
@@ -3220,6 +3370,8 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*KeyChange)(nil),         // 38: pairdb.storage.v1.KeyChange
 	(*ClearRequest)(nil),      // 39: pairdb.storage.v1.ClearRequest
 	(*ClearResponse)(nil),     // 40: pairdb.storage.v1.ClearResponse
+	(*DiscardRequest)(nil),    // 41: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),   // 42: pairdb.storage.v1.DiscardResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -3232,51 +3384,55 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	2,  // 7: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
 	9,  // 8: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
 	10, // 9: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	17, // 10: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	20, // 11: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	19, // 12: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	22, // 13: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	17, // 14: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	19, // 15: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	17, // 16: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	9,  // 17: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	23, // 18: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	20, // 19: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	26, // 20: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	27, // 21: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	28, // 22: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	27, // 23: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	28, // 24: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	31, // 25: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	31, // 26: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	38, // 27: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	3,  // 28: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	11, // 29: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	13, // 30: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	15, // 31: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	18, // 32: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	24, // 33: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	29, // 34: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	32, // 35: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	34, // 36: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	36, // 37: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	39, // 38: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	4,  // 39: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 40: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	14, // 41: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	16, // 42: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	21, // 43: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	25, // 44: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	30, // 45: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	33, // 46: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	35, // 47: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	37, // 48: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	40, // 49: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	39, // [39:50] is the sub-list for method output_type
-	28, // [28:39] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	20, // 10: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	17, // 11: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	20, // 12: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	19, // 13: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	22, // 14: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	17, // 15: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	19, // 16: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	17, // 17: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	9,  // 18: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	23, // 19: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	20, // 20: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	26, // 21: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	27, // 22: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	28, // 23: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	27, // 24: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	28, // 25: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	31, // 26: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	31, // 27: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	38, // 28: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	20, // 29: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	3,  // 30: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	11, // 31: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	13, // 32: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	15, // 33: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	18, // 34: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	24, // 35: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	29, // 36: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	32, // 37: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	34, // 38: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	36, // 39: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	39, // 40: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	41, // 41: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	4,  // 42: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 43: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	14, // 44: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	16, // 45: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	21, // 46: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	25, // 47: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	30, // 48: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	33, // 49: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	35, // 50: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	37, // 51: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	40, // 52: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	42, // 53: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	42, // [42:54] is the sub-list for method output_type
+	30, // [30:42] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -3290,7 +3446,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   38,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

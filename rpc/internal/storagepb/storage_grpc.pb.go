@@ -32,6 +32,7 @@ const (
 	StorageService_Advance_FullMethodName   = "/pairdb.storage.v1.StorageService/Advance"
 	StorageService_Changes_FullMethodName   = "/pairdb.storage.v1.StorageService/Changes"
 	StorageService_Clear_FullMethodName     = "/pairdb.storage.v1.StorageService/Clear"
+	StorageService_Discard_FullMethodName   = "/pairdb.storage.v1.StorageService/Discard"
 )
 
 // StorageServiceClient is the client API for StorageService service.
@@ -68,6 +69,8 @@ type StorageServiceClient interface {
 	Changes(ctx context.Context, in *ChangesRequest, opts ...grpc.CallOption) (*ChangesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
+	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
+	Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error)
 }
 
 type storageServiceClient struct {
@@ -191,6 +194,16 @@ func (c *storageServiceClient) Clear(ctx context.Context, in *ClearRequest, opts
 	return out, nil
 }
 
+func (c *storageServiceClient) Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiscardResponse)
+	err := c.cc.Invoke(ctx, StorageService_Discard_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // StorageServiceServer is the server API for StorageService service.
 // All implementations should embed UnimplementedStorageServiceServer
 // for forward compatibility.
@@ -225,6 +238,8 @@ type StorageServiceServer interface {
 	Changes(context.Context, *ChangesRequest) (*ChangesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)
+	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
+	Discard(context.Context, *DiscardRequest) (*DiscardResponse, error)
 }
 
 // UnimplementedStorageServiceServer should be embedded to have
@@ -266,6 +281,9 @@ func (UnimplementedStorageServiceServer) Changes(context.Context, *ChangesReques
 }
 func (UnimplementedStorageServiceServer) Clear(context.Context, *ClearRequest) (*ClearResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Clear not implemented")
+}
+func (UnimplementedStorageServiceServer) Discard(context.Context, *DiscardRequest) (*DiscardResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Discard not implemented")
 }
 func (UnimplementedStorageServiceServer) testEmbeddedByValue() {}
 
@@ -474,6 +492,24 @@ func _StorageService_Clear_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _StorageService_Discard_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiscardRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Discard(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Discard_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Discard(ctx, req.(*DiscardRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // StorageService_ServiceDesc is the grpc.ServiceDesc for StorageService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -520,6 +556,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Clear",
 			Handler:    _StorageService_Clear_Handler,
+		},
+		{
+			MethodName: "Discard",
+			Handler:    _StorageService_Discard_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -302,6 +302,33 @@ groups:
           summary: "Storage node {{ with $labels.node }}{{ . }} at {{ end }}{{ $labels.instance }} does not respond"
           description: "Prometheus could not reach its ops port for a minute."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagedown
+      - alert: StorageNotReady
+        expr: storage_ready == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not ready"
+          description: "It is being rebuilt, has not joined, or its disk does not work. GET /health/ready on its ops port gives the reason."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagenotready
+      - alert: StorageDiskFrozen
+        expr: storage_disk_stalled_seconds > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is frozen"
+          description: "A commit does not end. The other replicas take the writes."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagediskfrozen
+      - alert: StorageTablesDamaged
+        expr: storage_damaged_tables > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has corrupt tables that are not being healed"
+          description: "The other replicas cannot supply these keys, or another migration is in progress."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagetablesdamaged
       - alert: StorageDiskFull
         expr: storage_disk_full == 1
         for: 1m

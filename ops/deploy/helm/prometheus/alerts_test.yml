@@ -682,6 +682,60 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="StorageDown", alertstate="firing"}))
         eval_time: 2m
         exp_samples: []
+  - name: StorageNotReady fires
+    interval: 1m
+    input_series:
+      - series: 'storage_ready{instance="s1:9090", job="storage"}'
+        values: '1 0x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageNotReady", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: [{value: 1}]
+  - name: StorageNotReady is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_ready{instance="s1:9090", job="storage"}'
+        values: '1 0x5 1x25'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageNotReady", alertstate="firing"}))
+        eval_time: 20m
+        exp_samples: []
+  - name: StorageDiskFrozen fires
+    interval: 1m
+    input_series:
+      - series: 'storage_disk_stalled_seconds{instance="s1:9090", job="storage"}'
+        values: '0 30+60x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFrozen", alertstate="firing"}))
+        eval_time: 3m
+        exp_samples: [{value: 1}]
+  - name: StorageDiskFrozen is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_disk_stalled_seconds{instance="s1:9090", job="storage"}'
+        values: '0x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageDiskFrozen", alertstate="firing"}))
+        eval_time: 3m
+        exp_samples: []
+  - name: StorageTablesDamaged fires
+    interval: 1m
+    input_series:
+      - series: 'storage_damaged_tables{instance="s1:9090", job="storage"}'
+        values: '0 1x20'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageTablesDamaged", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: StorageTablesDamaged is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_damaged_tables{instance="s1:9090", job="storage"}'
+        values: '0 1x2 0x18'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageTablesDamaged", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: []
   - name: StorageDiskFull fires
     interval: 1m
     input_series:

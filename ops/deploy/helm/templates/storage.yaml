@@ -110,10 +110,10 @@ spec:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
           resources:
             {{- toYaml .Values.storage.resources | nindent 12 }}
-          # Opening a large store after a crash takes time.
+          # A node is not ready while it opens its store or is rebuilt. A restart would not help.
           startupProbe:
             httpGet:
-              path: /health/ready
+              path: /health/live
               port: ops
             periodSeconds: 2
             failureThreshold: 150

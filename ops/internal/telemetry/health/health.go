@@ -22,7 +22,7 @@ const (
 // Health is the state of this process. Its methods are safe for concurrent
 // use. The process is ready after Opened and RingLoaded were called, and until
 // Draining is called. Failed dependencies do not change that, because
-// requests that do not need them are still served.
+// requests that do not need them are still served, unless they were added with Require.
 type Health struct {
 	mu         sync.Mutex
 	opened     bool
@@ -31,6 +31,7 @@ type Health struct {
 	draining   bool
 	isolated   bool
 	checks     []*check
+	required   []*check
 	changed    func(name string, err error)
 	now        func() time.Time
 }
@@ -49,6 +50,14 @@ func (h *Health) Check(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.checks = append(h.checks, &check{name: name, probe: probe, changed: h.changed, now: h.now})
+}
+
+// Require is like Check, for something without which the process is not ready.
+func (h *Health) Require(name string, probe func(context.Context) error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := &check{name: name, probe: probe, changed: h.changed, now: h.now}
+	h.checks, h.required = append(h.checks, c), append(h.required, c)
 }
 
 // Waiting records what must succeed before the stores are open, such as "open the
@@ -84,6 +93,22 @@ func (h *Health) set(what *bool) {
 
 // Ready reports whether the process is ready for requests, and if not, why.
 func (h *Health) Ready() (ready bool, reason string) {
+	if ready, reason := h.running(); !ready {
+		return false, reason
+	}
+	h.mu.Lock()
+	required := h.required
+	h.mu.Unlock()
+	for _, c := range required {
+		if d := c.result(true); d.Error != "" {
+			return false, d.Name + ": " + d.Error
+		}
+	}
+	return true, ""
+}
+
+// running reports whether the process is between its start and its shutdown.
+func (h *Health) running() (ready bool, reason string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {

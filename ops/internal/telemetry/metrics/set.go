@@ -186,6 +186,10 @@ func (s *Set) addStatus() {
 	perNode("coordinator_replica_keys", "Estimated number of keys on a storage node.", func(n coord.NodeState) float64 { return float64(n.Keys) })
 	perNode("coordinator_replica_disk_used_ratio", "Used share of a storage node's disk, 0 to 1.",
 		func(n coord.NodeState) float64 { return n.DiskUsedFraction })
+	perNode("coordinator_replica_damaged_ratio", "Share of all tokens whose keys a storage node cannot all read, 0 to 1.",
+		func(n coord.NodeState) float64 { return n.DamagedShare })
+	perNode("coordinator_replica_rebuilding", "1 while the disk of a storage node, or a part of it, is being rebuilt, else 0.",
+		func(n coord.NodeState) float64 { return oneIf(n.Rebuilding) })
 }
 
 func (s *Set) addMaintenance() {

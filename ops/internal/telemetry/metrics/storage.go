@@ -12,6 +12,9 @@ type Store struct {
 	DiskUsedFraction float64
 	DiskFreeBytes    uint64
 	DiskFull         bool
+	DiskStalled      time.Duration
+	DamagedTables    int
+	CheckedTables    uint64
 
 	QueuedReads, QueuedWrites int
 	QueuedBytes               int64
@@ -59,6 +62,9 @@ func (p *Page) Storage(read func() Store) {
 	gauge("storage_disk_used_ratio", "Used part of the file system, 0 to 1.", func(s Store) float64 { return s.DiskUsedFraction })
 	gauge("storage_disk_free_bytes", "Free space of the file system.", func(s Store) float64 { return float64(s.DiskFreeBytes) })
 	gauge("storage_disk_full", "1 while writes are rejected because the disk is full, else 0.", func(s Store) float64 { return oneIf(s.DiskFull) })
+	gauge("storage_disk_stalled_seconds", "How long a commit has been waiting for a frozen disk, or 0.", func(s Store) float64 { return s.DiskStalled.Seconds() })
+	gauge("storage_damaged_tables", "Tables that cannot be read completely.", func(s Store) float64 { return float64(s.DamagedTables) })
+	counter("storage_checked_tables_total", "Tables that were read and checked in the background.", func(s Store) uint64 { return s.CheckedTables })
 	each("storage_queued_calls", "gauge", "Waiting calls, by kind.", func(w *writer, name string, s Store) {
 		w.sample(name, label("kind", "apply"), float64(s.QueuedWrites))
 		w.sample(name, label("kind", "read"), float64(s.QueuedReads))

@@ -1,0 +1,201 @@
+// Package scrub finds the damaged parts of a Pebble database, and removes them.
+//
+// Every block of a table has a checksum, so damage makes reads fail and never changes their
+// result. It also stops every compaction that includes the table. A Scrubber reads each table
+// once per period, and at once if Pebble reports it. It narrows the damage down to a range of
+// keys that begins and ends in intact blocks, so that Pebble can cut the range out of the table
+// without reading it.
+package scrub
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+)
+
+// Scrubber checks the tables of one database. It is safe for concurrent use.
+type Scrubber struct {
+	dir     string
+	options *pebble.Options
+	period  time.Duration
+	wake    chan struct{} // capacity 1
+	checked atomic.Uint64
+	damaged atomic.Pointer[[]damage] // never nil
+
+	mu       sync.Mutex
+	suspects map[string]bool // names of files
+}
+
+// damage is the unreadable part of a table.
+type damage struct {
+	table table
+	keys  pebble.KeyRange
+}
+
+// New returns a Scrubber for a database that is opened in dir with the given options.
+func New(dir string, options *pebble.Options, period time.Duration) *Scrubber {
+	s := &Scrubber{dir: dir, options: options.Clone(), period: period, wake: make(chan struct{}, 1), suspects: map[string]bool{}}
+	s.options.EnsureDefaults()
+	s.damaged.Store(new([]damage))
+	return s
+}
+
+// Suspect asks for a check of a file. It does not block.
+func (s *Scrubber) Suspect(path string) {
+	name := s.options.FS.PathBase(path)
+	if slices.ContainsFunc(*s.damaged.Load(), func(d damage) bool { return d.table.name == name }) {
+		return // it is checked every time
+	}
+	s.mu.Lock()
+	s.suspects[name] = true
+	s.mu.Unlock()
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Suspected returns a channel that receives when Check has a suspect to look at.
+func (s *Scrubber) Suspected() <-chan struct{} { return s.wake }
+
+// Check reads the suspected and the damaged tables, and those whose turn came between two
+// times. The turn depends only on the table and the wall clock, so restarts do not delay it.
+// Report receives new damage, and why tables could not be checked. Calls must not overlap.
+func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time, report func(error)) {
+	s.mu.Lock()
+	suspects := s.suspects
+	s.suspects = map[string]bool{}
+	s.mu.Unlock()
+	known := map[string]bool{}
+	for _, d := range *s.damaged.Load() {
+		known[d.table.name] = true
+	}
+	tables, err := list(db)
+	if err != nil {
+		report(err)
+		return
+	}
+	var found []damage
+	for _, t := range tables {
+		if !known[t.name] && !suspects[t.name] && !t.due(from, to, s.period) {
+			continue
+		}
+		keys, err := s.check(ctx, t)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err == nil:
+		case !live(db, t): // a compaction has replaced it
+		case !isDamage(err):
+			report(fmt.Errorf("check table %s: %w", t.name, err))
+		default:
+			if found = append(found, damage{t, keys}); !known[t.name] {
+				report(fmt.Errorf("table %s is corrupt: %w", t.name, err))
+			}
+		}
+		s.checked.Add(1)
+	}
+	s.damaged.Store(&found)
+}
+
+// Stats returns how many tables are damaged now, and how many checks there were.
+func (s *Scrubber) Stats() (damaged int, checked uint64) {
+	return len(*s.damaged.Load()), s.checked.Load()
+}
+
+// Damaged returns the ranges of keys that cannot be read, sorted and disjoint.
+func (s *Scrubber) Damaged() []pebble.KeyRange { return merge(*s.damaged.Load()) }
+
+// Current is like Damaged, but first makes sure that the tables still exist.
+func (s *Scrubber) Current(db *pebble.DB) []pebble.KeyRange {
+	return merge(slices.DeleteFunc(slices.Clone(*s.damaged.Load()), func(d damage) bool { return !live(db, d.table) }))
+}
+
+func merge(damaged []damage) []pebble.KeyRange {
+	var all, merged []pebble.KeyRange
+	for _, d := range damaged {
+		all = append(all, d.keys)
+	}
+	slices.SortFunc(all, func(a, b pebble.KeyRange) int { return bytes.Compare(a.Start, b.Start) })
+	for _, r := range all {
+		if last := len(merged) - 1; last < 0 || bytes.Compare(merged[last].End, r.Start) < 0 {
+			merged = append(merged, r)
+		} else if bytes.Compare(merged[last].End, r.End) < 0 {
+			merged[last].End = r.End
+		}
+	}
+	return merged
+}
+
+// Excise replaces all keys of a range, in every table, by those that an indexed batch has in
+// the range. That is one atomic step.
+func (s *Scrubber) Excise(db *pebble.DB, keys pebble.KeyRange, replacement *pebble.Batch) error {
+	if err := db.Flush(); err != nil {
+		return err
+	}
+	if err := s.checkEnds(db, keys); err != nil {
+		return err
+	}
+	path := s.options.FS.PathJoin(s.dir, "REPLACEMENT")
+	written, err := s.writeTable(path, replacement, keys)
+	switch {
+	case err != nil:
+	case written:
+		_, err = db.IngestAndExcise(context.Background(), []string{path}, nil, nil, keys)
+	default:
+		err = db.Excise(context.Background(), keys)
+	}
+	select {
+	case s.wake <- struct{}{}: // the next check finds what is left
+	default:
+	}
+	return err
+}
+
+// checkEnds fails if a table is damaged where it would be cut. Pebble would take the failed
+// read for the end of the table, and drop the intact rest.
+func (s *Scrubber) checkEnds(db *pebble.DB, keys pebble.KeyRange) error {
+	tables, err := list(db)
+	if err != nil {
+		return err
+	}
+	for _, t := range tables {
+		if err := s.checkCuts(t, keys); err != nil && live(db, t) {
+			s.Suspect(t.name)
+			return fmt.Errorf("table %s: %w", t.name, err)
+		}
+	}
+	return nil
+}
+
+// writeTable writes the keys that a batch has in a range, unless there are none.
+func (s *Scrubber) writeTable(path string, b *pebble.Batch, keys pebble.KeyRange) (written bool, err error) {
+	it, err := b.NewBatchOnlyIter(context.Background(), &pebble.IterOptions{LowerBound: keys.Start, UpperBound: keys.End})
+	if err != nil {
+		return false, err
+	}
+	defer it.Close()
+	if !it.First() {
+		return false, it.Error()
+	}
+	f, err := s.options.FS.Create(path, "")
+	if err != nil {
+		return false, err
+	}
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.options.MakeWriterOptions(0, s.options.FormatMajorVersion.MaxTableFormat()))
+	for ; it.Valid() && err == nil; it.Next() {
+		err = w.Set(it.Key(), it.Value())
+	}
+	if closed := w.Close(); err == nil {
+		err = closed
+	}
+	return true, err
+}

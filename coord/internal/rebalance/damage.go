@@ -1,0 +1,186 @@
+package rebalance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ring"
+)
+
+const (
+	// healEvery is how often the lease holder looks for damaged nodes. It only asks those
+	// that have reported damage.
+	healEvery = time.Second
+	// healRetry is the pause after a node could not be healed.
+	healRetry = 15 * time.Second
+	// discardTimeout leaves a node the time to flush its memtables.
+	discardTimeout = 15 * time.Second
+)
+
+// healAll rebuilds the damaged spans of nodes (see topology.BeginHealing) until ctx ends.
+func (r *Rebalancer) healAll(ctx context.Context) {
+	var failed time.Time
+	r.cluster.Repeat(ctx, healEvery, "heal damaged storage nodes", func(ctx context.Context) (err error) {
+		if time.Since(failed) < healRetry {
+			return nil
+		}
+		for _, n := range r.cluster.View().Topology.Nodes {
+			v := r.cluster.View()
+			if p := v.Peers[n.ID]; v.Migration == nil && p != nil && p.Damaged() != nil && p.Unavailable() == nil {
+				err = errors.Join(err, r.heal(ctx, v, p))
+			}
+		}
+		if err != nil {
+			failed = time.Now()
+		}
+		return err
+	})
+}
+
+// heal begins to rebuild the damaged spans of a node, if the other replicas can supply them.
+func (r *Rebalancer) heal(ctx context.Context, v *cluster.View, p *cluster.Peer) error {
+	intact := v.Intact(ctx)
+	damaged := p.Damaged()
+	if damaged == nil || !intact(p) {
+		return nil
+	}
+	m := r.newMigration(coord.MigrationReplace, p.Node.ID)
+	planned, err := topology.BeginHealing(&v.Topology, m, damaged, m.CreatedAt)
+	if err != nil {
+		return err
+	}
+	if err := r.supplied(ctx, v, planned, intact); err != nil {
+		return fmt.Errorf("storage node %s has corrupt tables, and cannot be healed: %w; its readable keys stay;"+
+			" if the other replicas are lost for good: coordinator node add -accept-data-loss %s %s", m.Node, err, m.Node, p.Node.Address())
+	}
+	defer r.notify()
+	return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) {
+		return topology.BeginHealing(t, m, damaged, r.cluster.Wall().UTC())
+	})
+}
+
+// changeAt changes the topology, unless it has left the epoch of a view.
+func (r *Rebalancer) changeAt(ctx context.Context, v *cluster.View, change func(*coord.Topology) (coord.Topology, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		if t.Epoch != v.Topology.Epoch {
+			return step, cluster.ErrUnchanged
+		}
+		step.Next, err = change(t)
+		return step, err
+	})
+}
+
+// supplied returns an error unless the other replicas can supply the damaged spans of the
+// migration in progress in t. It lists their keys, because they may have damage that they have
+// not noticed yet.
+func (r *Rebalancer) supplied(ctx context.Context, v *cluster.View, t coord.Topology, intact func(*cluster.Peer) bool) error {
+	if mutant.Planted == mutant.DiscardWithoutSources {
+		return nil
+	}
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	factors, err := r.metadata.ReplicationFactors(bounded)
+	cancel()
+	if err != nil {
+		return err
+	}
+	planned, err := v.Planned(t)
+	if planned == nil {
+		return errors.Join(err, coord.ErrMigrationConflict)
+	}
+	m := planned.Migration
+	for _, s := range rangeMoves(planned, factors) {
+		sources := slices.DeleteFunc(slices.Clone(s.old), func(p *cluster.Peer) bool {
+			return s.lost(m, p) || !intact(p) || slices.ContainsFunc(p.Damaged(), s.Overlaps)
+		})
+		enough := (&streaming{m: m, factors: factors}).fences(s)
+		req := coord.ScanRequest{Span: s.Span, Limit: cluster.ScanPage}
+		for more := true; more; more = req.After != nil {
+			responses, failure := cluster.ScanAll(ctx, sources, enough, req)
+			if err := s.fenced(m, factors, func(p *cluster.Peer) bool {
+				return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == p })
+			}); err != nil {
+				return errors.Join(err, failure)
+			}
+			_, req.After = cluster.MergeScans(responses)
+		}
+	}
+	return nil
+}
+
+// discard makes nodes delete the damaged spans of the migration in progress, and begins its copy.
+// The copy begins even if they have not: a node that is down must not hold up other migrations.
+// Its damage is then reported again.
+func (r *Rebalancer) discard(ctx context.Context, v *cluster.View) error {
+	m := v.Migration
+	var err error
+	if !m.AcceptLoss { // a source may have failed since the migration began
+		err = r.supplied(ctx, v, v.Topology, v.Intact(ctx))
+	}
+	if err == nil {
+		var peers []*cluster.Peer
+		for id := range m.Damaged {
+			peers = append(peers, v.Peers[id])
+		}
+		bounded, cancel := context.WithTimeout(ctx, discardTimeout)
+		defer cancel()
+		_, errs := cluster.AskEach(peers, func(p *cluster.Peer) (struct{}, error) {
+			return struct{}{}, p.Replica.Discard(bounded, v.Topology.Epoch, m.Damaged[p.Node.ID])
+		})
+		err = errors.Join(errs...)
+	}
+	r.cluster.Report(ctx, "discard damaged ranges", err)
+	return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) { return topology.WithDiscarded(t), nil })
+}
+
+// includeDamage lets a rebuild whose copy has failed at a damaged block treat the block as lost.
+// That needs other sources, or consent.
+func (r *Rebalancer) includeDamage(ctx context.Context, v *cluster.View, failure error) error {
+	m := v.Migration
+	if !topology.Rebuilds(m) || !m.AcceptLoss && !m.Partial || !blamesDamage(failure) {
+		return nil
+	}
+	intact := v.Intact(ctx)
+	for id, p := range v.Peers {
+		damaged := p.Damaged()
+		if damaged == nil || !intact(p) {
+			continue
+		}
+		if m.AcceptLoss || id == m.Node && r.supplied(ctx, v, topology.WithDamage(&v.Topology, id, damaged), intact) == nil {
+			return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) { return topology.WithDamage(t, id, damaged), nil })
+		}
+	}
+	return nil
+}
+
+func blamesDamage(err error) bool {
+	if quorum := (*coord.QuorumError)(nil); errors.As(err, &quorum) {
+		return slices.ContainsFunc(quorum.Replicas, func(r coord.ReplicaError) bool { return errors.Is(r.Err, coord.ErrCorrupt) })
+	}
+	return errors.Is(err, coord.ErrCorrupt)
+}
+
+// splitAtDamage divides a span so that each part is wholly inside or outside of every damaged span.
+func splitAtDamage(span ring.Span, m *coord.Migration) (parts []ring.Span) {
+	var starts []ring.Token
+	for _, damaged := range m.Damaged {
+		for _, s := range damaged {
+			starts = append(starts, s.First, s.Last+1)
+		}
+	}
+	slices.Sort(starts)
+	for _, start := range starts {
+		if span.First < start && start <= span.Last {
+			parts, span.First = append(parts, ring.Span{First: span.First, Last: start - 1}), start
+		}
+	}
+	return append(parts, span)
+}

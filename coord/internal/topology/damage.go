@@ -1,0 +1,67 @@
+package topology
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// A damaged span is rebuilt like a lost disk, except that the node keeps its other keys.
+//
+//	epoch 5  joint, Discarding: the node has no vote in the span, and deletes it
+//	epoch 6  joint: the span is copied from the other replicas
+//	epoch 7  the node votes again
+//
+// The invariant: whatever the node has acknowledged before it deletes the span belongs to an
+// epoch before that of the copy, whose scans fence it. A request to delete that arrives late is
+// either rejected for its epoch, or finds a node that has done nothing in a later one.
+
+// LostAt is like Lost for one token, and includes damaged spans.
+func LostAt(m *coord.Migration, id string, token ring.Token) bool {
+	if m == nil || mutant.Planted == mutant.DiscardedRangeVotes && m.Partial {
+		return false
+	}
+	return Lost(m, id) || slices.ContainsFunc(m.Damaged[id], func(s ring.Span) bool { return s.Contains(token) })
+}
+
+// LostAnywhere reports whether LostAt is true for any token.
+func LostAnywhere(m *coord.Migration, id string) bool {
+	return Lost(m, id) || m != nil && m.Damaged[id] != nil
+}
+
+// BeginHealing returns t after the first step of m, as a rebuild of the damaged spans of its node.
+// It never waits in the queue, where it would hold up other migrations.
+func BeginHealing(t *coord.Topology, m coord.Migration, damaged []ring.Span, now time.Time) (coord.Topology, error) {
+	m.Kind, m.Partial, m.Joining = coord.MigrationReplace, true, new(*t.Node(m.Node))
+	m.Damaged, m.Discarding = map[string][]ring.Span{m.Node: damaged}, true
+	queued, err := Queue(t, m)
+	if err != nil {
+		return coord.Topology{}, err
+	}
+	queued.Version = t.Version // both are one step
+	return Begin(&queued, m.ID, now)
+}
+
+// WithDamage returns t with more damaged spans of a node in the rebuild in progress.
+func WithDamage(t *coord.Topology, id string, damaged []ring.Span) coord.Topology {
+	next := NextVersion(t)
+	m := next.Current()
+	all := map[string][]ring.Span{}
+	maps.Copy(all, m.Damaged)
+	all[id] = ring.Union(slices.Concat(all[id], damaged), coord.MaxDamagedSpans)
+	m.Damaged, m.Discarding = all, true
+	restart(&next)
+	return next
+}
+
+// WithDiscarded returns t in the epoch in which the rebuild in progress copies.
+func WithDiscarded(t *coord.Topology) coord.Topology {
+	next := NextVersion(t)
+	next.Current().Discarding = false
+	restart(&next)
+	return next
+}
