@@ -150,7 +150,7 @@ func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch u
 		return err
 	}
 	return c.memory.diverge(fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, and no majority confirms either;"+
-		" start the nodes that are down, or choose the ring of some nodes with: coordinator recover HOST:PORT...", coord.ErrDiverged, stored.Epoch, epoch))
+		" start the nodes that are down, or name those with the right ring in: coordinator recover HOST:PORT", coord.ErrDiverged, stored.Epoch, epoch))
 }
 
 // newestOf returns the newest topology, and whether another one conflicts with it.

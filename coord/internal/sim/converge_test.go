@@ -120,9 +120,14 @@ func (s *sim) checkConverged(when string) {
 		}
 		owners := s.natural(k).current
 		first := &owners[0].data[k.index].version
+		collected := func(h *coord.Head) bool {
+			return !s.withoutHints && k.wasCollected(&k.committed) && (!h.Exists() || compareIdentity(h, &k.collected.version.Head) == 0)
+		}
 		for _, n := range owners {
 			held := &n.data[k.index].version
 			switch {
+			case collected(&held.Head) && collected(&first.Head):
+				// A drop was lost. Anti-entropy and the next collection run in cluster tests.
 			case compareIdentity(&held.Head, &first.Head) != 0 || !sameContent(held, first):
 				s.violate(k, "P11", "%s, %s holds %s, but %s holds %s", when,
 					n.uuid, s.name(&held.Head), owners[0].uuid, s.name(&first.Head))
