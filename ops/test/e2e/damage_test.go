@@ -70,11 +70,19 @@ func TestSickStorageNodeIsNotReady(t *testing.T) {
 		t.Errorf("after healing: %+v, error %v", who, err)
 	}
 
+	harness.Eventually(t, time.Minute, func() error {
+		if out, _, _ := c.Command("migration", "list"); !strings.Contains(out, "completed") || strings.Contains(out, "in_progress") {
+			return fmt.Errorf("the healing has not ended:\n%s", out)
+		}
+		return nil
+	})
+
 	c.Storage[1].Terminate() // the rebuild waits for it
 	if err := os.Rename(c.Storage[0].Dir, filepath.Join(t.TempDir(), "moved")); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, harness.StartTimeout, c.Storage[0].Logged("is gone"))
+	// A compaction may notice it before the periodic check does.
+	harness.Eventually(t, harness.StartTimeout, c.Storage[0].Logged("no such file or directory"))
 	<-c.Storage[0].Done
 	c.Storage[0].Kill() // reserves its address
 	restart()
