@@ -23,10 +23,13 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 	defer interval.Stop()
 	learn := time.NewTimer(0)
 	defer learn.Stop()
-	for {
+	for changed := c.view.Load().Superseded(); ; {
 		select {
 		case <-ctx.Done():
 			return
+		case <-changed:
+			changed = c.view.Load().Superseded()
+			learn.Reset(0)
 		case <-interval.C:
 			c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
 			learn.Reset(0)

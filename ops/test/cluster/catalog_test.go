@@ -284,3 +284,15 @@ func TestRemovalOfADyingNodeCanBeForced(t *testing.T) {
 		expectValues(c, c.Fill("k", 10, "v"), "v")
 	}}.run(t)
 }
+
+// Until then, an empty disk could take the node's place unnoticed.
+func TestNodeOfTheConfigurationIsIdentifiedAtOnce(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n := c.NewNode()
+		_, err := c.Engine().RegisterNode(c.Context(), n.Registration())
+		c.Must(err)
+		time.Sleep(2 * time.Second)
+		topology := c.Topology()
+		expect(c, "the disk is recorded", topology.Node(n.ID).UUID != "", true)
+	}}.run(t)
+}
