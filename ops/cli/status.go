@@ -72,11 +72,14 @@ func yesOrNo(b bool) string {
 
 // catalogNotes describes how the metadata store differs from the storage nodes.
 func catalogNotes(s *pb.GetStatusResponse) (notes []string) {
+	if len(s.GetNodes()) == 0 {
+		notes = append(notes, "No storage node is registered. If the metadata store was lost: coordinator recover HOST:PORT...")
+	}
 	if reason := s.GetDivergedReason(); reason != "" {
 		notes = append(notes, "Tenants and nodes cannot be changed: "+reason)
 	}
-	if n := s.GetMetadataRestorations(); n > 0 {
-		notes = append(notes, fmt.Sprintf("The metadata store had gone back in time. This coordinator has restored it from the storage nodes (%d times since its start).", n))
+	if s.GetMetadataRestorations() > 0 {
+		notes = append(notes, "The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
 	}
 	for _, id := range s.GetUnrecordedTenants() {
 		notes = append(notes, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q. They are kept. To use them, or to delete them afterwards: coordinator tenant create %s", id, id))

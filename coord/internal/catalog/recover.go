@@ -51,8 +51,7 @@ func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comp
 	for _, n := range nodes {
 		r, err := c.readNode(ctx, n, everything)
 		if err != nil {
-			return k, 0, &coord.QuorumError{Phase: "read the catalog", Level: coord.All, Need: len(nodes), Have: len(k.reached),
-				Replicas: []coord.ReplicaError{{Node: n.Address(), Err: err}}}
+			return k, 0, fmt.Errorf("%w: no storage node responds at %s; check the address, or leave out a node that is down: %w", coord.ErrNoQuorum, n.Address(), err)
 		}
 		if k.reached = append(k.reached, r); len(r.tenants) == 0 || r.topology == nil {
 			continue // a new disk, which may have joined the empty store
