@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -21,8 +22,9 @@ const (
 
 // comparison collects what others know beyond the store.
 type comparison struct {
-	known   state
-	reached []reply // the last round's
+	known     state
+	reached   []reply             // the last round's
+	consulted coord.TopologyStamp // of the last topology whose nodes were asked before a restoration
 }
 
 // compare returns a round in which neither a node nor this coordinator knew more than the
@@ -52,6 +54,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p patience, k compariso
 		case foreign && len(stored.tenants) > 0:
 			return nil, c.memory.diverge(fmt.Errorf("%w: it holds cluster %s, but this coordinator has served cluster %s;"+
 				" check the metadata block of the configuration, and restart the coordinator", coord.ErrDiverged, stored.topology.Cluster, k.known.topology.Cluster))
+		case lost && k.consulted != k.known.topology.Stamp():
+			err = c.consult(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
 		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // only tenants have changed during the round
@@ -96,6 +100,23 @@ func (c *Catalog) escalate(ctx context.Context, p patience, part comparison, res
 		k.known.learn(r)
 	}
 	_, err := c.converge(ctx, everything, p, k)
+	return err
+}
+
+// consult asks the nodes of the known topology before that is restored. The restored one gets
+// a higher version, and would hide a later one that only they have.
+func (c *Catalog) consult(ctx context.Context, p patience, k *comparison, stored *state) error {
+	for _, r := range stored.tenants {
+		k.known.learn(r)
+	}
+	if stored.topology.Stamp().After(k.known.topology.Stamp()) {
+		k.known.topology = stored.topology
+	}
+	k.consulted = k.known.topology.Stamp()
+	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
+	if err == nil {
+		k.absorb(r) // a dispute is settled after the restoration
+	}
 	return err
 }
 

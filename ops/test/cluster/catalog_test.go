@@ -233,6 +233,25 @@ func TestIdleClusterLeavesTheTopologyAlone(t *testing.T) {
 	}}.run(t)
 }
 
+// Only c1 and the nodes know of the queued migration, and c2 restores the store.
+func TestRestorationKeepsAQueuedMigration(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		dump := c.DumpMetadata()
+		c.Await(c.Resize(2))
+		c.Converge()
+		c2 := c.Coordinators[1]
+		c2.Metadata.Set(cluster.Rejected)
+		n4 := c.NewNode()
+		n4.Intercept(cluster.OnlyCatalog{Replica: n4.Store()})
+		m := c.Add(n4)
+		c.Coordinators[0].Crash()
+		c.RevertMetadata(dump)
+		c2.Metadata.Set(cluster.Up)
+		n4.Restart()
+		c.Await(m)
+	}}.run(t)
+}
+
 // lateCatalog is a node that is slow to respond about its catalog, and misses new topologies.
 type lateCatalog struct{ coord.Replica }
 
