@@ -224,10 +224,12 @@ func restoreOldDisk(s *server, hold func()) {
 	must(s.t, os.CopyFS(old, os.DirFS(s.dir)))
 	s.start()
 	s.await(func(now coord.NodeDescription) error {
-		if now.Generation <= before.Generation {
-			return fmt.Errorf("generation %d of %s is not raised", now.Generation, now.ID)
+		// A generation that only one coordinator knows could be lost with it.
+		topology, err := s.process.Topology()
+		if n := topology.Node(now.ID); err == nil && (n == nil || n.Generation <= before.Generation) {
+			err = fmt.Errorf("generation %d of %s is not raised and recorded", now.Generation, now.ID)
 		}
-		return nil
+		return err
 	})
 	hold()
 	s.kill()

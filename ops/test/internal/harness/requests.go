@@ -92,3 +92,17 @@ func (p *Process) Describe() (coord.NodeDescription, error) {
 	defer client.Close()
 	return client.Describe(p.T.Context())
 }
+
+// Topology returns the topology that a storage node holds.
+func (p *Process) Topology() (coord.Topology, error) {
+	client, err := storage.Dial(storage.Options{Address: p.GRPC})
+	if err != nil {
+		return coord.Topology{}, err
+	}
+	defer client.Close()
+	catalog, err := client.Catalog(p.T.Context(), coord.CatalogRequest{})
+	if err != nil {
+		return coord.Topology{}, err
+	}
+	return coord.DecodeTopology(catalog.Topology)
+}
