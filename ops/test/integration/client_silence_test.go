@@ -180,7 +180,8 @@ func inDoubt(err error) bool {
 func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
 		c, ctx := p.client(client.Options{}), t.Context()
-		var succeeded, doubts atomic.Int64
+		var succeeded atomic.Int64
+		var doubts [4]atomic.Int64
 		defer repeat(func(worker int) {
 			key, began := fmt.Sprint("k", worker), time.Now()
 			var err error
@@ -192,8 +193,8 @@ func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 			switch {
 			case err == nil:
 				succeeded.Add(1)
-			case !inDoubt(err) || doubts.Add(1) > 2:
-				t.Errorf("only the write that each worker had in flight may fail, in doubt: %v", err)
+			case !inDoubt(err) || worker%2 != 0 || doubts[worker].Add(1) > 2:
+				t.Errorf("only a writer's write in flight, and its next one before c1 is avoided, may fail, in doubt: %v", err)
 			}
 		})()
 		usual := growth(&succeeded)
@@ -206,8 +207,11 @@ func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
 		}
 		p.heal()
 		time.Sleep(2 * time.Second)
-		if growth(&p.writes) == 0 {
-			t.Error("c1 is not used again")
+		// Workers in lockstep can meet the round robin so that c1 gets only reads, or only writes.
+		reads, writes := p.reads.Load(), p.writes.Load()
+		all := growth(&succeeded)
+		if reads, writes = p.reads.Load()-reads, p.writes.Load()-writes; reads+writes < all/4 {
+			t.Errorf("c1 is not used again: it got %d reads and %d writes of %d operations", reads, writes, all)
 		}
 	})
 }
