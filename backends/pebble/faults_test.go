@@ -280,6 +280,7 @@ func TestBallastSavesTheCommit(t *testing.T) {
 		})}
 		n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, &full), Warn: func(string) {}})
 		time.Sleep(2 * measureEvery)
+		synctest.Wait() // a measurement is due at this instant, and would reserve the space again
 		if !held() {
 			t.Fatal("the node has reserved no space")
 		}
@@ -290,6 +291,7 @@ func TestBallastSavesTheCommit(t *testing.T) {
 		}
 		full.Off()
 		time.Sleep(2 * measureEvery)
+		synctest.Wait()
 		if !held() {
 			t.Error("no space was reserved again")
 		}
