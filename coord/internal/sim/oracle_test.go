@@ -42,6 +42,10 @@ type record struct {
 	applied   bool    // by at least one replica
 	forbidden bool    // a client was told that it is not applied
 	origin    *record // the first version with the same change; nil: this one
+	// follows is the version that had been collected when a write at level one issued this
+	// one. Such a write asks one replica, which may lack the low-water mark, and so it may
+	// be ordered before that version. It is still a new write, and not a value that returns.
+	follows *record
 }
 
 // first returns the first version that made the same change.
@@ -141,7 +145,7 @@ func (s *sim) checkIssued(a *simAttempt) {
 		return
 	}
 	if a.level == coord.One {
-		a.op.late = true
+		a.op.late, r.follows = true, k.collected
 	} else {
 		s.violate(k, "P3", "attempt %d at %s issued %s, but before it began a quorum held %s", a.serial, a.level, s.name(h), s.name(&a.committed))
 	}
@@ -192,7 +196,7 @@ func (s *sim) storing(n *simReplica, k *simKey, held *simHeld, v coord.Version, 
 	switch {
 	case compareIdentity(&v.Head, &held.version.Head) <= 0:
 		s.violate(k, "P6", "%s replaces %s by %s", n.id, s.name(&held.version.Head), s.name(&v.Head))
-	case k.collected != nil && compareIdentity(&v.Head, &k.collected.version.Head) < 0 && s.natural(k).has(n):
+	case k.collected != nil && compareIdentity(&v.Head, &k.collected.version.Head) < 0 && r.follows != k.collected && s.natural(k).has(n):
 		s.violate(k, "P6/P10", "%s stores %s, which %s had replaced before it was collected", n.uuid, s.name(&v.Head), s.name(&k.collected.version.Head))
 	case r.first().forbidden:
 		s.violate(k, "outcome", "%s stores %s, of which the client was told that it is not applied", n.id, s.name(&v.Head))
