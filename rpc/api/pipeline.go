@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -346,3 +347,6 @@ func (a *response) fill(o *pipelined) {
 
 // clear drops what would otherwise stay in memory.
 func (a *response) clear() { a.Value, a.Status, a.Trace = nil, nil, nil }
+
+// Protocol implements entry.Source.
+func (*pipelined) Protocol() rejections.Protocol { return rejections.GRPC }

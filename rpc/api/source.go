@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // Metadata that clients send with an RPC.
@@ -37,6 +38,9 @@ func (s source) Peer() string {
 	}
 	return ""
 }
+
+// Protocol implements entry.Source.
+func (source) Protocol() rejections.Protocol { return rejections.GRPC }
 
 // tokenOf returns the token that came with an RPC.
 func tokenOf(ctx context.Context) entry.Token {

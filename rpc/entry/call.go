@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/hex"
@@ -9,6 +10,8 @@ import (
 	"math/rand/v2"
 	"runtime/debug"
 	"time"
+
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // Call is one request of a client. The protocol sets Method and Source before Serve,
@@ -34,13 +37,15 @@ type Call struct {
 	id string
 }
 
-// Source is where a request came from. Its methods are called at most once for
-// a request, and only if a log needs the response.
+// Source is where a request came from. Its methods are called only if a log or
+// a count of rejections needs the response.
 type Source interface {
 	// ID returns the id of the request; see RequestID.
 	ID() string
 	// Peer returns the address of the client.
 	Peer() string
+	// Protocol returns the listener that received the request.
+	Protocol() rejections.Protocol
 }
 
 // RequestID returns the id of the request in logs and in the response to the client.
@@ -155,12 +160,29 @@ func (g *Gate) report(c *Call) {
 	if c.Took == 0 {
 		c.Took = time.Since(c.Began)
 	}
+	if reason := c.rejection(); reason != "" {
+		g.rejections.Add(c.Source.Protocol(), reason)
+	}
 	if g.opts.Observe != nil {
 		g.opts.Observe(c)
 	}
 	if c.Method.access == accessAdmin {
 		g.audit.record(c)
 	}
+}
+
+// rejection returns why a call that has ended was rejected. It is empty if the call was served, also
+// if its key was absent, its condition was not met, or the cluster failed.
+func (c *Call) rejection() rejections.Reason {
+	switch c.Code {
+	case Unauthenticated, PermissionDenied, InvalidArgument, ResourceExhausted:
+		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest) // a Broken error has no reason
+	case NotFound, Unavailable:
+		if c.Reason == "TENANT_NOT_FOUND" || c.Reason == "SHUTTING_DOWN" || c.Reason == "STARTING" {
+			return rejections.Reason(c.Reason)
+		}
+	}
+	return ""
 }
 
 // fail sets the result of a call that failed.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -94,6 +95,8 @@ type Gate struct {
 	traffic   traffic
 	audit     audit
 	transfers transfers
+
+	rejections rejections.Counter
 }
 
 // New returns a Gate.
@@ -131,6 +134,10 @@ func (g *Gate) IsOpen() bool { return g.traffic.opened.Load() }
 
 // Limiter returns the limiter that admits operations.
 func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
+
+// Rejections returns the counts of rejections. The gate adds those of Serve and of Operations.
+// A protocol adds what it rejects before that.
+func (g *Gate) Rejections() *rejections.Counter { return &g.rejections }
 
 // MaxTimeout returns the longest time that a single request may take.
 func (g *Gate) MaxTimeout() time.Duration { return max(g.opts.ReadTimeout, g.opts.WriteTimeout) }

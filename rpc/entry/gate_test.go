@@ -3,11 +3,13 @@ package entry
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // instant is an engine that answers reads immediately.
@@ -29,6 +31,9 @@ type origin struct{ ended int }
 func (*origin) ID() string   { return "request-1" }
 func (*origin) Peer() string { return "10.0.0.1:5" }
 func (o *origin) Ended()     { o.ended++ }
+
+// Protocol implements entry.Source.
+func (*origin) Protocol() rejections.Protocol { return rejections.GRPC }
 
 func TestFaultyOptions(t *testing.T) {
 	_, err := New(Options{MaxValue: 11 << 20, ReadTimeout: -1, MaxTenants: -1})
@@ -134,5 +139,23 @@ func TestDrain(t *testing.T) {
 		if err := <-drained; err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+func TestRejectionsAreCounted(t *testing.T) {
+	g, err := New(Options{Engine: &instant{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range []error{nil, coord.ErrKeyNotFound, errConditionNotMet, coord.ErrNoQuorum, coord.ErrTenantNotFound, coord.ErrOverloaded, errOtherTenant} {
+		g.Serve(t.Context(), &Call{Method: ReadKey, Source: new(origin)}, Token{}, func(context.Context) error { return err })
+	}
+	g.StartRead(t.Context(), &Operation{Call: Call{Source: new(origin)}}, &KeyRequest{Tenant: "t"}, 0, "", new(origin))
+	var got []rejections.Reason
+	for _, c := range g.Rejections().Counts() {
+		got = append(got, c.Reason)
+	}
+	if want := []rejections.Reason{"FORBIDDEN", "INVALID_REQUEST", "OVERLOADED", "TENANT_NOT_FOUND"}; !slices.Equal(got, want) {
+		t.Errorf("counted %v, want %v", got, want)
 	}
 }

@@ -18,8 +18,8 @@ type storedResponse struct {
 	Current  *Current `json:"current,omitempty"`
 }
 
-// rejections are the kinds of errors in stored responses, by storedResponse.Rejected.
-var rejections = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds}
+// storedErrors are the kinds of errors in stored responses, by storedResponse.Rejected.
+var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds}
 
 // makeIdempotent makes a conditional operation take effect at most once. The arguments of its
 // UpdateFunc are hashed into the request's fingerprint.
@@ -43,7 +43,7 @@ func encodeResponse(response any) []byte {
 	case int64:
 		stored.Number = &a
 	case *rejectedError:
-		stored = storedResponse{Rejected: slices.Index(rejections, a.kind), Text: a.text, Current: a.current}
+		stored = storedResponse{Rejected: slices.Index(storedErrors, a.kind), Text: a.text, Current: a.current}
 	}
 	b, err := json.Marshal(&stored)
 	if err != nil {
@@ -62,8 +62,8 @@ func decodeResponse(b []byte) (any, error) {
 		return *stored.Number, nil
 	case stored.Rejected == 0:
 		return nil, nil
-	case stored.Rejected < 0 || stored.Rejected >= len(rejections):
+	case stored.Rejected < 0 || stored.Rejected >= len(storedErrors):
 		return nil, fmt.Errorf("%w: unknown stored response %d", coord.ErrCorrupt, stored.Rejected)
 	}
-	return &rejectedError{kind: rejections[stored.Rejected], text: stored.Text, current: stored.Current}, nil
+	return &rejectedError{kind: storedErrors[stored.Rejected], text: stored.Text, current: stored.Current}, nil
 }

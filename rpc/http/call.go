@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // Request is what clients may send with every request. Types that others embed are exported,
@@ -32,6 +33,9 @@ func (s source) Peer() string {
 	peer, _ := s.ctx.Value(peerKey{}).(string)
 	return peer
 }
+
+// Protocol implements entry.Source.
+func (source) Protocol() rejections.Protocol { return rejections.HTTP }
 
 func (r *Request) token() entry.Token {
 	token := entry.Token{Want: "the header Authorization: Bearer TOKEN"}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
@@ -125,6 +126,9 @@ func (s *Server) run(c *connection) {
 	c.caller, c.denied = s.opts.Gate.Authenticate(noToken)
 	c.serve()
 }
+
+// Protocol implements entry.Source.
+func (*connection) Protocol() rejections.Protocol { return rejections.Redis }
 
 // interrupt makes connections end after replying to the commands that they have received.
 func (s *Server) interrupt() {

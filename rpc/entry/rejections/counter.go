@@ -1,0 +1,145 @@
+// Package rejections counts the requests and connections that a coordinator has rejected. Many
+// programs ignore error replies, so these counts are how a user learns that an application does not
+// fit. Clients cannot make the number of counts grow beyond a bound.
+package rejections
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// Protocol names a listener of a coordinator.
+type Protocol string
+
+// The listeners.
+const (
+	GRPC  Protocol = "grpc"
+	Redis Protocol = "redis"
+	HTTP  Protocol = "http"
+	Ops   Protocol = "ops"
+)
+
+// Reason is why something was rejected: one of the constants, or the reason of an error of the API.
+// It never contains what a client has sent.
+type Reason string
+
+// Reasons for rejections before a request reaches the gate.
+const (
+	ConnectionLimit       Reason = "CONNECTION_LIMIT"       // max_connections were open
+	AuthenticationTimeout Reason = "AUTHENTICATION_TIMEOUT" // a connection sent no valid token in time
+	CrossSite             Reason = "CROSS_SITE"             // a web page of another origin, or a foreign host name
+	ProtocolError         Reason = "PROTOCOL_ERROR"         // the bytes are not of the listener's protocol
+	UnknownCommand        Reason = "UNKNOWN_COMMAND"
+
+	// These are also reasons of the API.
+	Unauthenticated Reason = "UNAUTHENTICATED"
+	Forbidden       Reason = "FORBIDDEN"
+	InvalidRequest  Reason = "INVALID_REQUEST"
+	Overloaded      Reason = "OVERLOADED"
+)
+
+// Limits of the names of unknown commands.
+const (
+	maxCommands    = 64
+	maxCommandName = 32 // bytes
+)
+
+// OtherCommands stands for unknown commands whose names are not kept. No kept name equals it.
+const OtherCommands = "(other)"
+
+// Counter counts rejections. The zero value is ready for use. It is safe for concurrent use.
+type Counter struct {
+	mu       sync.Mutex
+	counts   map[cause]uint64
+	commands map[string]uint64
+}
+
+type cause struct {
+	protocol Protocol
+	reason   Reason
+}
+
+// Add counts a rejected request or connection.
+func (c *Counter) Add(p Protocol, r Reason) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.counts == nil {
+		c.counts = map[cause]uint64{}
+	}
+	c.counts[cause{p, r}]++
+}
+
+// AddUnknownCommand counts a Redis command that does not exist. Its name is kept if it looks like
+// that of a command, the connection is authenticated or needs no token, and there is room.
+func (c *Counter) AddUnknownCommand(name string, authenticated bool) {
+	c.Add(Redis, UnknownCommand)
+	if !authenticated || !isCommandName(name) {
+		name = OtherCommands
+	} else {
+		name = strings.ToLower(name)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.commands == nil {
+		c.commands = map[string]uint64{}
+	}
+	if c.commands[name] == 0 && len(c.commands) >= maxCommands {
+		name = OtherCommands
+	}
+	c.commands[strings.Clone(name)]++
+}
+
+// isCommandName accepts names like hset, json.get, and client|kill for a subcommand.
+func isCommandName(name string) bool {
+	return name != "" && len(name) <= maxCommandName && !strings.ContainsFunc(name, func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && !strings.ContainsRune("._-|", r)
+	})
+}
+
+// Count is the number of rejections of one protocol for one reason.
+type Count struct {
+	Protocol Protocol
+	Reason   Reason
+	N        uint64
+}
+
+// Counts returns the counts that are not 0, ordered by protocol and reason.
+func (c *Counter) Counts() []Count {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := make([]Count, 0, len(c.counts))
+	for k, n := range c.counts {
+		all = append(all, Count{k.protocol, k.reason, n})
+	}
+	slices.SortFunc(all, func(a, b Count) int {
+		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Reason, b.Reason))
+	})
+	return all
+}
+
+// Of returns the number of rejections of one protocol for one reason.
+func (c *Counter) Of(p Protocol, r Reason) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.counts[cause{p, r}]
+}
+
+// Command is how often clients have sent an unknown command.
+type Command struct {
+	Name string // in lower case, or OtherCommands
+	N    uint64
+}
+
+// UnknownCommands returns the unknown commands, ordered by name.
+func (c *Counter) UnknownCommands() []Command {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := make([]Command, 0, len(c.commands))
+	for name, n := range c.commands {
+		all = append(all, Command{name, n})
+	}
+	slices.SortFunc(all, func(a, b Command) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
