@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // A batch read starts with a few reads at once, because its values may be large.
@@ -29,7 +31,7 @@ var (
 	errBatchedValue = tooLarge("max_response_bytes")
 )
 
-// BatchWrite starts all writes at once and waits for all of them.
+// BatchWrite starts the writes as fast as the limits allow, and waits for all of them.
 func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error) {
 	if err := s.checkBatch(req.TenantId, req.Consistency, len(req.Items)); err != nil {
 		return nil, err
@@ -43,19 +45,24 @@ func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteR
 	}
 	// Caches may keep strings for longer than the values, so they must not share memory.
 	tenant := strings.Clone(req.TenantId)
-	b := newBatch(ctx, len(req.Items))
-	for _, item := range req.Items {
-		o := b.next()
-		s.gate.StartWrite(ctx, &o.Operation, &entry.KeyRequest{
+	requests := make([]entry.KeyRequest, len(req.Items))
+	for i, item := range req.Items {
+		requests[i] = entry.KeyRequest{
 			Tenant: tenant, Key: strings.Clone(item.Key), Value: item.Value, Delete: item.Delete, TTLSeconds: item.TtlSeconds,
 			Consistency: req.Consistency, IdempotencyKey: strings.Clone(item.IdempotencyKey),
 			Condition: conditionOf(item.Condition), KeepTTL: item.KeepTtl, ExpiresAt: item.ExpiresAtMs,
-		}, "", o)
+		}
 	}
-	for b.inFlight > 0 {
-		if err := b.wait(ctx); err != nil {
+	b := s.newBatch(ctx, requests, false)
+	for i := b.started; i < len(requests); i++ {
+		if err := b.makeRoom(ctx, len(requests)); err != nil {
 			return nil, err
 		}
+		o := b.next()
+		s.gate.StartWrite(ctx, &o.Operation, &requests[i], "", o)
+	}
+	if err := b.finish(ctx); err != nil {
+		return nil, err
 	}
 	resp := &coordinatorpb.BatchWriteResponse{Results: make([]*coordinatorpb.BatchWriteResult, len(req.Items))}
 	current := 0
@@ -78,24 +85,25 @@ func (s *service) BatchRead(ctx context.Context, req *coordinatorpb.BatchReadReq
 	if err := s.checkBatch(req.TenantId, req.Consistency, len(req.Keys)); err != nil {
 		return nil, err
 	}
-	b, limit := newBatch(ctx, len(req.Keys)), responseLimit(req.MaxResponseBytes)
-	for _, key := range req.Keys {
-		for b.inFlight >= min(firstBatchReads+b.ended, maxBatchReads) {
-			if err := b.wait(ctx); err != nil {
-				return nil, err
-			}
+	requests := make([]entry.KeyRequest, len(req.Keys))
+	for i, key := range req.Keys {
+		requests[i] = entry.KeyRequest{Tenant: req.TenantId, Key: key, Consistency: req.Consistency}
+	}
+	b := s.newBatch(ctx, requests, true)
+	limit := responseLimit(req.MaxResponseBytes)
+	for i := b.started; i < len(requests); i++ {
+		if err := b.makeRoom(ctx, min(firstBatchReads+b.ended, maxBatchReads)); err != nil {
+			return nil, err
 		}
 		if b.bytes >= limit {
 			break
 		}
 		o := b.next()
 		o.TooLarge = errBatchedValue
-		s.gate.StartRead(ctx, &o.Operation, &entry.KeyRequest{Tenant: req.TenantId, Key: key, Consistency: req.Consistency}, limit-responseOverhead, "", o)
+		s.gate.StartRead(ctx, &o.Operation, &requests[i], limit-responseOverhead, "", o)
 	}
-	for b.inFlight > 0 {
-		if err := b.wait(ctx); err != nil {
-			return nil, err
-		}
+	if err := b.finish(ctx); err != nil {
+		return nil, err
 	}
 	full := &coordinatorpb.BatchReadResult{Status: operationStatus(entry.Explain(errBatchFull, ""))}
 	resp := &coordinatorpb.BatchReadResponse{Results: make([]*coordinatorpb.BatchReadResult, len(req.Keys))}
@@ -134,6 +142,7 @@ func (s *service) checkBatch(tenant, consistency string, items int) error {
 type batch struct {
 	source     entry.Source
 	began      time.Time
+	group      *entry.Group // nil if each operation is admitted on its own
 	operations []batched
 	results    chan *batched // those that have ended and were not waited for
 
@@ -149,20 +158,84 @@ type batched struct {
 	batch *batch
 }
 
-func newBatch(ctx context.Context, operations int) *batch {
-	return &batch{
+// newBatch admits the operations as a whole, or starts and rejects all of them. If the tenant's rate never
+// permits the whole in time, each is admitted on its own. Each is validated on its own, because it has its own status.
+func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, readOnly bool) *batch {
+	b := &batch{
 		source: source{ctx}, began: time.Now(),
-		operations: make([]batched, operations), results: make(chan *batched, operations),
+		operations: make([]batched, len(requests)), results: make(chan *batched, len(requests)),
+	}
+	group := s.gate.NewGroup()
+	for i := range requests {
+		group.Add(&requests[i], readOnly)
+	}
+	err := group.Admit(ctx, nil, requests[0].Tenant)
+	if err == nil {
+		b.group = group
+	}
+	if err == nil || errors.Is(err, limit.ErrTooLong) {
+		return b
+	}
+	for i := range requests {
+		o := b.next()
+		switch o.Method = entry.WriteKey; {
+		case readOnly:
+			o.Method = entry.ReadKey
+		case requests[i].Delete:
+			o.Method = entry.DeleteKey
+		}
+		s.gate.Reject(&o.Operation, &requests[i], err, o)
+	}
+	return b
+}
+
+// makeRoom waits until the next operation may start, with fewer than most in flight. It fails like wait.
+func (b *batch) makeRoom(ctx context.Context, most int) error {
+	if b.group != nil {
+		most = min(most, b.group.Width())
+	}
+	for b.inFlight >= most {
+		if err := b.wait(ctx); err != nil {
+			return err
+		}
+	}
+	if b.group == nil || !b.group.Due().After(b.began) {
+		return nil
+	}
+	b.began = b.group.Due() // the timeout does not include the time for pacing
+	select {
+	case <-time.After(time.Until(b.began)):
+		return nil
+	case <-ctx.Done():
+		go b.abandon()
+		return ctx.Err()
 	}
 }
 
 // next returns the next operation to start.
 func (b *batch) next() *batched {
 	o := &b.operations[b.started]
-	o.batch, o.Source, o.Began = b, b.source, b.began
+	o.batch, o.Source, o.Began, o.Group = b, b.source, b.began, b.group
 	b.started++
 	b.inFlight++
 	return o
+}
+
+// finish waits until all operations have ended. It fails like wait.
+func (b *batch) finish(ctx context.Context) error {
+	for b.inFlight > 0 {
+		if err := b.wait(ctx); err != nil {
+			return err
+		}
+	}
+	b.release()
+	return nil
+}
+
+func (b *batch) release() {
+	if b.group != nil {
+		b.group.Release()
+	}
 }
 
 // Ended passes an operation on to wait.
@@ -188,6 +261,7 @@ func (b *batch) abandon() {
 	for range b.inFlight {
 		<-b.results
 	}
+	b.release()
 	for i := range b.started {
 		b.operations[i].Release()
 	}

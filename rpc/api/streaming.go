@@ -17,7 +17,8 @@ func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle 
 	ctx := stream.Context()
 	r := &streamingRequest{ServerStream: stream}
 	r.Method, r.Source = entry.MethodNamed(path.Base(fullMethod)), source{ctx}
-	failure := s.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(context.Context) error {
+	failure := s.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) error {
+		r.ctx = ctx
 		err := handle(s, r)
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -37,11 +38,15 @@ func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle 
 type streamingRequest struct {
 	grpc.ServerStream
 	entry.Call
+	ctx context.Context // from the gate
 
 	mu     sync.Mutex
 	unsent error // why a response could not be sent; the handler may have returned another error
 	over   bool  // the handler has returned; a watch may still be sending then
 }
+
+// Context returns a context that also ends when the caller's token does.
+func (r *streamingRequest) Context() context.Context { return r.ctx }
 
 // RecvMsg receives the request.
 func (r *streamingRequest) RecvMsg(message any) error {

@@ -36,18 +36,52 @@ func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte,
 // PutMany writes many values at once. It is not a transaction: if some writes fail, the
 // others take effect, and the error is a *ManyError.
 func (c *Client) PutMany(ctx context.Context, values map[string][]byte) error {
-	return many(maps.Keys(values), len(values), func(key string) error { return c.Put(ctx, key, values[key]) })
+	err := many(maps.Keys(values), len(values), func(key string) error { return c.Put(ctx, key, values[key]) })
+	if failed, ok := errors.AsType[*ManyError](err); ok {
+		failed.written = len(values) - len(failed.Failed)
+	}
+	return err
 }
 
-// ManyError is the error of several operations. errors.Is and errors.As examine each.
+// ManyError is the error of several operations. errors.Is examines each. errors.As finds an
+// *Error whose Outcome covers the whole call: NotApplied only if no key has changed or will.
 type ManyError struct {
-	Failed map[string]error // by key
+	Failed  map[string]error // by key
+	written int
+}
+
+// As implements errors.As for a target of type **Error.
+func (e *ManyError) As(target any) bool {
+	found, ok := target.(**Error)
+	if !ok {
+		return false
+	}
+	var whole *Error
+	doubt := e.written > 0
+	for _, err := range e.Unwrap() {
+		if one, ok := errors.AsType[*Error](err); ok {
+			if doubt = doubt || one.Outcome == InDoubt; whole == nil {
+				whole = new(*one)
+			}
+		}
+	}
+	if whole == nil {
+		return false
+	}
+	if *found = whole; doubt {
+		whole.Outcome = InDoubt
+	}
+	return true
 }
 
 // Error describes one of the errors.
 func (e *ManyError) Error() string {
 	first := slices.Min(slices.Collect(maps.Keys(e.Failed)))
-	return fmt.Sprintf("%d operations failed; key %q: %v", len(e.Failed), first, e.Failed[first])
+	counts := fmt.Sprintf("%d operations failed", len(e.Failed))
+	if e.written > 0 {
+		counts += fmt.Sprintf(", and %d keys were written", e.written)
+	}
+	return fmt.Sprintf("%s; key %q: %v", counts, first, e.Failed[first])
 }
 
 // Unwrap returns all errors, ordered by key.

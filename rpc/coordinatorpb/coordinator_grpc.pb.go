@@ -102,6 +102,8 @@ type CoordinatorServiceClient interface {
 	Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PipelineRequest, PipelineResponse], error)
 	// BatchWrite writes and deletes up to 1000 keys of a tenant. Each write succeeds
 	// or fails on its own: a batch is not a transaction, and has no order.
+	// The limits admit a batch as a whole, and it then runs at the tenant's rate. If that
+	// would take longer than the timeout, they admit or reject each operation.
 	BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error)
 	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(ctx context.Context, in *BatchReadRequest, opts ...grpc.CallOption) (*BatchReadResponse, error)
@@ -628,6 +630,8 @@ type CoordinatorServiceServer interface {
 	Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error
 	// BatchWrite writes and deletes up to 1000 keys of a tenant. Each write succeeds
 	// or fails on its own: a batch is not a transaction, and has no order.
+	// The limits admit a batch as a whole, and it then runs at the tenant's rate. If that
+	// would take longer than the timeout, they admit or reject each operation.
 	BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error)
 	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(context.Context, *BatchReadRequest) (*BatchReadResponse, error)

@@ -1,9 +1,12 @@
 package entry
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
@@ -56,7 +59,7 @@ func (g *Gate) Authenticate(token Token) (*Caller, error) {
 }
 
 // StillValid fails when the caller's token has expired or its key was revoked.
-// Long responses and streams check it from time to time.
+// Every check of access includes it.
 func (c *Caller) StillValid() error {
 	if c == nil {
 		return nil
@@ -67,11 +70,58 @@ func (c *Caller) StillValid() error {
 	return nil
 }
 
+// validityInterval is the time between two checks of the token of a request without a timeout.
+const validityInterval = 500 * time.Millisecond
+
+// whileValid calls handle with a context that ends when the token is no longer valid.
+func (c *Caller) whileValid(ctx context.Context, handle func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		ticker := time.NewTicker(validityInterval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+				if err := c.StillValid(); err != nil {
+					cancel(err)
+				}
+			}
+		}
+	}()
+	err := handle(ctx)
+	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errUnauthenticated) {
+		return cause
+	}
+	return err
+}
+
+// SignIn fails if a connection may not select a tenant, or the tenant is known not to exist.
+func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
+	if err := c.May(tenant); err != nil || g.Closed() != nil {
+		return err
+	}
+	if _, known := g.engine.KnownTenant(tenant); known {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.opts.ReadTimeout)
+	defer cancel()
+	if _, err := g.engine.Tenant(ctx, tenant); errors.Is(err, coord.ErrTenantNotFound) {
+		return err
+	}
+	return nil // each operation finds out again
+}
+
 // allow fails if the caller's token does not permit a request for m. Tenant is
 // the tenant that the request names.
 func (c *Caller) allow(m *Method, tenant string) error {
 	if c == nil {
 		return nil
+	}
+	if err := c.StillValid(); err != nil {
+		return err
 	}
 	switch m.access {
 	case accessAnyone:
@@ -112,7 +162,7 @@ func (c *Caller) OnlyTenant() string {
 // tenant id is reported as such to every caller.
 func (c *Caller) mayReach(tenant string) error {
 	if c == nil || c.principal.May(tenant) {
-		return nil
+		return c.StillValid()
 	}
 	if err := checkTenant(tenant); err != nil {
 		return err

@@ -90,13 +90,21 @@ func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(cont
 	if err := g.serve(ctx, c, token, handle); err != nil {
 		failure = c.fail(err)
 		gone := left(ctx) || c.Code == Unavailable // the context of a closed connection may end a moment later
-		if (c.Code == DeadlineExceeded || failure.Broken != nil) && gone && g.closed() == nil {
+		if (c.Code == DeadlineExceeded || failure.Broken != nil) && gone && g.Closed() == nil {
 			c.Code = Canceled
 		}
 		if g.opts.Tracing != nil {
 			g.opts.Tracing.Failed(ctx, c.Reason)
 		}
 	}
+	g.report(c)
+	return failure
+}
+
+// Fail reports a request that is rejected with err before it is served, and returns the
+// Failure for the client. The protocol has set c.Began.
+func (g *Gate) Fail(c *Call, err error) *Failure {
+	failure := c.fail(err)
 	g.report(c)
 	return failure
 }
@@ -122,7 +130,7 @@ func catch(err *error) {
 func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(context.Context) error) (err error) {
 	defer catch(&err)
 	if c.Method.long {
-		if err := g.closed(); err != nil {
+		if err := g.Closed(); err != nil {
 			return err
 		}
 	} else {
@@ -135,6 +143,9 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 		if c.Caller, err = g.Authenticate(token); err != nil {
 			return err
 		}
+	}
+	if c.Method.long && c.Caller != nil {
+		return c.Caller.whileValid(ctx, handle)
 	}
 	ctx, cancel := g.bound(ctx, c.Method)
 	defer cancel()

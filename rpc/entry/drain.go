@@ -29,7 +29,7 @@ func (t *traffic) open() {
 // Enter fails before Open, and with coord.ErrShuttingDown while the gate is draining.
 func (g *Gate) Enter(n int) error {
 	g.traffic.requests.Add(int64(n))
-	return g.closed()
+	return g.Closed()
 }
 
 // Leave counts n requests as completed.
@@ -44,7 +44,7 @@ func (g *Gate) Leave(n int) {
 // OpenStream fails like Enter.
 func (g *Gate) OpenStream() error {
 	g.traffic.streams.Add(1)
-	return g.closed()
+	return g.Closed()
 }
 
 // CloseStream is called when a stream has completed the operations that it accepted.
@@ -73,9 +73,9 @@ func (g *Gate) Streams() int { return int(g.traffic.streams.Load()) }
 // Draining returns a channel that is closed when the gate begins to drain.
 func (g *Gate) Draining() <-chan struct{} { return g.traffic.serving.Done() }
 
-// closed returns why requests are rejected, nil if they are accepted. Requests with
+// Closed returns why requests are rejected, nil if they are accepted. Requests with
 // long responses call it from time to time, because Drain does not wait for them.
-func (g *Gate) closed() error {
+func (g *Gate) Closed() error {
 	switch {
 	case g.traffic.draining.Load():
 		return coord.ErrShuttingDown

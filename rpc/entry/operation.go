@@ -20,6 +20,8 @@ type Operation struct {
 	// TooLarge is the error of a read whose value is larger than the client
 	// accepts. It is set before the start. If it is nil, the response leaves out the value.
 	TooLarge error
+	// Group is the admitted request of which the operation is a part, or nil. It is set before the start.
+	Group *Group
 
 	// The response. Failure is nil if the operation succeeded.
 	Failure  *Failure
@@ -89,6 +91,10 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 			o.Trace, o.endSpan = sampled, end
 		}
 	}
+	if o.Group != nil {
+		o.pass = o.Group.enter(deadline)
+		return true
+	}
 	stores := 0
 	if !o.Method.readOnly {
 		stores = r.stores()
@@ -144,6 +150,9 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 func (o *Operation) end(err error) {
 	if err != nil {
 		o.Failure = o.fail(err)
+	}
+	if o.Group != nil {
+		o.Group.ended(o)
 	}
 	o.gate.report(&o.Call)
 	if o.endSpan != nil {

@@ -81,7 +81,7 @@ func (g *Gate) Export(ctx context.Context, r ExportRequest, send func(part []coo
 	defer func() { <-g.transfers.exports }()
 	req := coord.ExportRequest{Tenant: r.Tenant, Keyspace: cmp.Or(keyspace, r.Keyspace), After: after, Since: mark, Cluster: r.Cluster, AcceptLoss: r.AcceptLoss}
 	return g.engine.Export(ctx, req, func(page coord.ExportPage) error {
-		if err := g.closed(); err != nil {
+		if err := g.Closed(); err != nil {
 			return err
 		}
 		return sendParts(r.Tenant, &page, func(part []coord.KeyVersion, next string) error { return send(part, next, page.Missing) })

@@ -146,6 +146,8 @@ type Pass struct {
 	bytes  int64
 	began  int64
 	due    int64
+	// granted is set for an operation of a Grant, which counts as in flight instead.
+	granted bool
 }
 
 // InFlight returns how many operations are in flight.
@@ -184,7 +186,7 @@ func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass,
 		l.bytes.Add(int64(bytes))
 	}
 	t.used.Store(now)
-	return Pass{t, int64(bytes), now, int64(deadline.Sub(l.origin))}, nil
+	return Pass{tenant: t, bytes: int64(bytes), began: now, due: int64(deadline.Sub(l.origin))}, nil
 }
 
 func (l *Limiter) now() int64 { return int64(time.Since(l.origin)) }
@@ -215,10 +217,12 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 		}
 		t.mu.Unlock()
 	}
-	if t.inFlight.Add(-1) == 0 {
+	var inFlight int64
+	if p.granted {
+		inFlight = l.inFlight.Load()
+	} else if inFlight = l.inFlight.Add(-1) + 1; t.inFlight.Add(-1) == 0 {
 		l.busy.Add(-1)
 	}
-	inFlight := l.inFlight.Add(-1) + 1
 	if used := p.used(now, failure); used >= 0 {
 		l.window.note(used, inFlight, now)
 	}

@@ -10,114 +10,237 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// startedStep is a step and its operation, which holds the memory of the reply.
+// The operations that run concurrently form a wave. The size of a reply is unknown until it
+// has arrived, so waves start small and grow while their replies stay within waveBytes.
+const (
+	firstWave = 32
+	maxWave   = 1024
+	waveBytes = 4 << 20
+)
+
+// job is a command and its progress.
+type job struct {
+	command.Task
+	group   *entry.Group // if it has several steps, or is a part of a transaction
+	shared  bool         // the group is that of a transaction
+	started int          // steps
+	done    bool         // Reply is valid
+	held    int          // bytes that count as memory of the client until the reply is sent
+}
+
+func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
+
+// startedStep is a step in flight.
 type startedStep struct {
 	*command.Step
+	job       *job
 	operation *entry.Operation
 }
 
-// barrier waits for operations that run concurrently.
-type barrier struct {
+// wave is the operations in flight. No two have the same key.
+type wave struct {
+	limit int // of steps
+	steps []startedStep
+	keys  map[string]struct{} // of all steps but the last
 	left  atomic.Int64
 	ended chan struct{}
 }
 
 // Ended implements entry.Waiter.
-func (b *barrier) Ended() {
-	if b.left.Add(-1) == 0 {
-		b.ended <- struct{}{}
+func (w *wave) Ended() {
+	if w.left.Add(-1) == 0 {
+		w.ended <- struct{}{}
 	}
 }
 
-// execute runs tasks, and sets their replies.
-func (c *connection) execute(tasks []command.Task) {
-	for i := range tasks {
-		t := &tasks[i]
-		if t.Serial != nil {
-			c.runSteps()
-			t.Reply = t.Serial()
-			continue
-		}
-		for j := range t.Steps {
-			c.steps = append(c.steps, &t.Steps[j])
-		}
-	}
-	c.runSteps()
-	for i := range tasks {
-		if t := &tasks[i]; len(t.Steps) > 0 {
-			replies := make([]resp.Reply, 0, 8)
-			for j := range t.Steps {
-				replies = append(replies, t.Steps[j].Reply)
-			}
-			t.Reply = t.Result(replies)
-		}
-	}
+func (w *wave) has(key string) bool {
+	_, found := w.keys[key]
+	return found || len(w.steps) > 0 && w.steps[len(w.steps)-1].Key == key
 }
 
-// runSteps runs the steps in c.steps: those of different keys concurrently, and those of the
-// same key one after another.
-func (c *connection) runSteps() {
-	for left := c.steps; len(left) > 0; {
-		later := left[:0]
-		c.barrier.left.Store(1)
-		first := len(c.held)
-		busy := map[string]struct{}(nil)
-		if len(left) > 1 {
-			busy = make(map[string]struct{}, len(left))
+func (w *wave) add(s startedStep) {
+	if n := len(w.steps); n > 0 {
+		if w.keys == nil {
+			w.keys = map[string]struct{}{}
 		}
-		for _, s := range left {
-			if _, taken := busy[s.Key]; taken {
-				later = append(later, s)
-				continue
-			}
-			if busy != nil {
-				busy[s.Key] = struct{}{}
-			}
-			c.barrier.left.Add(1)
-			c.held = append(c.held, startedStep{s, c.start(s)})
-		}
-		c.barrier.Ended()
-		<-c.barrier.ended
-		for _, s := range c.held[first:] {
-			s.finish()
-		}
-		left = later
+		w.keys[w.steps[n-1].Key] = struct{}{}
 	}
-	c.steps = c.steps[:0]
+	w.steps = append(w.steps, s)
+	w.left.Add(1)
 }
 
-// start starts the operation of a step.
-func (c *connection) start(s *command.Step) *entry.Operation {
-	gate := c.server.opts.Gate
-	o := c.server.operations.Get().(*entry.Operation)
-	o.Caller, o.Source, o.Began = c.caller, c, time.Now()
-	r := entry.KeyRequest{Tenant: c.tenant, Key: s.Key, Value: s.Value, Delete: s.Deletes, Frees: s.Frees}
-	if err := gate.Enter(1); err != nil {
-		o.Method = entry.WriteKey
-		if s.ReadOnly {
-			o.Method = entry.ReadKey
-		}
-		gate.Reject(o, &r, err, &c.barrier)
-		return o
+// advance runs waves until the first job is done, and returns how many jobs at the start are.
+// Commands for the same key run in their order.
+func (c *connection) advance(jobs []job) (done int) {
+	if j := &jobs[0]; !j.done && j.Serial != nil {
+		j.Reply, j.done = j.Serial(), true
+		c.hold(j, j.Reply.Size())
 	}
+	for !jobs[0].done {
+		c.wave.left.Store(1)
+		for i := range jobs {
+			if j := &jobs[i]; !j.done && (j.Serial != nil || !c.startSteps(j)) {
+				break
+			}
+		}
+		c.wave.Ended()
+		<-c.wave.ended
+		c.finishWave()
+	}
+	for done < len(jobs) && jobs[done].done {
+		done++
+	}
+	return done
+}
+
+// startSteps adds steps of a job to the wave. It reports whether later jobs may follow.
+func (c *connection) startSteps(j *job) bool {
+	w := &c.wave
 	switch {
-	case s.ReadOnly:
-		gate.StartRead(c.ctx, o, &r, 0, "", &c.barrier)
-	case s.Write != nil:
+	case len(w.steps) >= w.limit:
+		return false
+	case w.has(j.Steps[j.started].Key):
+		return len(j.Steps) == 1
+	case j.group == nil && len(j.Steps) == 1:
+		c.start(j)
+		return true
+	case j.group == nil:
+		var failure *entry.Failure
+		if j.group, failure = c.admit(j.Steps); failure != nil {
+			j.Reply, j.done = rejection(failure), true
+			return true
+		}
+	}
+	if len(w.steps) == 0 {
+		time.Sleep(time.Until(j.group.Due()))
+	}
+	for range j.group.Width() {
+		if len(w.steps) >= w.limit || w.has(j.Steps[j.started].Key) || len(w.steps) > 0 && time.Until(j.group.Due()) > 0 {
+			break
+		}
+		if c.start(j); j.started == len(j.Steps) {
+			return true
+		}
+	}
+	return false
+}
+
+// admit validates and admits steps as one request.
+func (c *connection) admit(lists ...[]command.Step) (*entry.Group, *entry.Failure) {
+	group, readOnly := c.server.opts.Gate.NewGroup(), true
+	for _, steps := range lists {
+		for i := range steps {
+			r := c.request(&steps[i])
+			group.Add(&r, steps[i].ReadOnly)
+			readOnly = readOnly && steps[i].ReadOnly
+		}
+	}
+	err := group.Invalid()
+	if err == nil {
+		err = group.Admit(c.ctx, c.caller, c.tenant)
+	}
+	if err != nil {
+		return nil, c.fail(err, readOnly)
+	}
+	return group, nil
+}
+
+// fail reports a command that is rejected before any of its operations has started.
+func (c *connection) fail(err error, readOnly bool) *entry.Failure {
+	call := entry.Call{Method: entry.WriteKey, Source: c, Tenant: c.tenant, Caller: c.caller, Began: time.Now()}
+	if readOnly {
+		call.Method = entry.ReadKey
+	}
+	return c.server.opts.Gate.Fail(&call, err)
+}
+
+func (c *connection) request(s *command.Step) entry.KeyRequest {
+	r := entry.KeyRequest{Tenant: c.tenant, Key: s.Key, Value: s.Value, Delete: s.Deletes, Frees: s.Frees}
+	if s.Write != nil {
 		r.Value, r.TTL = s.Write.Value, s.Write.TTL
-		gate.StartWrite(c.ctx, o, &r, "", &c.barrier)
+	}
+	return r
+}
+
+// start starts the next step of a job.
+func (c *connection) start(j *job) {
+	gate, s := c.server.opts.Gate, &j.Steps[j.started]
+	j.started++
+	o := c.server.operations.Get().(*entry.Operation)
+	o.Caller, o.Source, o.Began, o.Group = c.caller, c, time.Now(), j.group
+	c.wave.add(startedStep{s, j, o})
+	_ = gate.Enter(1) // a shutdown waits for the commands that were accepted before it
+	switch r := c.request(s); {
+	case s.ReadOnly:
+		gate.StartRead(c.ctx, o, &r, 0, "", &c.wave)
+	case s.Write != nil:
+		gate.StartWrite(c.ctx, o, &r, "", &c.wave)
 	default:
 		run := s.Run
 		gate.StartUpdate(c.ctx, o, &r, func(found coord.State, now time.Time) (coord.Mutation, any) {
 			return apply(run, &found, now)
-		}, "", &c.barrier)
+		}, "", &c.wave)
 	}
-	return o
 }
 
 func apply(run command.Func, found *coord.State, now time.Time) (coord.Mutation, any) {
 	update, reply := run(found, now)
 	return update, reply
+}
+
+// finishWave takes the results of a wave that has ended.
+func (c *connection) finishWave() {
+	w, bytes := &c.wave, 0
+	for _, s := range w.steps {
+		s.finish()
+		size := s.Reply.Size()
+		s.job.held += size
+		bytes += size
+	}
+	c.memory.Hold(bytes)
+	for _, s := range w.steps {
+		s.operation.Release()
+		c.server.operations.Put(s.operation)
+		if !s.job.done {
+			s.job.conclude()
+		}
+	}
+	if n := len(w.steps); n > 0 {
+		c.server.opts.Gate.Leave(n)
+		w.limit = max(min(waveBytes/max(bytes/n, 1), max(w.limit, 2*n), maxWave), 1)
+	}
+	clear(w.steps)
+	clear(w.keys)
+	w.steps = w.steps[:0]
+}
+
+// conclude sets the reply of a job if all its steps have ended, or one has failed.
+func (j *job) conclude() {
+	var failure *entry.Failure
+	if j.group != nil {
+		failure = j.group.Failure()
+	}
+	switch {
+	case failure != nil:
+		j.Reply = rejection(failure)
+	case j.started < len(j.Steps):
+		return
+	default:
+		replies := make([]resp.Reply, 0, 8)
+		for i := range j.Steps {
+			replies = append(replies, j.Steps[i].Reply)
+		}
+		j.Reply = j.Result(replies)
+	}
+	j.end()
+}
+
+// end marks a job as done. None of its steps is in flight.
+func (j *job) end() {
+	if !j.done && j.group != nil && !j.shared {
+		j.group.Release()
+	}
+	j.done = true
 }
 
 // finish sets the reply of a step whose operation has ended.
@@ -139,14 +262,19 @@ func (s startedStep) finish() {
 	}
 }
 
-// release frees the memory of replies that were sent.
-func (c *connection) release() {
-	for _, s := range c.held {
-		s.operation.Release()
-		*s.operation = entry.Operation{}
-		c.server.operations.Put(s.operation)
-		c.server.opts.Gate.Leave(1)
+// hold counts bytes as memory of the client until the job is dropped.
+func (c *connection) hold(j *job, bytes int) {
+	j.held += bytes
+	c.memory.Hold(bytes)
+}
+
+// drop frees jobs whose replies were sent, or never will be.
+func (c *connection) drop(jobs []job) {
+	bytes := 0
+	for i := range jobs {
+		jobs[i].end()
+		bytes += jobs[i].held
 	}
-	clear(c.held)
-	c.held = c.held[:0]
+	c.memory.Hold(-bytes)
+	clear(jobs)
 }

@@ -6,20 +6,22 @@ import (
 	"errors"
 	"net"
 	"strings"
-	"time"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 const (
-	// maxBatch and maxBatchBytes limit the commands that a client sends without waiting for
-	// replies. The others stay unread until these have replies.
+	// maxBatch and maxBatchBytes limit the commands that are parsed and have no reply yet.
 	maxBatch      = 1024
 	maxBatchBytes = 8 << 20
-	// writeTimeout is how long a client may take to read a reply, or a part of it.
-	writeTimeout = 30 * time.Second
+	// argumentBytes is about what the step and the reply for one argument occupy.
+	argumentBytes = 320
+	// idleBatch is how many commands an idle connection keeps space for.
+	idleBatch = 32
 )
 
 // connection is the connection of one client.
@@ -27,6 +29,8 @@ type connection struct {
 	server *Server
 	conn   net.Conn
 	ctx    context.Context // of its operations; it ends with the connection
+	memory resp.Memory
+	socket *duplex
 	in     *resp.Reader
 	id     int64
 	name   string
@@ -36,112 +40,168 @@ type connection struct {
 	caller *entry.Caller
 	// denied is why commands are rejected until the client has sent AUTH; nil: they are not.
 	denied error
+	// After a SELECT has failed, or an AUTH for another tenant, commands on keys are rejected. Many
+	// clients ignore that failure, and would use the keys of the wrong database or tenant.
+	noDatabase, noTenant bool
+	// closed is why the gate rejects commands, or nil. It is not renewed while a pipeline
+	// arrives, because clients repeat a whole pipeline whose first command it has rejected.
+	closed error
 
 	transaction transaction
 
-	batch   []command.Task
-	bytes   int // received for the batch
-	ending  bool
-	steps   []*command.Step // to run
-	held    []startedStep   // their replies are not sent yet
-	barrier barrier
+	batch  []job
+	bytes  int // that the batch occupies
+	ending bool
+	wave   wave
 }
 
 // serve executes commands until the connection ends.
 func (c *connection) serve() {
+	c.socket = newDuplex(c.conn, c.memory, func() bool { return c.denied == nil })
+	defer c.socket.release()
+	c.in = resp.NewReader(c.socket, c.memory)
 	defer c.in.Close()
+	defer c.discard()
+	c.wave.limit, c.wave.ended = firstWave, make(chan struct{}, 1)
 	for !c.ending {
-		began := c.in.Offset()
 		args, more, err := c.in.Next()
 		switch {
 		case err != nil:
-			c.batch = append(c.batch, command.Rejected("ERR Protocol error: "+err.Error()))
-			c.ending = true
+			c.abort("ERR Protocol error: "+err.Error(), rejections.ProtocolError)
 		case !more && len(args) > 0:
-			c.batch = append(c.batch, c.take(args))
-			c.bytes += c.in.Offset() - began
+			c.take(args)
 		}
-		if (more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes) && !c.flush() {
-			return
+		if more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes {
+			c.flush()
 		}
 		if more && !c.ending {
-			if err := c.in.Fill(); err != nil {
-				if errors.Is(err, resp.ErrNoMemory) {
-					c.batch = append(c.batch, command.Rejected("ERR "+err.Error()))
-					c.flush()
-				}
-				return
-			}
+			c.receive()
 		}
 	}
 }
 
-// flush runs the batch and sends the replies. It reports false if the client does not take
-// them.
-func (c *connection) flush() bool {
+// receive waits for more commands, and finds out whether they may still run.
+func (c *connection) receive() {
+	within := c.in.Pending()
+	if err := c.in.Fill(); err != nil {
+		if errors.Is(err, resp.ErrNoMemory) {
+			c.abort("ERR "+err.Error(), rejections.Overloaded)
+			c.flush()
+		}
+		c.ending = true
+		return
+	}
+	if c.closed == nil || !within {
+		c.closed = c.server.opts.Gate.Closed()
+	}
+	if c.denied == nil {
+		c.denied = c.caller.StillValid()
+	}
+}
+
+// abort ends the connection with a last reply, because its input cannot be parsed any further.
+func (c *connection) abort(reply string, reason rejections.Reason) {
+	c.count(reason)
+	c.batch = append(c.batch, newJob(command.Rejected(reply)))
+	c.ending = true
+}
+
+func (c *connection) count(reason rejections.Reason) {
+	c.server.opts.Gate.Rejections().Add(rejections.Redis, reason)
+}
+
+// flush runs the batch, and sends each reply when those before it are sent. If the client
+// does not take them, the remaining commands do not run, and the connection ends.
+func (c *connection) flush() {
 	if len(c.batch) == 0 {
-		return true
+		return
 	}
-	c.execute(c.batch)
 	out := c.server.writers.Get().(*bufio.Writer)
-	out.Reset(deadlineWriter{c.conn})
-	for i := range c.batch {
-		c.batch[i].Reply.Encode(out, c.resp3)
+	out.Reset(c.socket)
+	jobs, err := c.batch, error(nil)
+	for len(jobs) > 0 && err == nil {
+		done := jobs[:c.advance(jobs)]
+		for i := range done {
+			done[i].Reply.Encode(out, c.resp3)
+		}
+		c.drop(done)
+		jobs = jobs[len(done):]
+		_, err = out.Write(nil) // returns the error of an earlier write
 	}
-	err := out.Flush()
+	if len(jobs) > 0 {
+		c.drop(jobs)
+	}
+	c.ending = out.Flush() != nil || c.ending
 	out.Reset(nil)
 	c.server.writers.Put(out)
-	c.release()
-	clear(c.batch)
-	c.batch, c.bytes = c.batch[:0], 0
-	return err == nil
-}
-
-// deadlineWriter sets writeTimeout for each write.
-type deadlineWriter struct{ conn net.Conn }
-
-func (p deadlineWriter) Write(b []byte) (int, error) {
-	if err := p.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
-		return 0, err
+	if c.batch, c.bytes = c.batch[:0], 0; max(cap(c.batch), cap(c.wave.steps)) > idleBatch {
+		c.batch, c.wave.steps, c.wave.keys = nil, nil, nil
 	}
-	return p.conn.Write(b)
 }
 
-// take makes a task of a command.
-func (c *connection) take(args [][]byte) command.Task {
-	name := strings.ToLower(string(args[0]))
-	cmd := c.server.commands[name]
-	var t command.Task
+// take adds a command to the batch.
+func (c *connection) take(args [][]byte) {
+	cmd := c.server.commands[strings.ToLower(string(args[0][:min(len(args[0]), maxNameBytes)]))]
+	if cmd != nil && cmd.session {
+		// It changes what the commands before it depend on.
+		if c.flush(); c.ending {
+			return
+		}
+	}
+	size := len(args) * argumentBytes
+	overhead := size
+	for _, argument := range args {
+		size += len(argument)
+	}
+	t, accepted := c.parse(cmd, args, overhead)
+	switch x := &c.transaction; {
+	case !accepted && cmd != nil && cmd.Name == "exec":
+		c.discard()
+	case !accepted:
+		x.broken = x.broken || x.open || cmd != nil && cmd.Name == "watch"
+	case x.open && !cmd.control:
+		t = c.queue(t, size)
+	}
+	j := newJob(t)
+	if size > limit.Large/16 { // smaller ones are bounded by maxBatch
+		c.hold(&j, overhead)
+	}
+	c.batch, c.bytes = append(c.batch, j), c.bytes+size
+}
+
+// parse makes a task of a command. If the command is not accepted, the task replies why.
+func (c *connection) parse(cmd *handler, args [][]byte, overhead int) (t command.Task, accepted bool) {
 	switch {
-	case cmd == nil && name == "cluster":
-		t = command.Rejected("ERR This instance has cluster support disabled") // clients look for the word cluster
 	case cmd == nil:
-		t = command.Rejected("ERR unknown command '" + resp.Printable(args[0]) + "'")
+		name := resp.Printable(args[0])
+		if strings.EqualFold(name, "cluster") { // clients ask it to find out, and look for the word
+			return command.Rejected("ERR This instance has cluster support disabled"), false
+		}
+		c.server.opts.Gate.Rejections().AddUnknownCommand(name, c.denied == nil)
+		return command.Rejected("ERR unknown command '" + name + "'"), false
 	case !cmd.Accepts(len(args)):
-		t = command.Rejected("ERR wrong number of arguments for '" + cmd.Name + "' command")
+		c.count(rejections.InvalidRequest)
+		return command.Rejected("ERR wrong number of arguments for '" + cmd.Name + "' command"), false
 	case c.denied != nil && !cmd.open:
-		return command.Rejected("NOAUTH Authentication required.")
-	default:
-		if cmd.session {
-			// It may change what the commands before it depend on.
-			c.execute(c.batch)
-			c.settled()
-		}
-		inside := c.transaction.open && !cmd.control
-		if t = cmd.parse(c, args); inside {
-			return c.transaction.queue(t)
-		}
-		return t
+		c.count(rejections.Unauthenticated)
+		return command.Rejected("NOAUTH Authentication required."), false
+	case overhead > limit.Large && !c.memory.HasRoom(overhead):
+		return command.Replied(rejection(c.fail(errNoMemory, cmd.ReadOnly))), false
 	}
-	c.transaction.broken = c.transaction.open
-	return t
-}
-
-// settled keeps the replies of the batch, whose tasks have run.
-func (c *connection) settled() {
-	for i := range c.batch {
-		c.batch[i] = command.Task{Reply: c.batch[i].Reply}
+	t = cmd.parse(c, args)
+	switch usesKeys := len(t.Steps) > 0 || t.Serial != nil; {
+	case !usesKeys:
+		if t.Invalid {
+			c.count(rejections.InvalidRequest)
+		}
+	case c.noDatabase:
+		return command.Replied(rejection(c.fail(errNoDatabase, cmd.ReadOnly))), false
+	case c.noTenant:
+		return command.Replied(rejection(c.fail(errNoTenant, cmd.ReadOnly))), false
+	case c.closed != nil:
+		return command.Replied(postponement(c.fail(c.closed, cmd.ReadOnly))), false
 	}
+	return t, true
 }
 
 // Own implements command.Env.

@@ -9,5 +9,8 @@
 //
 // The commands that a client has sent together form a batch. Those that name different keys
 // run concurrently, those with the same key one after another. The replies are written
-// together, in order, before more commands are read. So a slow client delays only itself.
+// in order, before more commands are parsed. So a slow client delays only itself.
+//
+// A command with several keys, and a transaction, is an entry.Group: it is validated and
+// admitted as a whole, and its error describes the whole.
 package redis

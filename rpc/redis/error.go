@@ -1,24 +1,43 @@
 package redis
 
 import (
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// rejection is the reply to an operation that failed. Redis clients decide by the first word
-// whether they try again by themselves.
+var (
+	errNoMemory   = fmt.Errorf("%w: too many bytes of commands and replies are in memory", coord.ErrOverloaded)
+	errNoDatabase = fmt.Errorf("%w: the last SELECT has failed, want SELECT 0 before commands on keys", coord.ErrInvalidRequest)
+	errNoTenant   = fmt.Errorf("%w: the last AUTH has failed, want one that succeeds before commands on keys", coord.ErrInvalidRequest)
+)
+
+// rejection is the reply to a command that failed. Its first word never makes a client repeat
+// the command: clients then repeat its whole pipeline, whose other commands may have taken effect.
 func rejection(f *entry.Failure) resp.Reply {
-	word, text := "ERR", f.Reason+": "+f.Message
 	switch f.Reason {
 	case "UNAUTHENTICATED":
-		word = "NOAUTH"
+		return failure("NOAUTH", f)
 	case "FORBIDDEN":
-		word = "NOPERM"
-	case "STARTING":
-		word = "LOADING"
-	case "OVERLOADED", "RATE_LIMIT_EXCEEDED", "CONTENTION", "SHUTTING_DOWN":
-		word = "TRYAGAIN"
-	case "INVALID_REQUEST":
+		return failure("NOPERM", f)
+	}
+	return failure("ERR", f)
+}
+
+// postponement is the reply to a command while the coordinator starts or stops. Clients may
+// repeat it, because the rest of its pipeline is rejected, too.
+func postponement(f *entry.Failure) resp.Reply {
+	if f.Reason == "STARTING" {
+		return failure("LOADING", f)
+	}
+	return failure("TRYAGAIN", f)
+}
+
+func failure(word string, f *entry.Failure) resp.Reply {
+	text := f.Reason + ": " + f.Message
+	if f.Reason == "INVALID_REQUEST" {
 		text = f.Message
 	}
 	if f.Outcome != "" {

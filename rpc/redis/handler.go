@@ -13,6 +13,9 @@ type handler struct {
 	parse   func(c *connection, args [][]byte) command.Task
 }
 
+// maxNameBytes is more than the name of any command has.
+const maxNameBytes = 64
+
 // handlers returns all commands by name: those of the connection, and those of package command.
 func handlers() map[string]*handler {
 	all := map[string]*handler{}

@@ -6,12 +6,16 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// ListKeys implements command.Env. It returns keys of the tenant. Clients keep the cursor, and some of them only accept
-// decimal numbers below 2^63. So it is the first 63 bits of the ring token at which the
-// next page begins. Keys with the same token are always on one page.
+// cursorShift leaves 53 bits of a ring token, because some clients keep a cursor in a
+// floating-point number.
+const cursorShift = 64 - command.CursorBits
+
+// ListKeys implements command.Env. It returns keys of the tenant. The cursor is the high bits of
+// the ring token at which the next page begins.
 func (c *connection) ListKeys(prefix string, cursor uint64, limit int) (keys []string, next uint64, failed *resp.Reply) {
 	gate := c.server.opts.Gate
 	var page coord.KeysPage
@@ -20,7 +24,7 @@ func (c *connection) ListKeys(prefix string, cursor uint64, limit int) (keys []s
 		if err := call.Allow(); err != nil {
 			return err
 		}
-		page, err = gate.KeysFrom(ctx, c.tenant, prefix, ring.Token(cursor<<1), limit)
+		page, err = gate.KeysFrom(ctx, c.tenant, prefix, ring.Token(cursor<<cursorShift), limit)
 		return err
 	})
 	if failure != nil {
@@ -30,11 +34,12 @@ func (c *connection) ListKeys(prefix string, cursor uint64, limit int) (keys []s
 	if page.Next == nil {
 		return page.Keys, 0, nil
 	}
-	next = uint64(page.Next.Token) >> 1
-	if n := len(page.Keys); n > 1 && page.Keys[n-1] == page.Next.Key {
+	next = uint64(page.Next.Token) >> cursorShift
+	switch n := len(page.Keys); {
+	case next <= cursor:
+		next = (cursor + 1) % (1 << command.CursorBits)
+	case n > 1 && page.Keys[n-1] == page.Next.Key:
 		page.Keys = page.Keys[:n-1]
-	} else if next <= cursor {
-		next = cursor + 1
 	}
-	return page.Keys, max(next, 1), nil
+	return page.Keys, next, nil
 }

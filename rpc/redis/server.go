@@ -12,7 +12,6 @@ import (
 
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
-	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // Options configure a Server. A zero field takes the default in brackets.
@@ -88,8 +87,7 @@ func (s *Server) accept(conn net.Conn) {
 	if s.opts.Secure != nil {
 		c.conn = s.opts.Secure(conn)
 	}
-	c.in = resp.NewReader(c.conn, s.opts.Gate.Limiter())
-	c.barrier.ended = make(chan struct{}, 1)
+	c.memory = s.opts.Gate.Limiter()
 	s.mu.Lock()
 	full := len(s.open) >= s.opts.MaxConnections
 	if !full && !s.stopped {

@@ -1,11 +1,14 @@
 package redis
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
@@ -13,7 +16,18 @@ import (
 // defaultTenant is the tenant of clients that name none.
 const defaultTenant = "default"
 
-func parsePing(_ *connection, args [][]byte) command.Task {
+// maxClientName is the size limit of the name of a connection in bytes.
+const maxClientName = 1 << 10
+
+// loading reports whether the coordinator cannot serve keys yet.
+func (c *connection) loading() bool {
+	return c.closed != nil && !errors.Is(c.closed, coord.ErrShuttingDown)
+}
+
+func parsePing(c *connection, args [][]byte) command.Task {
+	if c.loading() {
+		return command.Replied(postponement(entry.Explain(c.closed, "")))
+	}
 	switch len(args) {
 	case 1:
 		return command.Replied(resp.Status("PONG"))
@@ -33,13 +47,15 @@ func parseQuit(c *connection, _ [][]byte) command.Task {
 }
 
 func parseReset(c *connection, _ [][]byte) command.Task {
-	c.transaction, c.resp3, c.name, c.tenant = transaction{}, false, "", defaultTenant
+	c.discard()
+	c.resp3, c.name, c.tenant, c.noDatabase, c.noTenant = false, "", defaultTenant, false, false
 	c.caller, c.denied = c.server.opts.Gate.Authenticate(noToken)
 	return command.Replied(resp.Status("RESET"))
 }
 
-func parseSelect(_ *connection, args [][]byte) command.Task {
+func parseSelect(c *connection, args [][]byte) command.Task {
 	n, valid := entry.ParseNumber(args[1])
+	c.noDatabase = !valid || n != 0
 	switch {
 	case !valid:
 		return command.Rejected(command.NotIntegerError)
@@ -59,15 +75,17 @@ func parseAuth(c *connection, args [][]byte) command.Task {
 		return command.Rejected(command.SyntaxError)
 	}
 	if rejection := c.authenticate(string(user), string(password)); rejection != "" {
-		return command.Rejected(rejection)
+		return command.Replied(resp.Error(rejection))
 	}
 	return command.Replied(resp.OK())
 }
 
 // authenticate selects the tenant that the user name stands for. The password is a token.
 func (c *connection) authenticate(user, password string) (rejection string) {
+	c.noTenant = c.noTenant || user != "" && user != defaultTenant && user != c.tenant
 	caller, err := c.server.opts.Gate.Authenticate(entry.Token{Text: password, Want: noToken.Want})
 	if err != nil {
+		c.fail(err, true)
 		return "WRONGPASS " + err.Error()
 	}
 	tenant := user
@@ -76,10 +94,11 @@ func (c *connection) authenticate(user, password string) (rejection string) {
 			tenant = defaultTenant
 		}
 	}
-	if err := caller.May(tenant); err != nil {
+	if err := c.server.opts.Gate.SignIn(c.ctx, caller, tenant); err != nil {
+		c.fail(err, true)
 		return "WRONGPASS " + err.Error()
 	}
-	c.tenant, c.caller, c.denied = tenant, caller, nil
+	c.tenant, c.caller, c.denied, c.noTenant = tenant, caller, nil, false
 	return ""
 }
 
@@ -104,7 +123,9 @@ func parseHello(c *connection, args [][]byte) command.Task {
 			user, password, auth = string(args[i+1]), string(args[i+2]), true
 			i += 2
 		case option == "SETNAME" && i+1 < len(args):
-			name = string(args[i+1])
+			if name = string(args[i+1]); !validName(name) {
+				return command.Rejected(invalidName)
+			}
 			i++
 		default:
 			return command.Rejected("ERR Syntax error in HELLO option '" + resp.Printable(args[i]) + "'")
@@ -112,11 +133,12 @@ func parseHello(c *connection, args [][]byte) command.Task {
 	}
 	if auth {
 		if rejection := c.authenticate(user, password); rejection != "" {
-			return command.Rejected(rejection)
+			return command.Replied(resp.Error(rejection))
 		}
 	}
 	if c.denied != nil {
-		return command.Rejected("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
+		c.count(rejections.Unauthenticated)
+		return command.Replied(resp.Error("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"))
 	}
 	c.resp3, c.name = resp3, name
 	version := int64(2)
@@ -129,13 +151,19 @@ func parseHello(c *connection, args [][]byte) command.Task {
 	))
 }
 
+const invalidName = "ERR Client names cannot contain spaces, newlines or special characters, or more than 1024 bytes."
+
+func validName(name string) bool {
+	return len(name) <= maxClientName && !strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' })
+}
+
 func parseClient(c *connection, args [][]byte) command.Task {
 	switch sub := strings.ToUpper(string(args[1])); {
 	case sub == "SETINFO" && len(args) == 4:
 		return command.Replied(resp.OK())
 	case sub == "SETNAME" && len(args) == 3:
-		if strings.ContainsFunc(string(args[2]), func(r rune) bool { return r <= ' ' || r > '~' }) {
-			return command.Rejected("ERR Client names cannot contain spaces, newlines or special characters.")
+		if !validName(string(args[2])) {
+			return command.Rejected(invalidName)
 		}
 		c.name = string(args[2])
 		return command.Replied(resp.OK())
@@ -159,9 +187,10 @@ func parseClient(c *connection, args [][]byte) command.Task {
 const redisVersion = "7.2.0"
 
 func parseInfo(c *connection, _ [][]byte) command.Task {
+	loading := resp.Boolean(c.loading())
 	return command.Replied(resp.Verbatim(fmt.Appendf(nil, "# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\npairdb_version:%s\r\n\r\n"+
-		"# Clients\r\nconnected_clients:%d\r\n\r\n# Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
-		redisVersion, c.server.opts.Version, c.server.Connections())))
+		"# Clients\r\nconnected_clients:%d\r\n\r\n# Persistence\r\nloading:%d\r\n\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
+		redisVersion, c.server.opts.Version, c.server.Connections(), loading.Int())))
 }
 
 func parseCommand(c *connection, args [][]byte) command.Task {
@@ -179,7 +208,7 @@ func parseCommand(c *connection, args [][]byte) command.Task {
 		return command.Replied(resp.Map())
 	case "INFO":
 		found := []resp.Reply{}
-		for _, name := range args[2:] {
+		for _, name := range args[2:min(len(args), maxBatch)] {
 			if cmd := c.server.commands[strings.ToLower(string(name))]; cmd != nil {
 				found = append(found, cmd.Describe())
 			} else {

@@ -1,25 +1,33 @@
 package redis
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// maxTransactionBytes limits the commands between MULTI and EXEC.
+// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
 const maxTransactionBytes = 8 << 20
 
-// transaction holds the commands between MULTI and EXEC.
+var errTransactionSize = fmt.Errorf("%w: the transaction and its watched keys are too large, want at most %d bytes", coord.ErrInvalidRequest, maxTransactionBytes)
+
+// abortion is the reply to EXEC after a command was rejected.
+const abortion = "EXECABORT Transaction discarded because of previous errors."
+
+// transaction holds what a client has sent from WATCH or MULTI to EXEC.
 type transaction struct {
-	open    bool
+	open    bool // after MULTI
 	broken  bool // a command was rejected
-	bytes   int
+	bytes   int  // that count as memory of the client
 	tasks   []command.Task
-	watched map[string]watched // by key
+	watched map[string]*watched // by key; nil until the key was read
 }
 
 // watched is what WATCH has found.
@@ -28,20 +36,39 @@ type watched struct {
 	change coord.ChangeID
 }
 
-// queue adds a command to the transaction. Invalid arguments are reported by EXEC.
-func (x *transaction) queue(t command.Task) command.Task {
-	x.bytes += 64
-	for i := range t.Steps {
-		x.bytes += len(t.Steps[i].Key) + 256
-		if t.Steps[i].Write != nil {
-			x.bytes += len(t.Steps[i].Write.Value)
+// grow accounts for more bytes of the transaction. If they do not fit, it breaks the transaction.
+func (c *connection) grow(bytes int) *entry.Failure {
+	x, err := &c.transaction, error(nil)
+	switch {
+	case x.bytes+bytes > maxTransactionBytes:
+		err = errTransactionSize
+	case x.bytes+bytes > limit.Large && !c.memory.HasRoom(bytes):
+		err = errNoMemory
+	default:
+		x.bytes += bytes
+		c.memory.Hold(bytes)
+		return nil
+	}
+	open := x.open
+	c.discard()
+	x.open, x.broken = open, true
+	return c.fail(err, false)
+}
+
+// discard ends the transaction, and returns it.
+func (c *connection) discard() transaction {
+	x := c.transaction
+	c.transaction = transaction{}
+	c.memory.Hold(-x.bytes)
+	return x
+}
+
+// queue adds a command of a size in bytes to the transaction. Invalid arguments are reported by EXEC.
+func (c *connection) queue(t command.Task, size int) command.Task {
+	if x := &c.transaction; !x.broken {
+		if failure := c.grow(size); failure != nil {
+			return command.Replied(rejection(failure))
 		}
-	}
-	if x.bytes > maxTransactionBytes {
-		x.broken, x.tasks = true, nil
-		return command.Rejected("ERR the transaction is too large")
-	}
-	if !x.broken {
 		x.tasks = append(x.tasks, t)
 	}
 	return command.Replied(resp.Status("QUEUED"))
@@ -59,13 +86,13 @@ func parseDiscard(c *connection, _ [][]byte) command.Task {
 	if !c.transaction.open {
 		return command.Rejected("ERR DISCARD without MULTI")
 	}
-	c.transaction = transaction{}
+	c.discard()
 	return command.Replied(resp.OK())
 }
 
 func parseUnwatch(c *connection, _ [][]byte) command.Task {
 	if !c.transaction.open {
-		c.transaction.watched = nil
+		c.discard()
 	}
 	return command.Replied(resp.OK())
 }
@@ -74,15 +101,25 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 	if c.transaction.open {
 		return command.Rejected("ERR WATCH inside MULTI is not allowed")
 	}
-	if c.transaction.watched == nil {
-		c.transaction.watched = map[string]watched{}
+	for _, key := range args[1:] {
+		if _, again := c.transaction.watched[string(key)]; again {
+			continue
+		}
+		if failure := c.grow(len(key) + argumentBytes); failure != nil {
+			return command.Replied(rejection(failure))
+		}
+		if c.transaction.watched == nil {
+			c.transaction.watched = map[string]*watched{}
+		}
+		c.transaction.watched[string(key)] = nil
 	}
 	seen := c.transaction.watched
 	read := command.Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
-	for _, key := range args[1:] {
-		read.Steps = append(read.Steps, command.Step{Key: string(key), ReadOnly: true, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
-			if _, again := seen[string(key)]; !again {
-				seen[string(key)] = watched{found.Exists, found.Change}
+	for _, argument := range args[1:] {
+		key := string(argument)
+		read.Steps = append(read.Steps, command.Step{Key: key, ReadOnly: true, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+			if seen[key] == nil {
+				seen[key] = &watched{found.Exists, found.Change}
 			}
 			return command.Keep(resp.OK())
 		}})
@@ -91,19 +128,24 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 }
 
 func parseExec(c *connection, _ [][]byte) command.Task {
-	x := c.transaction
-	if !x.open {
+	if !c.transaction.open {
 		return command.Rejected("ERR EXEC without MULTI")
 	}
-	c.transaction = transaction{}
+	x := c.discard()
 	if x.broken {
-		return command.Rejected("EXECABORT Transaction discarded because of previous errors.")
+		return command.Replied(resp.Error(abortion))
 	}
+	c.bytes += x.bytes
 	return command.Task{Serial: func() resp.Reply { return c.exec(&x) }}
 }
 
 // exec runs a transaction. If it names one key, it is one atomic change of that key.
 func (c *connection) exec(x *transaction) resp.Reply {
+	for _, seen := range x.watched {
+		if seen == nil { // WATCH has failed
+			return resp.Error(abortion)
+		}
+	}
 	key, single, changes := x.key()
 	if len(x.watched) == 1 && !x.usesKeys() {
 		key, single = slices.Collect(maps.Keys(x.watched))[0], true
@@ -113,15 +155,41 @@ func (c *connection) exec(x *transaction) resp.Reply {
 			return resp.Error("ERR WATCH works if the transaction names the watched key and no other; nothing was changed")
 		}
 	}
-	if single {
-		t := []command.Task{command.OnKey(command.Step{Key: key, ReadOnly: !changes, Run: x.run})}
-		c.execute(t)
-		return t[0].Reply
+	if !single {
+		return c.execEach(x.tasks)
 	}
-	replies := make([]resp.Reply, len(x.tasks))
-	for i := range x.tasks {
-		c.execute(x.tasks[i : i+1])
-		replies[i] = x.tasks[i].Reply
+	jobs := []job{newJob(command.OnKey(command.Step{Key: key, ReadOnly: !changes, Run: x.run}))}
+	defer c.drop(jobs)
+	c.advance(jobs)
+	return jobs[0].Reply
+}
+
+// execEach runs the commands of a transaction one after another, as one request. If an
+// operation fails, the others do not run, and the reply is the failure of the whole.
+func (c *connection) execEach(tasks []command.Task) resp.Reply {
+	jobs, replies := make([]job, len(tasks)), make([]resp.Reply, len(tasks))
+	defer c.drop(jobs)
+	var steps [][]command.Step
+	for i := range tasks {
+		if len(tasks[i].Steps) > 0 {
+			steps = append(steps, tasks[i].Steps)
+		}
+	}
+	var group *entry.Group
+	if len(steps) > 0 {
+		var failure *entry.Failure
+		if group, failure = c.admit(steps...); failure != nil {
+			return rejection(failure)
+		}
+		defer group.Release()
+	}
+	for i := range jobs {
+		jobs[i] = newJob(tasks[i])
+		jobs[i].group, jobs[i].shared = group, true
+		c.advance(jobs[i : i+1])
+		if replies[i] = jobs[i].Reply; group != nil && group.Failure() != nil {
+			return replies[i]
+		}
 	}
 	return resp.Array(replies...)
 }

@@ -251,15 +251,14 @@ func TestRedisDifferences(t *testing.T) {
 	if rows := strings.Count(table, "\n| `"); !found || rows < 5 {
 		t.Fatalf("the table has %d rows", rows)
 	}
-	c := driver.NewClient(&driver.Options{Addr: harness.StartDev(t).RedisAddress()})
-	t.Cleanup(func() { c.Close() })
+	address := harness.StartDev(t).RedisAddress()
 	quoted := regexp.MustCompile("`([^`]*)`")
 	for line := range strings.Lines(table) {
 		cells := strings.Split(line, "|")
 		if len(cells) < 4 || !strings.Contains(cells[1], "`") {
 			continue
 		}
-		conn := c.Conn()
+		conn := driver.NewClient(&driver.Options{Addr: address, PoolSize: 1})
 		answer := ""
 		for _, command := range quoted.FindAllStringSubmatch(cells[1], -1) {
 			var args []any

@@ -1,78 +1,100 @@
 package command
 
-import (
-	"regexp"
-	"strconv"
-	"strings"
-)
+import "github.com/pairdb/coordinator/coord"
 
-// glob translates a pattern of Redis. All keys that match begin with the prefix.
-func glob(pattern string) (prefix string, match *regexp.Regexp) {
-	var b strings.Builder
-	b.WriteString(`(?s)\A`)
-	literal := true
-	add := func(c rune) {
-		b.WriteString(regexp.QuoteMeta(string(c)))
-		if literal {
-			prefix += string(c)
-		}
-	}
-	for runes := []rune(pattern); len(runes) > 0; {
-		c := runes[0]
-		runes = runes[1:]
-		switch {
-		case c == '*':
-			literal = false
-			b.WriteString(`.*`)
-		case c == '?':
-			literal = false
-			b.WriteString(`.`)
-		case c == '[':
-			literal = false
-			var class string
-			class, runes = characterClass(runes)
-			b.WriteString(class)
-		case c == '\\' && len(runes) > 0:
-			add(runes[0])
-			runes = runes[1:]
-		default:
-			add(c)
-		}
-	}
-	b.WriteString(`\z`)
-	compiled, err := regexp.Compile(b.String())
-	if err != nil { // too large
-		compiled = regexp.MustCompile(`\A\z.`)
-	}
-	return prefix, compiled
+// glob is a pattern of Redis, which matches bytes. It has one element for each byte of a
+// key, and one for each run of stars.
+type glob []element
+
+// element is a set of bytes, or a star.
+type element struct {
+	bytes [4]uint64
+	star  bool
 }
 
-// characterClass translates what follows a '[' in a pattern, and returns the rest.
-func characterClass(runes []rune) (class string, rest []rune) {
-	var b strings.Builder
-	b.WriteString("[")
-	if len(runes) > 0 && runes[0] == '^' {
-		b.WriteString("^")
-		runes = runes[1:]
+func (e *element) add(from, to byte) {
+	for word := from / 64; word <= to/64; word++ {
+		first, last := max(from, word*64)%64, min(to, word*64+63)%64
+		e.bytes[word] |= ^uint64(0) << first & (^uint64(0) >> (63 - last))
 	}
-	empty := true
-	for len(runes) > 0 && runes[0] != ']' {
-		from := runes[0]
-		if runes = runes[1:]; from == '\\' && len(runes) > 0 {
-			from, runes = runes[0], runes[1:]
+}
+
+func (e *element) has(c byte) bool { return e.bytes[c/64]>>(c%64)&1 != 0 }
+
+// compileGlob translates a pattern in linear time. All keys that match begin with the prefix.
+// Possible is false if the pattern needs more bytes than a key can have.
+func compileGlob(pattern []byte) (g glob, prefix []byte, possible bool) {
+	for needed := 0; len(pattern) > 0; {
+		c, e := pattern[0], element{}
+		pattern = pattern[1:]
+		switch c {
+		case '*':
+			if len(g) == 0 || !g[len(g)-1].star {
+				g = append(g, element{star: true})
+			}
+			continue
+		case '?':
+			e.add(0, 0xff)
+		case '[':
+			e, pattern = compileClass(pattern)
+		default:
+			if c == '\\' && len(pattern) > 0 {
+				c, pattern = pattern[0], pattern[1:]
+			}
+			if e.add(c, c); len(prefix) == len(g) {
+				prefix = append(prefix, c)
+			}
 		}
-		to := from
-		if len(runes) > 1 && runes[0] == '-' {
-			to, runes = runes[1], runes[2:]
+		if needed++; needed > coord.MaxKeyBytes {
+			return nil, nil, false
 		}
-		b.WriteString(`\x{` + strconv.FormatInt(int64(min(from, to)), 16) + `}-\x{` + strconv.FormatInt(int64(max(from, to)), 16) + `}`)
-		empty = false
+		g = append(g, e)
 	}
-	if len(runes) > 0 {
-		runes = runes[1:]
+	return g, prefix, true
+}
+
+// compileClass translates what follows a '[' in a pattern, and returns the rest.
+func compileClass(pattern []byte) (e element, rest []byte) {
+	negated := len(pattern) > 0 && pattern[0] == '^'
+	if negated {
+		pattern = pattern[1:]
 	}
-	if empty {
-		return `[^\x{0}-\x{10FFFF}]`, runes
+	for len(pattern) > 0 && pattern[0] != ']' {
+		from, to, size := pattern[0], pattern[0], 1
+		switch {
+		case from == '\\' && len(pattern) > 1:
+			from, to, size = pattern[1], pattern[1], 2
+		case len(pattern) > 2 && pattern[1] == '-':
+			to, size = pattern[2], 3
+		}
+		e.add(min(from, to), max(from, to))
+		pattern = pattern[size:]
 	}
-	return b.String() + "]", runes
+	if negated {
+		for i := range e.bytes {
+			e.bytes[i] = ^e.bytes[i]
+		}
+	}
+	return e, pattern[min(1, len(pattern)):]
+}
+
+// matches reports whether the whole key matches. After a mismatch it returns only to the last
+// star, so its time is at most quadratic in the length of the key (Cox, "Glob Matching Can Be
+// Simple And Fast Too", 2017).
+func (g glob) matches(key string) bool {
+	star, resume := -1, 0
+	for e, k := 0, 0; e < len(g) || k < len(key); {
+		switch {
+		case e < len(g) && g[e].star:
+			star, resume = e, k+1
+			e++
+		case e < len(g) && k < len(key) && g[e].has(key[k]):
+			e, k = e+1, k+1
+		case star >= 0 && resume <= len(key):
+			e, k = star, resume
+		default:
+			return false
+		}
+	}
+	return true
 }

@@ -83,19 +83,22 @@ const (
 	maxScanPage = 1000
 )
 
+// CursorBits is the size of a cursor of SCAN.
+const CursorBits = 53
+
 func parseScan(env Env, args [][]byte) Task {
-	cursor, err := strconv.ParseUint(string(args[1]), 10, 64)
+	cursor, err := strconv.ParseUint(string(args[1]), 10, CursorBits)
 	if err != nil {
 		return Rejected("ERR invalid cursor")
 	}
-	pattern, count, hasType := "*", int64(scanPage), true
+	pattern, count, hasType := []byte("*"), int64(scanPage), true
 	for i := 2; i < len(args); i += 2 {
 		if i+1 == len(args) {
 			return Rejected(SyntaxError)
 		}
 		switch argument := args[i+1]; strings.ToUpper(string(args[i])) {
 		case "MATCH":
-			pattern = string(argument)
+			pattern = argument
 		case "COUNT":
 			var valid bool
 			if count, valid = entry.ParseNumber(argument); !valid {
@@ -110,19 +113,19 @@ func parseScan(env Env, args [][]byte) Task {
 			return Rejected(SyntaxError)
 		}
 	}
-	if !hasType {
+	match, prefix, possible := compileGlob(pattern)
+	if !hasType || !possible {
 		return Replied(resp.Array(resp.String("0"), resp.Array()))
 	}
-	prefix, match := glob(pattern)
 	return Task{Serial: func() resp.Reply {
 		// One key more makes progress, because the last one is also the first of the next page.
-		keys, next, err := env.ListKeys(prefix, cursor, int(min(count, maxScanPage-1))+1)
+		keys, next, err := env.ListKeys(string(prefix), cursor, int(min(count, maxScanPage-1))+1)
 		if err != nil {
 			return *err
 		}
 		found := []resp.Reply{}
 		for _, key := range keys {
-			if match.MatchString(key) {
+			if match.matches(key) {
 				found = append(found, resp.String(key))
 			}
 		}

@@ -108,7 +108,7 @@ func (s scriptTable) parseEval(_ Env, args [][]byte) Task {
 	case !found && text:
 		return Rejected(errUnknownScript)
 	case !found:
-		return Rejected("NOSCRIPT No matching script. Please use EVAL.")
+		return Replied(resp.Error("NOSCRIPT No matching script. Please use EVAL."))
 	case keys != 1:
 		return Rejected("ERR this script is supported for one key, and was called with " + strconv.FormatInt(keys, 10) + "; use one lock for each key")
 	case len(args)-4 < known.arguments:

@@ -14,6 +14,8 @@ type Func func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
 type Task struct {
 	Reply resp.Reply // valid if the task has no steps, or when it has run
 	Steps []Step
+	// Invalid is set if the arguments are wrong or ask for something unsupported.
+	Invalid bool
 	// Join combines the replies of the steps. It is nil if there is only one step.
 	Join func(replies []resp.Reply) resp.Reply
 	// Serial replaces Steps in a command that needs more than the values of keys.
@@ -40,8 +42,8 @@ type BlindWrite struct {
 	TTL   time.Duration // 0: the value does not expire
 }
 
-// Rejected returns a task that only replies with an error.
-func Rejected(text string) Task { return Task{Reply: resp.Error(text)} }
+// Rejected returns the task of an invalid command, which only replies with an error.
+func Rejected(text string) Task { return Task{Reply: resp.Error(text), Invalid: true} }
 
 // Replied returns a task that only replies.
 func Replied(r resp.Reply) Task { return Task{Reply: r} }

@@ -54,21 +54,24 @@ var ErrNoMemory = errors.New("too many bytes of commands are in memory")
 // NewReader returns a Reader whose large buffers count against memory until Close.
 func NewReader(from io.Reader, memory Memory) *Reader { return &Reader{from: from, memory: memory} }
 
-// Offset returns the position of the next command in the buffer. It grows by the size of each
-// command that Next returns, and Fill may reset it.
-func (r *Reader) Offset() int { return r.start }
+// Pending reports whether a part of the next command has arrived.
+func (r *Reader) Pending() bool { return r.start < len(r.buf) }
 
 // Next returns the next command. More is true if it is not complete: Fill must be called
 // first. The arguments are valid until then.
 func (r *Reader) Next() (args [][]byte, more bool, err error) {
 	if r.missing == 0 {
+		if r.at < len(r.buf) && r.buf[r.at] == tlsHandshake {
+			return nil, true, ErrForeign
+		}
 		line, ok, err := r.line()
 		if !ok || err != nil {
 			return nil, true, err
 		}
 		if len(line) == 0 || line[0] != '*' {
 			r.start = r.at
-			return bytes.Fields(line), false, nil
+			args, err = inline(line)
+			return args, false, err
 		}
 		if bytes.HasPrefix(line, []byte("*-")) { // an empty array
 			line = []byte("*0")

@@ -79,6 +79,18 @@ func (r *Reply) IsStatus() bool { return r.kind == replyStatus }
 // Int returns the value of an integer, and 0 for other replies.
 func (r *Reply) Int() int64 { return r.n }
 
+// itemBytes is about what a Reply occupies.
+const itemBytes = 80
+
+// Size returns about how many bytes of memory the reply refers to.
+func (r *Reply) Size() int {
+	size := len(r.text) + len(r.data)
+	for i := range r.items {
+		size += itemBytes + r.items[i].Size()
+	}
+	return size
+}
+
 // Encode writes the reply in RESP2 or RESP3. Flush of the writer reports errors.
 func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 	b := w.AvailableBuffer()

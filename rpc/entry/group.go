@@ -1,0 +1,110 @@
+package entry
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// Group is one request that consists of operations on several keys. It is validated and
+// admitted as a whole, runs at the pace that the tenant's limits allow, and fails as a whole.
+//
+// The protocol calls Add for each operation, and then Admit. It starts an operation with
+// Operation.Group set, if fewer than Width are in flight and Due has passed. When all have
+// ended, it calls Release. Only one goroutine may call these methods.
+type Group struct {
+	gate    *Gate
+	demand  limit.Demand
+	invalid error // of the first operation that is
+	grant   *limit.Grant
+	started int
+
+	mu      sync.Mutex
+	failure *Failure // the first one
+	changed int      // writes that have succeeded
+	doubted int      // writes that may take effect
+}
+
+// NewGroup returns a group without operations.
+func (g *Gate) NewGroup() *Group { return &Group{gate: g} }
+
+// Add announces an operation.
+func (p *Group) Add(r *KeyRequest, readOnly bool) {
+	p.demand.Operations++
+	err := checkKey(r.Key)
+	if err == nil && !readOnly && !r.Delete {
+		err = checkValue(r.Value, p.gate.opts.MaxValue)
+		p.demand.Bytes += len(r.Value)
+		p.demand.Stores += r.stores()
+	}
+	if err != nil && p.invalid == nil {
+		p.invalid = fmt.Errorf("operation %d: %w", p.demand.Operations, err)
+	}
+}
+
+// Invalid returns why one of the operations would be rejected as invalid, or nil.
+func (p *Group) Invalid() error { return p.invalid }
+
+// Admit asks the limits for all operations at once. The last one must be due within the timeout
+// of a request, and before the deadline of ctx. If Admit fails, the group must not be used.
+func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err error) {
+	if err := caller.May(tenant); err != nil {
+		return err
+	}
+	timeout := time.Until(earlier(ctx, time.Now().Add(p.gate.MaxTimeout()))).Round(time.Millisecond)
+	p.grant, err = p.gate.limiter.Admit(tenant, p.demand, timeout)
+	return err
+}
+
+// Width returns how many operations may be in flight at once.
+func (p *Group) Width() int { return p.grant.Width() }
+
+// Due returns when the next operation may start.
+func (p *Group) Due() time.Time { return p.grant.Due(p.started) }
+
+// Release returns what the group holds of the limits.
+func (p *Group) Release() { p.grant.Release() }
+
+// enter admits the next operation.
+func (p *Group) enter(deadline time.Time) limit.Pass {
+	p.started++
+	return p.grant.Enter(deadline)
+}
+
+// ended records the result of an operation.
+func (p *Group) ended(o *Operation) {
+	failed := o.Failure != nil && o.Failure != KeyNotFound
+	if !failed && !o.Method.changesKeys() {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case !failed:
+		p.changed++
+		return
+	case o.Failure.Outcome == coord.InDoubt.String():
+		p.doubted++
+	}
+	if p.failure == nil {
+		p.failure = o.Failure
+	}
+}
+
+// Failure returns the failure of the whole request, or nil if no operation has failed. Its outcome
+// is not_applied only if none has taken effect or ever will. No operation may be in flight.
+func (p *Group) Failure() *Failure {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.failure == nil || p.changed+p.doubted == 0 {
+		return p.failure
+	}
+	whole := *p.failure
+	whole.Outcome, whole.RetryAfter = coord.InDoubt.String(), 0
+	whole.Message += fmt.Sprintf("; of %d operations, %d writes have succeeded, and %d more may take effect", p.demand.Operations, p.changed, p.doubted)
+	return &whole
+}

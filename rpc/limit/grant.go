@@ -1,0 +1,111 @@
+package limit
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Demand is what a request with several keys needs in all.
+type Demand struct {
+	Operations int // at least 1
+	Bytes      int // of the values that it writes
+	Stores     int // by how many bytes the tenant may store more
+}
+
+// Grant is the admission of all operations of one request, so that no limit rejects a
+// part of it. In return, the holder keeps to Width and Due. It is safe for concurrent use.
+type Grant struct {
+	limiter *Limiter
+	pass    Pass // holds the bytes, and one of the places in flight
+	width   int64
+	began   time.Time
+	tokens  float64 // operations that may start at once
+	rate    float64 // of the others, per second; 0: no limit
+}
+
+// maxWidth is how many operations of one request are in flight at most.
+const maxWidth = 1024
+
+// ErrTooLong is the kind of rejection of a request that the tenant's rate never permits
+// in time. It wraps ErrRate.
+var ErrTooLong = fmt.Errorf("%w", ErrRate)
+
+// Admit accepts all operations of a request, or rejects all with a *Rejection. It accepts
+// them if it would accept one, and if the tenant's rate permits the last one within the timeout.
+// The tenant's other requests are rejected until then. A Grant must be released.
+func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, error) {
+	now := time.Now()
+	if err := l.checkDuration(id, d.Operations, timeout); err != nil {
+		l.limited.Add(1)
+		return nil, err
+	}
+	pass, err := l.Enter(id, d.Bytes, d.Stores, now.Add(timeout))
+	if err != nil {
+		return nil, err
+	}
+	// Half of the free places remain for other requests.
+	free := (l.window.allowed.Load() - l.inFlight.Load()) / 2
+	g := &Grant{limiter: l, pass: pass, began: now, width: max(min(int64(d.Operations), maxWidth, free), 1)}
+	t := pass.tenant
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.limits.Concurrency != unlimited.Concurrency {
+		g.width = max(min(g.width, 1+t.limits.Concurrency-t.inFlight.Load()), 1)
+	}
+	t.inFlight.Add(g.width - 1)
+	l.inFlight.Add(g.width - 1)
+	if t.operations != nil {
+		now = time.Now()
+		g.tokens, g.rate = 1+t.operations.TokensAt(now), float64(t.operations.Limit())
+		spend(t.operations, d.Operations-1, now)
+	}
+	return g, nil
+}
+
+// checkDuration rejects operations that take longer than the timeout at the tenant's rate.
+func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration) error {
+	now := l.now()
+	t := l.tenant(id, now)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now-t.lookedUp > int64(refresh) {
+		l.lookUp(t, id, now)
+	}
+	if t.operations == nil {
+		return nil
+	}
+	if most := float64(t.operations.Limit()) * max(timeout, time.Second).Seconds(); float64(operations) > most {
+		return &Rejection{Kind: ErrTooLong, Text: fmt.Sprintf("%v: the request has %d operations, want at most %.0f, which take %v at the tenant's limit of %d per second",
+			ErrRate, operations, most, max(timeout, time.Second), t.limits.OperationsPerSecond)}
+	}
+	return nil
+}
+
+// Width returns how many operations may be in flight at once.
+func (g *Grant) Width() int { return int(g.width) }
+
+// Due returns when an operation may start. The first one has the index 0.
+func (g *Grant) Due(index int) time.Time {
+	missing := float64(index+1) - g.tokens
+	if g.rate == 0 || missing <= 0 {
+		return g.began
+	}
+	return g.began.Add(time.Duration(missing / g.rate * float64(time.Second)))
+}
+
+// Enter starts one of the operations, which must end before a deadline and then Leave.
+func (g *Grant) Enter(deadline time.Time) Pass {
+	l := g.limiter
+	return Pass{tenant: g.pass.tenant, began: l.now(), due: int64(deadline.Sub(l.origin)), granted: true}
+}
+
+// errUntimed keeps the duration of a whole request out of the window, which measures operations.
+var errUntimed = errors.New("not an operation")
+
+// Release ends the grant, after all of its operations have left.
+func (g *Grant) Release() {
+	g.pass.tenant.inFlight.Add(1 - g.width)
+	g.limiter.inFlight.Add(1 - g.width)
+	g.limiter.Leave(g.pass, 0, errUntimed)
+}

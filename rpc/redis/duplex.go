@@ -1,0 +1,139 @@
+package redis
+
+import (
+	"bytes"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+const (
+	// writeTimeout is how long a client may take to read a reply, or a part of it.
+	writeTimeout = 30 * time.Second
+	// readAheadAfter is how long a write may block before reading continues beside it.
+	readAheadAfter = 10 * time.Millisecond
+	readAheadChunk = 32 << 10
+	chunkOverhead  = 64
+)
+
+// duplex is a connection that keeps receiving while a write blocks. Most clients send a whole
+// pipeline before they read a reply, so both sides would wait once the socket buffers are full.
+// Redis buffers the replies. This buffers the commands, which have no effect yet if the
+// connection breaks, as far as memory has room.
+//
+// Only one goroutine may call its methods.
+type duplex struct {
+	conn    net.Conn
+	memory  resp.Memory
+	trusted func() bool // the client may use memory; called by Write
+	timer   *time.Timer // calls readAhead
+
+	mu       sync.Mutex
+	arrived  sync.Cond
+	chunks   [][]byte
+	held     int   // bytes of the chunks
+	err      error // of the read after the chunks
+	writing  bool
+	fetching bool // readAhead is running
+	closed   bool
+}
+
+func newDuplex(conn net.Conn, memory resp.Memory, trusted func() bool) *duplex {
+	d := &duplex{conn: conn, memory: memory, trusted: trusted}
+	d.arrived.L = &d.mu
+	d.timer = time.AfterFunc(writeTimeout, d.readAhead)
+	d.timer.Stop()
+	return d
+}
+
+// Write fails if the client does not take b within writeTimeout.
+func (d *duplex) Write(b []byte) (int, error) {
+	if err := d.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
+		return 0, err
+	}
+	if d.trusted() {
+		d.setWriting(true)
+		defer d.setWriting(false)
+	}
+	return d.conn.Write(b)
+}
+
+func (d *duplex) setWriting(writing bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.writing = writing; writing {
+		d.timer.Reset(readAheadAfter)
+	} else {
+		d.timer.Stop()
+	}
+}
+
+// readAhead receives until the write has ended. Its last read may outlast the write.
+func (d *duplex) readAhead() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.fetching {
+		return
+	}
+	d.fetching = true
+	defer func() {
+		d.fetching = false
+		d.arrived.Signal()
+	}()
+	var buffer []byte
+	for d.writing && d.err == nil {
+		// As much memory as the chunks have remains for the replies.
+		if !d.memory.HasRoom(d.held + readAheadChunk) {
+			d.timer.Reset(10 * readAheadAfter)
+			return
+		}
+		if buffer == nil {
+			buffer = make([]byte, readAheadChunk)
+		}
+		d.mu.Unlock()
+		n, err := d.conn.Read(buffer)
+		d.mu.Lock()
+		if d.err = err; n > 0 && !d.closed {
+			d.chunks = append(d.chunks, bytes.Clone(buffer[:n]))
+			d.hold(n + chunkOverhead)
+		}
+	}
+}
+
+// Read returns what was read ahead first.
+func (d *duplex) Read(b []byte) (int, error) {
+	d.mu.Lock()
+	for d.fetching && len(d.chunks) == 0 {
+		d.arrived.Wait()
+	}
+	if len(d.chunks) == 0 && d.err == nil {
+		d.mu.Unlock()
+		return d.conn.Read(b)
+	}
+	defer d.mu.Unlock()
+	if len(d.chunks) == 0 {
+		return 0, d.err
+	}
+	n := copy(b, d.chunks[0])
+	d.hold(-n)
+	if d.chunks[0] = d.chunks[0][n:]; len(d.chunks[0]) == 0 {
+		d.chunks[0], d.chunks = nil, d.chunks[1:]
+		d.hold(-chunkOverhead)
+	}
+	return n, nil
+}
+
+// release frees what was read ahead. It does not close the connection.
+func (d *duplex) release() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.hold(-d.held)
+	d.chunks, d.closed = nil, true
+}
+
+func (d *duplex) hold(bytes int) {
+	d.held += bytes
+	d.memory.Hold(bytes)
+}
