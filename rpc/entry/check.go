@@ -64,6 +64,9 @@ func checkValue(value []byte, most int) error {
 	return nil
 }
 
+// MaxTTL is the longest lifetime that a client may ask for.
+const MaxTTL = maxTTLSeconds * time.Second
+
 // checkTTL returns the lifetime of a value. 0 means that the value does not expire.
 func checkTTL(seconds int64) (time.Duration, error) {
 	if seconds < 0 || seconds > maxTTLSeconds {

@@ -2,6 +2,7 @@ package entry
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -12,7 +13,18 @@ import (
 type Condition struct {
 	Kind    ConditionKind
 	Version string // for ConditionVersion
+	// OneOf and NoneOf, unless nil, must and must not contain the current version.
+	OneOf, NoneOf *Versions `json:",omitempty"`
 }
+
+// Versions is a set of versions, as a client has sent it.
+type Versions struct {
+	All  bool
+	List []string
+}
+
+// Contains reports whether a version is in the set.
+func (v *Versions) Contains(version string) bool { return v.All || slices.Contains(v.List, version) }
 
 // ConditionKind is the kind of a Condition.
 type ConditionKind uint8
@@ -29,7 +41,7 @@ const (
 // conditional reports whether a write or delete depends on the current value, or needs an
 // UpdateFunc because of its expiry.
 func (r *KeyRequest) conditional() bool {
-	return r.Condition.Kind != ConditionNone || r.KeepTTL || r.ExpiresAt != 0
+	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0
 }
 
 // checkConditional returns a conditional write or delete as the engine takes it.
@@ -60,7 +72,7 @@ func checkCondition(r *KeyRequest) (c condition, err error) {
 	case r.Condition.Kind == ConditionAbsent && r.Delete:
 		return c, fmt.Errorf("%w: condition is absent, want present or version for a delete", coord.ErrInvalidRequest)
 	}
-	c.kind = r.Condition.Kind
+	c.kind, c.oneOf, c.noneOf = r.Condition.Kind, r.Condition.OneOf, r.Condition.NoneOf
 	if c.kind == ConditionVersion {
 		if c.version, err = coord.ParseChangeID(r.Condition.Version); err != nil {
 			return c, fmt.Errorf("%w: condition.version: %w", coord.ErrInvalidRequest, err)
@@ -73,22 +85,31 @@ func checkCondition(r *KeyRequest) (c condition, err error) {
 type condition struct {
 	kind    ConditionKind
 	version coord.ChangeID
+
+	oneOf, noneOf *Versions
 }
 
 // check returns why a value does not meet the condition, nil if it does.
 func (c condition) check(found *coord.State) error {
 	text := ""
 	switch {
-	case c.kind == ConditionAbsent && found.Exists:
+	case found.Exists && (c.kind == ConditionAbsent || c.noneOf != nil && c.noneOf.All):
 		text = "the key exists"
-	case c.kind >= ConditionPresent && !found.Exists:
+	case !found.Exists && (c.kind >= ConditionPresent || c.oneOf != nil):
 		text = "the key is absent"
-	case c.kind == ConditionVersion && found.Change != c.version:
+	case c.kind == ConditionVersion && found.Change != c.version, c.oneOf != nil && !c.oneOf.Contains(found.Change.String()):
 		text = "the key has another version"
+	case found.Exists && c.noneOf != nil && c.noneOf.Contains(found.Change.String()):
+		text = "the key has an excluded version"
 	default:
 		return nil
 	}
 	return &rejectedError{kind: errConditionNotMet, text: text, current: currentOf(found)}
+}
+
+// OtherVersion returns the error of a read that has found a version which the client excluded.
+func OtherVersion(found string) error {
+	return &rejectedError{kind: errConditionNotMet, text: "the key has another version", current: &Current{Omitted: true, Version: found}}
 }
 
 // writeIf writes or deletes a value if the current one meets a condition. With keepTTL,

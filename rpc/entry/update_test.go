@@ -35,7 +35,7 @@ func run(update coord.UpdateFunc, found coord.State) (next coord.Mutation, respo
 
 func TestConditions(t *testing.T) {
 	absent, present := condition{kind: ConditionAbsent}, condition{kind: ConditionPresent}
-	same, other := condition{ConditionVersion, someID}, condition{ConditionVersion, otherID}
+	same, other := condition{kind: ConditionVersion, version: someID}, condition{kind: ConditionVersion, version: otherID}
 	for _, c := range []struct {
 		name  string
 		need  condition

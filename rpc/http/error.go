@@ -2,6 +2,7 @@ package http
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"math"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
@@ -18,7 +20,7 @@ type failure struct {
 	Status    string `json:"status" enum:"error"`
 	ErrorCode string `json:"error_code" example:"KEY_NOT_FOUND"`
 	Message   string `json:"message"`
-	RequestID string `json:"request_id,omitempty"`
+	RequestID string `json:"request_id"`
 	Outcome   string `json:"outcome,omitempty" enum:"not_applied,in_doubt" doc:"of a failed write"`
 
 	status  int
@@ -75,6 +77,10 @@ func rejection(f *entry.Failure, requestID string) *failure {
 	}
 	if f.Current != nil && f.Current.Version != "" {
 		headers.Set("ETag", quote(f.Current.Version))
+		headers.Set(versionHeader, f.Current.Version)
+	}
+	if f.Code == entry.Unauthenticated {
+		headers.Set("WWW-Authenticate", "Bearer")
 	}
 	return &failure{
 		Status: "error", ErrorCode: code, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, status: status, headers: headers,
@@ -82,11 +88,12 @@ func rejection(f *entry.Failure, requestID string) *failure {
 }
 
 // malformed is the response to a request that could not be read.
-func malformed(status int, message, requestID string, errs []error) *failure {
-	if status == http.StatusUnprocessableEntity {
+func malformed(status int, message string, errs []error) *failure {
+	// The library reports an upload that broke off as a fault of the server.
+	if status == http.StatusUnprocessableEntity || message == "cannot read request body" {
 		status = http.StatusBadRequest
 	}
-	f := &failure{Status: "error", ErrorCode: "INVALID_REQUEST", Message: message, RequestID: requestID, status: status}
+	f := &failure{Status: "error", ErrorCode: "INVALID_REQUEST", Message: message, status: status, headers: http.Header{}}
 	for _, err := range errs {
 		text := err.Error()
 		if d, ok := err.(huma.ErrorDetailer); ok { // its text repeats what the client has sent
@@ -100,4 +107,16 @@ func malformed(status int, message, requestID string, errs []error) *failure {
 	return f
 }
 
-func invalid(message string) error { return malformed(http.StatusBadRequest, message, "", nil) }
+// of completes the failure of a request that has not reached the gate.
+func (f *failure) of(r *http.Request) *failure {
+	f.RequestID = entry.RequestID(r.Header.Get("X-Request-ID"))
+	if !reads(r) {
+		f.Outcome = coord.NotApplied.String()
+	}
+	return f
+}
+
+// invalid returns the error of a request with an invalid argument.
+func invalid(format string, arguments ...any) error {
+	return fmt.Errorf("%w: %s", coord.ErrInvalidRequest, fmt.Sprintf(format, arguments...))
+}

@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// open permits unknown fields, which the earlier gateway ignored.
+// open permits unknown fields, which the earlier gateway ignored. See unmarshal for the exceptions.
 type open struct{}
 
 type storeInput struct {

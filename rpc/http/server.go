@@ -66,32 +66,31 @@ func New(opts Options) (*Server, error) {
 	if opts.EventTimeout == 0 {
 		opts.EventTimeout = time.Minute
 	}
-	mux := http.NewServeMux()
+	mux := newRouter()
 	config := huma.DefaultConfig("PairDB", opts.Version)
 	config.DocsPath, config.SchemasPath, config.CreateHooks = "", "", nil
 	config.RejectUnknownQueryParameters = true // a client that does not encode a '?' would change another key
 	// Some clients, like curl, send JSON as something else.
-	config.Formats = map[string]huma.Format{
-		"application/json": huma.DefaultJSONFormat, "json": huma.DefaultJSONFormat,
-		"application/x-www-form-urlencoded": huma.DefaultJSONFormat, "text/plain": huma.DefaultJSONFormat,
-	}
+	format := huma.Format{Marshal: huma.DefaultJSONFormat.Marshal, Unmarshal: unmarshal}
+	config.Formats = map[string]huma.Format{"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format}
 	// The library has only these variables to change the format of errors.
 	huma.NewError = func(status int, message string, errs ...error) huma.StatusError {
-		return malformed(status, message, "", errs)
+		return malformed(status, message, errs)
 	}
 	huma.NewErrorWithContext = func(ctx huma.Context, status int, message string, errs ...error) huma.StatusError {
-		return malformed(status, message, entry.RequestID(ctx.Header("X-Request-ID")), errs)
+		r, _ := humago.Unwrap(ctx)
+		return malformed(status, message, errs).of(r)
 	}
 	s := &service{opts.Gate, opts.EventTimeout}
 	api := humago.New(mux, config)
+	api.UseMiddleware(checkSafeguards)
 	s.keyValue(api)
 	s.values(api)
 	s.watches(api)
 	s.tenants(api)
 	s.nodes(api)
 	if opts.Live != nil {
-		mux.HandleFunc("GET /health", opts.Live)
-		mux.HandleFunc("GET /ready", opts.Ready)
+		health(api, opts.Live, opts.Ready)
 	}
 	limiter := &bodyLimiter{memory: opts.Gate.Limiter(), next: mux}
 	return &Server{opts: opts, limiter: limiter, http: http.Server{

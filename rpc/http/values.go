@@ -1,11 +1,12 @@
 package http
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
+	"strconv"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -18,45 +19,48 @@ const valuePath = "/v1/tenants/{tenant}/keys/{key}"
 
 // noCache lets clients keep a value if they ask each time whether it is current. Some caches
 // hide that a value has not changed from the application, unless the response is private.
-const noCache = "private, no-cache"
+const noCache = "private, no-cache, no-transform"
 
-// Address names a key in the path of a request.
+// Address names a key in the path of a request, and states conditions for its value.
 type Address struct {
 	Request
 	Tenant      string `path:"tenant"`
-	Key         string `path:"key"`
+	Key         string `path:"key" doc:"the rest of the path, percent-decoded"`
 	Consistency string `query:"consistency" doc:"one, quorum or all"`
+	IfMatch     string `header:"If-Match" doc:"only if the value has one of these ETags, or exists (*); weak ETags never match"`
+	IfNoneMatch string `header:"If-None-Match" doc:"only if the value has none of these ETags, or does not exist (*)"`
 }
 
-type getInput struct {
-	Address
-	IfNoneMatch string `header:"If-None-Match" doc:"the ETag of a value that the client has"`
+// Version is the version of a value in the headers of a response.
+type Version struct {
+	ETag    string `header:"ETag"`
+	Version string `header:"PairDB-Version" doc:"the ETag without quotes; proxies that compress leave this header alone"`
 }
+
+const versionHeader = "PairDB-Version"
+
+func (v *Version) set(version string) { v.ETag, v.Version = quote(version), version }
 
 type getOutput struct {
-	Status       int
-	ContentType  string `header:"Content-Type"`
-	CacheControl string `header:"Cache-Control"`
-	ETag         string `header:"ETag"`
-	Body         []byte
+	Version
+	Status        int
+	ContentType   string `header:"Content-Type"`
+	ContentLength string `header:"Content-Length"`
+	CacheControl  string `header:"Cache-Control"`
+	Body          []byte
 }
 
 // ChangeInput is what all changes of a value have in common.
 type ChangeInput struct {
 	Address
 	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
-	IfMatch        string `header:"If-Match" doc:"change only this version (its ETag), or only a key that exists (*)"`
 }
 
 type putInput struct {
 	ChangeInput
-	IfNoneMatch string `header:"If-None-Match" enum:"*" doc:"write only if there is no value"`
-	TTL         string `query:"ttl" doc:"how long the value exists, for example 90s or 1h"`
-	RawBody     []byte `contentType:"application/octet-stream"`
-}
-
-type changeOutput struct {
-	ETag string `header:"ETag"`
+	Digests
+	TTL     string `query:"ttl" doc:"how long the value exists, for example 90s or 1h"`
+	RawBody []byte `contentType:"application/octet-stream"`
 }
 
 // values adds the routes for values as they are.
@@ -66,70 +70,84 @@ func (s *service) values(api huma.API) {
 		"application/octet-stream": {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}},
 	}}}
 	huma.Register(api, get, s.get)
-	huma.Register(api, route("put-value", http.MethodPut, valuePath, "Put a value", http.StatusNoContent), func(ctx context.Context, in *putInput) (*changeOutput, error) {
-		r := entry.KeyRequest{Value: in.RawBody}
-		if in.IfNoneMatch != "" {
-			r.Condition.Kind = entry.ConditionAbsent
-		}
-		if in.TTL != "" {
-			ttl, err := time.ParseDuration(in.TTL)
-			if err != nil || ttl <= 0 {
-				return nil, invalid("ttl is not a positive time with a unit, for example 90s or 1h")
-			}
-			r.TTL = ttl
-		}
-		return s.change(ctx, &in.ChangeInput, &r)
-	})
-	huma.Register(api, route("delete-value", http.MethodDelete, valuePath, "Delete a value", http.StatusNoContent), func(ctx context.Context, in *ChangeInput) (*changeOutput, error) {
-		return s.change(ctx, in, &entry.KeyRequest{Delete: true})
-	})
+	huma.Register(api, route("head-value", http.MethodHead, valuePath, "Get the version and the size of a value", http.StatusOK), s.get)
+	huma.Register(api, route("put-value", http.MethodPut, valuePath, "Put a value", http.StatusNoContent), s.put)
+	huma.Register(api, route("delete-value", http.MethodDelete, valuePath, "Delete a value", http.StatusNoContent), s.delete)
 	huma.Register(api, route("list-keys", http.MethodGet, "/v1/tenants/{tenant}/keys", "List keys", 0), s.list)
+
+	// The library derives neither of these from the types.
+	described := api.OpenAPI().Paths[valuePath]
+	described.Put.RequestBody.Required = false // an empty body is a value
+	for _, read := range []*huma.Operation{described.Get, described.Head} {
+		read.Responses["304"] = &huma.Response{Description: "The value has a version of If-None-Match"}
+	}
+	described.Head.Responses["200"].Content, described.Head.Responses["default"].Content = nil, nil
 }
 
-func (s *service) get(ctx context.Context, in *getInput) (*getOutput, error) {
+func (s *service) get(ctx context.Context, in *Address) (*getOutput, error) {
 	out := &getOutput{ContentType: "application/octet-stream", CacheControl: noCache}
 	return out, s.serve(ctx, &in.Request, entry.ReadKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
+		condition, err := in.condition()
+		if err != nil {
+			return err
+		}
 		found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency})
 		if err != nil {
 			return err
 		}
-		if out.ETag = quote(found.Change.String()); in.IfNoneMatch == out.ETag {
+		version := found.Change.String()
+		out.set(version)
+		switch {
+		case condition.OneOf != nil && !condition.OneOf.Contains(version):
+			return entry.OtherVersion(version)
+		case condition.NoneOf != nil && condition.NoneOf.Contains(version):
 			out.Status = http.StatusNotModified
-			return nil
+		default:
+			out.Status, out.Body, out.ContentLength = http.StatusOK, found.Value, strconv.Itoa(len(found.Value))
 		}
-		out.Status, out.Body = http.StatusOK, found.Value
 		return nil
 	})
 }
 
-func (s *service) change(ctx context.Context, in *ChangeInput, r *entry.KeyRequest) (*changeOutput, error) {
-	switch version, quoted := strings.CutPrefix(in.IfMatch, `"`); {
-	case in.IfMatch == "":
-	case r.Condition.Kind != entry.ConditionNone:
-		return nil, invalid("If-Match and If-None-Match exclude each other")
-	case in.IfMatch == "*":
-		r.Condition.Kind = entry.ConditionPresent
-	case !quoted || !strings.HasSuffix(version, `"`):
-		return nil, invalid(`If-Match is not an ETag in quotes`)
-	default:
-		r.Condition = entry.Condition{Kind: entry.ConditionVersion, Version: strings.TrimSuffix(version, `"`)}
-	}
-	r.Tenant, r.Key, r.Consistency, r.IdempotencyKey = in.Tenant, in.Key, in.Consistency, in.IdempotencyKey
-	method := entry.WriteKey
-	if r.Delete {
-		method = entry.DeleteKey
-	}
-	out := new(changeOutput)
-	return out, s.serve(ctx, &in.Request, method.Name, about{tenant: r.Tenant, key: r.Key}, func(ctx context.Context) error {
-		result, err := s.gate.Write(ctx, r)
-		if err == nil && !r.Delete {
-			out.ETag = quote(result.Change.String())
+func (s *service) put(ctx context.Context, in *putInput) (*Version, error) {
+	out := new(Version)
+	return out, s.serve(ctx, &in.Request, entry.WriteKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
+		r, err := in.request()
+		if err != nil {
+			return err
 		}
+		if in.TTL != "" {
+			if r.TTL, err = time.ParseDuration(in.TTL); err != nil || r.TTL <= 0 || r.TTL > entry.MaxTTL {
+				return invalid("ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
+			}
+		}
+		if err := in.verify(in.RawBody); err != nil {
+			return err
+		}
+		// The library reuses its buffer after the response, when a replica may still need the value.
+		r.Value = bytes.Clone(in.RawBody)
+		result, err := s.gate.Write(ctx, r)
+		out.set(result.Change.String())
 		return err
 	})
 }
 
-func quote(version string) string { return `"` + version + `"` }
+func (s *service) delete(ctx context.Context, in *ChangeInput) (*struct{}, error) {
+	return nil, s.serve(ctx, &in.Request, entry.DeleteKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
+		r, err := in.request()
+		if err != nil {
+			return err
+		}
+		r.Delete = true
+		_, err = s.gate.Write(ctx, r)
+		return err
+	})
+}
+
+func (in *ChangeInput) request() (*entry.KeyRequest, error) {
+	condition, err := in.condition()
+	return &entry.KeyRequest{Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency, IdempotencyKey: in.IdempotencyKey, Condition: condition}, err
+}
 
 type listInput struct {
 	Request

@@ -114,7 +114,6 @@ type eventStream struct {
 func (s *eventStream) header() {
 	h := s.w.Header()
 	h.Set("Content-Type", "text/event-stream")
-	h.Set("Cache-Control", "no-store")
 	h.Set("X-Accel-Buffering", "no") // nginx would collect events
 }
 

@@ -58,7 +58,7 @@ func TestHTTP(t *testing.T) {
 		{line: "GET /v1/key-value?tenant_id=none&key=a", status: 404, says: `"error_code":"TENANT_NOT_FOUND"`},
 
 		{line: "PUT " + key + "a%2Fb%3F50%25", body: "\x00\xff", status: 204, answers: "Etag: *"},
-		{line: "GET " + key + "a%2Fb%3F50%25", status: 200, says: "\x00\xff", answers: "Cache-Control: private, no-cache"},
+		{line: "GET " + key + "a%2Fb%3F50%25", status: 200, says: "\x00\xff", answers: "Cache-Control: private, no-cache, no-transform"},
 		{line: "GET /v1/key-value?tenant_id=default&key=a%2Fb%3F50%25", status: 400, says: "not text"},
 		{line: "HEAD " + key + "a%2Fb%3F50%25", status: 200, answers: "Content-Length: 2"},
 		{line: "PUT " + key + "user:42", header: "If-None-Match: *", body: "1", status: 204},

@@ -1,0 +1,152 @@
+package http
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+)
+
+// safeguard is a header that changes the meaning of a request. A route honours it by declaring it
+// in its input. All other routes reject it, so that a new route cannot ignore it by mistake.
+type safeguard struct {
+	header string // in canonical form
+	list   bool   // several lines are one list
+	// harmless reports whether a request that ignores the header still does what it asks for.
+	// It may be nil.
+	harmless func(r *http.Request, value string) bool
+}
+
+var safeguards = []safeguard{
+	{header: "If-Match", list: true},
+	// A response without an ETag differs from every ETag. Proxies add their own.
+	{header: "If-None-Match", list: true, harmless: func(r *http.Request, value string) bool { return reads(r) && value != "*" }},
+	// Nothing has a modification date. If-Match takes precedence over it (RFC 9110, section 13.1.4).
+	{header: "If-Unmodified-Since", harmless: func(r *http.Request, _ string) bool { return r.Header.Get("If-Match") != "" }},
+	// A complete response with status 200 is a valid response to each of these.
+	{header: "If-Modified-Since", harmless: inReads},
+	{header: "Range", harmless: inReads},
+	{header: "If-Range", harmless: inReads},
+	{header: "Idempotency-Key", harmless: inReads},
+	{header: "Content-Range"},
+	{header: "Content-Encoding", list: true, harmless: func(r *http.Request, value string) bool { return reads(r) || strings.EqualFold(value, "identity") }},
+	{header: "Content-Md5", harmless: withoutBody},
+	{header: "Content-Digest", list: true, harmless: withoutBody},
+	{header: "Repr-Digest", list: true},
+	{header: "Digest", list: true, harmless: withoutBody},
+	{header: "X-Http-Method-Override"},
+}
+
+// reads reports whether a request changes nothing.
+func reads(r *http.Request) bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }
+
+func inReads(r *http.Request, _ string) bool     { return reads(r) }
+func withoutBody(r *http.Request, _ string) bool { return r.ContentLength == 0 }
+
+// checkSafeguards rejects a request whose route would ignore a part of it. The library does not
+// distinguish empty from absent, and takes the first of several values.
+func checkSafeguards(ctx huma.Context, next func(huma.Context)) {
+	r, w := humago.Unwrap(ctx)
+	failed := checkHeaders(r, ctx.Operation())
+	if failed == nil {
+		failed = checkQuery(r)
+	}
+	if failed != nil {
+		failed.of(r).write(w)
+		return
+	}
+	next(ctx)
+}
+
+func badRequest(format string, arguments ...any) *failure {
+	return malformed(http.StatusBadRequest, invalid(format, arguments...).Error(), nil)
+}
+
+// checkHeaders also joins the lines of lists.
+func checkHeaders(r *http.Request, route *huma.Operation) *failure {
+	for _, s := range safeguards {
+		lines := r.Header[s.header]
+		if lines == nil {
+			continue
+		}
+		value := strings.Join(lines, ", ")
+		declared := slices.ContainsFunc(route.Parameters, func(p *huma.Param) bool { return p.In == "header" && strings.EqualFold(p.Name, s.header) })
+		switch {
+		case !declared && s.harmless != nil && s.harmless(r, value):
+		case slices.Contains(lines, ""):
+			return badRequest("the header %s is empty; give it a value, or leave it out", s.header)
+		case !declared && s.header == "Content-Encoding":
+			failed := badRequest("Content-Encoding is %.40q, want a body that is not encoded", value)
+			failed.status = http.StatusUnsupportedMediaType
+			failed.headers.Set("Accept-Encoding", "identity")
+			return failed
+		case !declared:
+			return badRequest("%s %s does not support the header %s", route.Method, route.Path, s.header)
+		case len(lines) > 1 && !s.list:
+			return badRequest("the header %s is given %d times, want once", s.header, len(lines))
+		default:
+			r.Header.Set(s.header, value)
+		}
+	}
+	return nil
+}
+
+// checkQuery leaves unknown parameters to the library.
+func checkQuery(r *http.Request) *failure {
+	if r.URL.RawQuery == "" && !r.URL.ForceQuery {
+		return nil
+	}
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	switch {
+	case err != nil:
+		return badRequest("the query is malformed: %v", err)
+	case len(query) == 0 && !reads(r):
+		return badRequest("the query is empty; write a ? in a key as %%3F")
+	}
+	for name, values := range query {
+		if len(values) > 1 {
+			return badRequest("the query parameter %.40q is given %d times, want once", name, len(values))
+		}
+	}
+	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
+		// An empty consistency is the default level in all protocols.
+		if name, value, assigned := strings.Cut(parameter, "="); assigned && value == "" && name != "consistency" && !reads(r) {
+			return badRequest("the query parameter %.40q is empty; give it a value, or leave it out", name)
+		}
+	}
+	return nil
+}
+
+// unsupportedFields are safeguards of other routes, of gRPC and of the command line, in lower case
+// and without underscores. No JSON body has them.
+var unsupportedFields = []string{
+	"condition", "version", "ifversion", "ifabsent", "ifmatch", "ifnonematch", "idempotencykey",
+	"ttl", "ttlseconds", "keepttl", "expiresatms", "plan", "dryrun", "acceptdataloss",
+}
+
+// unmarshal decodes a JSON body. It fails where encoding/json would replace characters, and for
+// an unknown field that is a safeguard. The library decodes each body into an any first.
+func unmarshal(data []byte, v any) error {
+	if !utf8.Valid(data) {
+		return errors.New("the body is not valid UTF-8")
+	}
+	if err := json.Unmarshal(data, v); err != nil {
+		return err
+	}
+	if decoded, ok := v.(*any); ok {
+		fields, _ := (*decoded).(map[string]any)
+		for name, value := range fields {
+			if value != nil && slices.Contains(unsupportedFields, strings.ToLower(strings.ReplaceAll(name, "_", ""))) {
+				return fmt.Errorf("this route does not support the field %.40q; /openapi.json lists the headers and parameters of each route", name)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,50 @@
+package http
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// keeping is an engine that keeps the values of writes, as one does for a slow replica.
+type keeping struct {
+	entry.Engine
+	values [][]byte
+}
+
+func (*keeping) KnownTenant(string) (coord.Tenant, bool) { return coord.Tenant{}, false }
+
+func (k *keeping) Write(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
+	k.values = append(k.values, r.Value)
+	return coord.WriteResult{}, nil
+}
+
+func TestValuesDoNotChangeAfterTheResponse(t *testing.T) {
+	engine := new(keeping)
+	gate, err := entry.New(entry.Options{Engine: engine})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := New(Options{Gate: gate})
+	if err != nil {
+		t.Fatal(err)
+	}
+	values := strings.Fields("a b c d e f g h")
+	for _, value := range values {
+		w := httptest.NewRecorder()
+		server.http.Handler.ServeHTTP(w, httptest.NewRequest(http.MethodPut, "http://localhost/v1/tenants/shop/keys/k", strings.NewReader(value)))
+		if w.Code != http.StatusNoContent {
+			t.Fatal(w.Code, w.Body)
+		}
+	}
+	for i, value := range values {
+		if got := string(engine.values[i]); got != value {
+			t.Errorf("the value %q has become %q", value, got)
+		}
+	}
+}
