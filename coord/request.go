@@ -45,14 +45,23 @@ type ReadRequest struct {
 	Trace    *Trace
 }
 
-// ReadResult is the value of a key. The receiver owns Value.
+// ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, it
+// has only Change, Now and Remembered.
 type ReadResult struct {
 	Value     []byte
 	Clock     Clock
-	Change    ChangeID
-	Expires   int64 // in nanoseconds since 1970; 0: never
+	Change    ChangeID // of an absent key: that of its tombstone or expired value, if one is left
+	Expires   int64    // in nanoseconds since 1970; 0: never
 	UpdatedAt time.Time
-	Now       time.Time // when the value had not expired, by the clock of the coordinator
+	Now       time.Time // when expiry was judged, by the clock of the coordinator
+	// Remembered is set for an absent key. Until then, by the monotonic clock of this process,
+	// no tombstone that is written after the read is collected.
+	Remembered time.Time
+}
+
+// State returns the result as an UpdateFunc would find it. Exists is false after ErrKeyNotFound.
+func (r *ReadResult) State(exists bool) State {
+	return State{Exists: exists, Value: r.Value, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered}
 }
 
 // KeysRequest asks for a page of a tenant's keys.

@@ -10,6 +10,32 @@ type State struct {
 	Change  ChangeID // also known if the key was deleted or has expired
 	// Age is how long a replica has held the value, by its own clock (see Heartbeat.Clock).
 	Age time.Duration
+	// Remembered is ReadResult.Remembered if a read has found the state, and zero otherwise.
+	Remembered time.Time
+}
+
+// Observation is what a read has found, kept to tell later whether the key has changed.
+//
+// An absent key is identified by its tombstone or its expired version. Neither changes when it
+// is repaired, stripped or proposed again. Once it is collected, the key looks like one that
+// was never written. That hides no change of a recent observation, because a tombstone
+// is collected only long after it was written.
+type Observation struct {
+	exists     bool
+	change     ChangeID
+	remembered time.Time
+}
+
+// Observe returns the observation of a state that a read has found.
+func (s *State) Observe() Observation { return Observation{s.Exists, s.Change, s.Remembered} }
+
+// Holds reports whether the key has neither been written nor expired between the
+// observation and found. It reports false if that is unknown.
+func (o Observation) Holds(found *State) bool {
+	if found.Change == (ChangeID{}) {
+		return !o.exists && time.Now().Before(o.remembered)
+	}
+	return o.exists == found.Exists && o.change == found.Change
 }
 
 // MutationKind is what a conditional operation does to a key.

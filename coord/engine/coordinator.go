@@ -62,7 +62,8 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c := &Coordinator{cluster: state, handoff: hints}
 	c.kv = kv.New(state, hints, kv.Options{
 		Idempotency: o.Idempotency, DefaultLevel: o.DefaultLevel,
-		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair, Events: o.Events,
+		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
+		TombstoneGrace: o.TombstoneGrace, Events: o.Events,
 	})
 	c.repairer = repair.New(state, c.kv, repair.Options{
 		Metadata: o.Metadata, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,

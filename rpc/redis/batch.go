@@ -250,10 +250,7 @@ func (s startedStep) finish() {
 	case o.Failure != nil && o.Failure != entry.KeyNotFound:
 		s.Reply = rejection(o.Failure)
 	case s.ReadOnly:
-		found := coord.State{}
-		if o.Failure == nil {
-			found = coord.State{Exists: true, Value: o.Read.Value, Expires: o.Read.Expires, Change: o.Read.Change}
-		}
+		found := o.Read.State(o.Failure == nil)
 		_, s.Reply = s.Run(&found, o.Read.Now)
 	case s.Write != nil:
 		s.Reply = resp.OK()

@@ -27,13 +27,7 @@ type transaction struct {
 	broken  bool // a command was rejected
 	bytes   int  // that count as memory of the client
 	tasks   []command.Task
-	watched map[string]*watched // by key; nil until the key was read
-}
-
-// watched is what WATCH has found.
-type watched struct {
-	exists bool
-	change coord.ChangeID
+	watched map[string]*coord.Observation // by key; nil until the key was read
 }
 
 // grow accounts for more bytes of the transaction. If they do not fit, it breaks the transaction.
@@ -109,7 +103,7 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 			return command.Replied(rejection(failure))
 		}
 		if c.transaction.watched == nil {
-			c.transaction.watched = map[string]*watched{}
+			c.transaction.watched = map[string]*coord.Observation{}
 		}
 		c.transaction.watched[string(key)] = nil
 	}
@@ -119,7 +113,7 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 		key := string(argument)
 		read.Steps = append(read.Steps, command.Step{Key: key, ReadOnly: true, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 			if seen[key] == nil {
-				seen[key] = &watched{found.Exists, found.Change}
+				seen[key] = new(found.Observe())
 			}
 			return command.Keep(resp.OK())
 		}})
@@ -220,7 +214,7 @@ func (x *transaction) key() (key string, single, changes bool) {
 // run is the function of a transaction with one key. It applies each command in turn.
 func (x *transaction) run(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 	for _, seen := range x.watched {
-		if seen.exists != found.Exists || seen.exists && seen.change != found.Change {
+		if !seen.Holds(found) {
 			return command.Keep(resp.NullArray())
 		}
 	}

@@ -14,12 +14,13 @@ import (
 // Options configures an Executor. The fields mean the same as in engine.Options,
 // and have no defaults.
 type Options struct {
-	Idempotency  coord.Idempotency
-	DefaultLevel coord.Level
-	WriteTimeout time.Duration
-	ReadTimeout  time.Duration
-	AwaitRepair  bool
-	Events       coord.Events
+	Idempotency    coord.Idempotency
+	DefaultLevel   coord.Level
+	WriteTimeout   time.Duration
+	ReadTimeout    time.Duration
+	AwaitRepair    bool
+	TombstoneGrace time.Duration
+	Events         coord.Events
 }
 
 // Executor runs operations on keys. It is safe for concurrent use.

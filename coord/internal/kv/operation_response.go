@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -36,6 +37,10 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 		err = cluster.AbandonError(ctx)
 	}
 	o.leave()
+	if errors.Is(err, coord.ErrKeyNotFound) {
+		// The storage nodes count the grace, by clocks that may run faster than this one.
+		result.Remembered = time.Now().Add(x.options.TombstoneGrace/2 - x.options.ReadTimeout)
+	}
 	x.noteFailure("read", err)
 	return result, err
 }

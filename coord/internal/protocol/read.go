@@ -410,7 +410,7 @@ func (r *Read) respond(fx *Effects) {
 	if r.best.Live(r.wall) {
 		r.result = coord.ReadResult{Value: r.best.Value, Clock: r.best.Clock, Change: r.best.Change(), Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall}
 	} else {
-		r.err = coord.ErrKeyNotFound
+		r.result, r.err = coord.ReadResult{Change: r.best.Change(), Now: r.wall}, coord.ErrKeyNotFound
 	}
 	r.stage = readResponded
 	fx.Respond = true

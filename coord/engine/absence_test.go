@@ -1,0 +1,123 @@
+package engine_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// observe reads a key, and returns a function that reports whether the observation
+// still holds. An update and a read must agree on that.
+func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool) {
+	t.Helper()
+	read := func() coord.State {
+		r, err := e.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+		if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
+			t.Fatal(err)
+		}
+		return r.State(err == nil)
+	}
+	first := read()
+	seen := first.Observe()
+	return func() bool {
+		t.Helper()
+		r, err := e.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
+			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, seen.Holds(&found) }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if found := read(); seen.Holds(&found) != r.Response {
+			t.Errorf("%s: the observation holds for an update: %v, but not so for a read", key, r.Response)
+		}
+		return r.Response.(bool)
+	}
+}
+
+func putFor(t *testing.T, e *engine.Coordinator, key string, ttl time.Duration) {
+	t.Helper()
+	if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl, Level: coord.All}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestObservationsNoticeChanges(t *testing.T) {
+	run(t, func(t *testing.T) {
+		e := start(newCluster(t, 3), nil)
+		steps := map[string]func(key string){
+			"nothing": func(string) {},
+			"deleted": func(key string) { changeIf(t, e, key, "v"); remove(t, e, key, coord.Quorum) },
+			"expired": func(key string) { putFor(t, e, key, time.Second); time.Sleep(time.Second) },
+		}
+		for before, prepare := range steps {
+			for after, change := range steps {
+				key := before + ", then " + after
+				prepare(key)
+				holds := observe(t, e, key)
+				change(key)
+				if got := holds(); got != (after == "nothing") {
+					t.Errorf("%s: the observation holds: %t", key, got)
+				}
+			}
+		}
+		putFor(t, e, "live", time.Second)
+		holds := observe(t, e, "live")
+		if time.Sleep(time.Second); holds() {
+			t.Error("the observation of a value holds after its expiry")
+		}
+	})
+}
+
+func TestObservationsOutlastMaintenance(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		const grace = 10 * time.Minute
+		e := start(c, func(o *engine.Options) {
+			o.HintLifetime, o.IdempotencyTTL, o.TombstoneGrace = time.Minute, time.Minute, grace
+		})
+		collected := func(key string) bool {
+			for _, n := range c.Nodes() {
+				if h := n.Head(key); h.Exists() {
+					return false
+				}
+			}
+			return true
+		}
+		await := func(what string, done func() bool) {
+			for began := time.Now(); !done(); time.Sleep(5 * time.Second) {
+				if time.Since(began) > 2*grace {
+					t.Fatalf("not within %v: %s", 2*grace, what)
+				}
+			}
+		}
+
+		hidden := observe(t, e, "hidden")
+		put(t, e, "hidden", "v", coord.All)
+		remove(t, e, "hidden", coord.All)
+		remove(t, e, "old", coord.All)
+
+		putFor(t, e, "stripped", time.Second)
+		time.Sleep(time.Second)
+		stripped := observe(t, e, "stripped")
+		await("the value is stripped", func() bool { return c.Nodes()[0].Head("stripped").Stripped })
+		if !stripped() {
+			t.Error("stripping an expired value counts as a change")
+		}
+
+		time.Sleep(grace - 2*time.Minute)
+		if collected("old") {
+			t.Fatal("the tombstone is collected before it is observed")
+		}
+		old := observe(t, e, "old")
+		await("the tombstones are collected", func() bool { return collected("old") && collected("hidden") })
+		if !old() {
+			t.Error("collecting the observed tombstone counts as a change")
+		}
+		if hidden() {
+			t.Error("a change is missed because its tombstone was collected")
+		}
+	})
+}
