@@ -270,6 +270,7 @@ cache {
 # Authentication. If this block exists, all RPCs of the API need the metadata
 # "authorization: Bearer TOKEN". The claims of the token, a JSON Web Token, name the
 # caller's tenants and roles. The role "admin" may manage tenants and storage nodes.
+# The role "storage" may only register a storage node (-join).
 # Default: no authentication. The command coordinator token -dev creates a key and
 # tokens for a trial.
 # auth {

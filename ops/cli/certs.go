@@ -66,8 +66,9 @@ an administrator's token, and the block auth for the configuration:
   coordinator token -dev %[1]s -role admin -tenant '*' > admin.token
 
 a storage node:
+  coordinator token -dev %[1]s -role storage > storage.token
   coordinator storage ... -tls-cert %[7]s -tls-key %[8]s -tls-client-ca %[2]s \
-    -join HOST:PORT -ca %[2]s -token-file admin.token
+    -join HOST:PORT -ca %[2]s -token-file storage.token
 
 a client:
   coordinator status -ca %[2]s -token-file admin.token
@@ -76,7 +77,7 @@ a client:
 }
 
 func (in *invocation) tokenCommand() *cli.Command {
-	var dir, tenant, role, id string
+	var dir, tenant, role, id, node string
 	var ttl time.Duration
 	return &cli.Command{
 		Name: "token", Usage: "Create a token for trying out authentication",
@@ -88,7 +89,13 @@ coordinators accept the token are printed to standard error:
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "dev", Destination: &dir, Usage: "use the key in `DIR`"},
 			&cli.StringFlag{Name: "tenant", Destination: &tenant, Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants"},
-			&cli.StringFlag{Name: "role", Destination: &role, Usage: "`ROLE` admin allows managing tenants and storage nodes"},
+			&cli.StringFlag{Name: "role", Destination: &role, Usage: "`ROLE` admin allows managing tenants and storage nodes; storage allows only -join"},
+			&cli.StringFlag{Name: "node", Destination: &node, Usage: "with -role storage: only the storage node `ID` may join", Validator: func(id string) error {
+				if id == "" {
+					return errors.New("want the id of a storage node")
+				}
+				return nil
+			}},
 			&cli.StringFlag{Name: "key-id", Destination: &id, Value: certs.DevTokenKeyID, Usage: "`NAME` of the key in the configuration, if there are several"},
 			&cli.DurationFlag{Name: "ttl", Destination: &ttl, Value: 24 * time.Hour, Usage: "`TIME` for which the token is valid"},
 		},
@@ -97,13 +104,15 @@ coordinators accept the token are printed to standard error:
 			case dir == "":
 				return wrongUsage("token needs -dev DIR")
 			case tenant == "" && role == "":
-				return wrongUsage("token needs -tenant ID, -role admin, or both")
-			case role != "" && role != auth.AdminRole:
-				return wrongUsage("-role %q is unknown; use %s", role, auth.AdminRole)
+				return wrongUsage("token needs -tenant ID, -role ROLE, or both")
+			case role != "" && role != auth.AdminRole && role != auth.StorageRole:
+				return wrongUsage("-role %q is unknown; use %s or %s", role, auth.AdminRole, auth.StorageRole)
+			case node != "" && role != auth.StorageRole:
+				return wrongUsage("-node needs -role %s", auth.StorageRole)
 			case ttl <= 0:
 				return wrongUsage("-ttl must be positive")
 			}
-			t := certs.DevToken{KeyID: id, TTL: ttl}
+			t := certs.DevToken{KeyID: id, Node: node, TTL: ttl}
 			if tenant != "" {
 				t.Tenants = []string{tenant}
 			}

@@ -20,7 +20,8 @@ func (in *invocation) explainCommand() *cli.Command {
 		Name: "explain", ArgsUsage: "KEY", Usage: "Show the replicas of a key and what an operation on it would do",
 		Description: `Replicas are listed in the order in which they are asked. STANDING decides it:
 preferred, far (in another zone than the coordinator), slow (compared with the
-others), behind (it has missed writes; only at consistency one), silent, down.`,
+others), behind (it has missed writes; only at consistency one), silent, down.
+Needs the admin role if tokens are required.`,
 		Flags: in.flags("tenant consistency"), Action: in.does(explainKey),
 	}
 }

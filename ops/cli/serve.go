@@ -133,7 +133,7 @@ func joinFlags(j *config.Join) []cli.Flag {
 		&cli.StringFlag{Name: "join", Destination: &j.Coordinator, Usage: "register with the coordinator at `HOST:PORT`, or with one of several with commas between; retried until it succeeds"},
 		&cli.Int32Flag{Name: "virtual-nodes", Destination: &j.VirtualNodes, Usage: "weight of this node when it joins, as a `NUMBER` of virtual nodes; 0 means 150"},
 		&cli.StringFlag{Name: "zone", Destination: &j.Zone, Sources: fromEnv("STORAGE_ZONE"), Usage: "`ZONE` where this node runs, for -join; replicas of a key are in distinct zones"},
-		&cli.StringFlag{Name: "token-file", Destination: &j.TokenFile, Usage: "`FILE` with the bearer token for -join; default: the token in $COORDINATOR_TOKEN"},
+		&cli.StringFlag{Name: "token-file", Destination: &j.TokenFile, Usage: "`FILE` with the bearer token for -join, with the role storage; default: the token in $COORDINATOR_TOKEN"},
 		&cli.StringFlag{Name: "ca", Destination: &j.CA, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS for -join and trust these certificate authorities"},
 		&cli.StringFlag{Name: "cert", Destination: &j.Cert, Sources: fromEnv("COORDINATOR_CERT"), Usage: "PEM `FILE`: client certificate for -join; needs -key"},
 		&cli.StringFlag{Name: "key", Destination: &j.Key, Sources: fromEnv("COORDINATOR_KEY"), Usage: "PEM `FILE`: private key of -cert"},

@@ -20,7 +20,7 @@ import (
 )
 
 func (in *invocation) traceFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "trace", Destination: &in.trace, Usage: "draw the steps of the request in the cluster, on standard error"}
+	return &cli.BoolFlag{Name: "trace", Destination: &in.trace, Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required"}
 }
 
 // callTraced is like call. With -trace it also draws the trace of the call,

@@ -38,9 +38,9 @@ import (
 )
 
 // rules defines who may call each RPC: callers with the request's tenant,
-// callers with the admin role, or all with a valid token. A new RPC needs
+// with the role admin, or with the role storage. A new RPC needs
 // a row, here and in the server.
-var rules = map[string]struct{ tenant, admin, anyone bool }{
+var rules = map[string]struct{ tenant, admin, storage bool }{
 	"WriteKeyValue":           {tenant: true},
 	"ReadKeyValue":            {tenant: true},
 	"IncrementKeyValue":       {tenant: true},
@@ -52,7 +52,7 @@ var rules = map[string]struct{ tenant, admin, anyone bool }{
 	"BatchWrite":              {tenant: true},
 	"BatchRead":               {tenant: true},
 	"ListKeys":                {tenant: true},
-	"Explain":                 {tenant: true, admin: true},
+	"Explain":                 {admin: true},
 	"ScanKeys":                {tenant: true},
 	"WatchKeys":               {tenant: true},
 	"CreateTenant":            {admin: true},
@@ -62,11 +62,11 @@ var rules = map[string]struct{ tenant, admin, anyone bool }{
 	"DeleteTenant":            {admin: true},
 	"GetTenantLimits":         {admin: true},
 	"SetTenantLimits":         {admin: true},
-	"AddStorageNode":          {admin: true},
+	"AddStorageNode":          {admin: true, storage: true},
 	"RemoveStorageNode":       {admin: true},
 	"AcceptOlderDisks":        {admin: true},
 	"RecoverMetadata":         {admin: true},
-	"ListStorageNodes":        {anyone: true},
+	"ListStorageNodes":        {admin: true},
 	"GetMigrationStatus":      {admin: true},
 	"ListMigrations":          {admin: true},
 	"CancelMigration":         {admin: true},
@@ -77,7 +77,7 @@ var rules = map[string]struct{ tenant, admin, anyone bool }{
 	"ExportVersions":          {admin: true},
 	"ImportVersions":          {admin: true},
 	"GetStatus":               {admin: true},
-	"ListCoordinators":        {anyone: true},
+	"ListCoordinators":        {admin: true},
 }
 
 const (
@@ -93,6 +93,7 @@ type tokenKind struct {
 	good    bool
 	tenants string // ours, theirs, * or none
 	admin   bool
+	storage bool // for the node of the request
 }
 
 // countingEngine counts its calls. It reports that metadata is unavailable, and panics
@@ -288,6 +289,10 @@ func makeTokens(t *testing.T, key, revoked *ecdsa.PrivateKey) []tokenKind {
 		{name: "other tenant", header: es(jwt.MapClaims{"tenant_id": theirs}), good: true, tenants: theirs},
 		{name: "good tenant", header: good, good: true, tenants: ours},
 		{name: "good admin", header: es(admin), good: true, admin: true},
+		{name: "storage", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil}), good: true, storage: true},
+		{name: "this node", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": []string{"m", "n"}}), good: true, storage: true},
+		{name: "other node", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": "m"}), good: true},
+		{name: "no node", header: es(jwt.MapClaims{"roles": "storage", "tenant_id": nil, "node_id": nil}), good: true},
 		{name: "all tenants", header: es(jwt.MapClaims{"tenant_id": "*"}), good: true, tenants: "*"},
 	}
 }
@@ -481,7 +486,7 @@ func TestAccessMatrix(t *testing.T) {
 					code, reason := call(ctx, conn, method, "/"+service+"/"+name)
 					cancel()
 					reached := e.reached.Load() != before
-					allowed := rule.anyone || rule.admin && token.admin ||
+					allowed := rule.storage && token.storage || rule.admin && token.admin ||
 						rule.tenant && (token.tenants == ours || token.tenants == "*")
 					switch {
 					case !kind.good:

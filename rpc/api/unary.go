@@ -18,6 +18,9 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 		r := &unaryRequest{source: source{ctx}, decode: decode}
 		r.Method, r.Source = m, &r.source
 		failure := s.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) (err error) {
+			if err := r.Caller.MayTrace(); err != nil && wantsTrace(ctx) {
+				return err
+			}
 			response, err = handle(srv, ctx, r.receive, nil)
 			return err
 		})

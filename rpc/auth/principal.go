@@ -13,6 +13,12 @@ const AllTenants = "*"
 // AdminRole is the role that may administer tenants and storage nodes.
 const AdminRole = "admin"
 
+// StorageRole is the role that may only register storage nodes.
+const StorageRole = "storage"
+
+// NodeClaim limits StorageRole to some storage nodes. It is a string or a list of ids.
+const NodeClaim = "node_id"
+
 // Principal is the caller that a token names. It is immutable.
 type Principal struct {
 	Subject string // of the token; may be empty
@@ -20,6 +26,9 @@ type Principal struct {
 	tenants []string
 	all     bool
 	admin   bool
+	storage bool
+	nodes   []string  // of NodeClaim
+	anyNode bool      // the token has no NodeClaim
 	from    time.Time // nbf minus the leeway; zero if the token has no nbf
 	until   time.Time // exp plus the leeway
 	keys    *keySet
@@ -30,6 +39,14 @@ func (p *Principal) May(tenant string) bool { return p.all || slices.Contains(p.
 
 // Admin reports whether the principal has the role AdminRole.
 func (p *Principal) Admin() bool { return p.admin }
+
+// Storage reports whether the principal has the role StorageRole.
+func (p *Principal) Storage() bool { return p.storage }
+
+// MayJoin reports whether StorageRole lets the principal register a storage node.
+func (p *Principal) MayJoin(node string) bool {
+	return p.storage && (p.anyNode || slices.Contains(p.nodes, node))
+}
 
 // OnlyTenant returns the tenant whose data the principal may access, if the token names
 // exactly one.

@@ -218,7 +218,12 @@ func (v *Verifier) read(p *Principal, claims jwt.MapClaims) error {
 	}
 	p.all = slices.Contains(p.tenants, AllTenants)
 	roles, err := names(claims[v.opts.RolesClaim])
-	p.admin = slices.Contains(roles, AdminRole)
+	p.admin, p.storage = slices.Contains(roles, AdminRole), slices.Contains(roles, StorageRole)
+	if p.storage {
+		nodes, limited := claims[NodeClaim]
+		p.nodes, err = names(nodes)
+		p.anyNode = !limited
+	}
 	return err
 }
 

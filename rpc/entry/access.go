@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // access is what a token must permit for a method.
@@ -18,7 +19,7 @@ const (
 	accessEachTenant                   // the tenant of each operation of a stream
 	accessTenantOrAdmin
 	accessAdmin
-	accessAnyone // any valid token
+	accessJoin // the role admin, or the role storage for the node of the request
 )
 
 var (
@@ -27,6 +28,9 @@ var (
 
 	errOtherTenant = fmt.Errorf("%w: the token does not allow this", errForbidden)
 	errNoAdmin     = fmt.Errorf("%w: the token lacks the role %s", errForbidden, auth.AdminRole)
+	errOtherNode   = fmt.Errorf("%w: the token's claim %s does not name this storage node", errForbidden, auth.NodeClaim)
+	errNoJoin      = fmt.Errorf("%w: the token lacks the role %s or %s", errForbidden, auth.AdminRole, auth.StorageRole)
+	errNoTrace     = fmt.Errorf("%w, which a trace needs because it names storage nodes", errNoAdmin)
 	errNoRule      = errors.New("the method has no access rule")
 )
 
@@ -114,9 +118,9 @@ func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
 	return nil // each operation finds out again
 }
 
-// allow fails if the caller's token does not permit a request for m. Tenant is
-// the tenant that the request names.
-func (c *Caller) allow(m *Method, tenant string) error {
+// allow fails if the caller's token does not permit a request for m. Tenant and target are
+// those that the request names.
+func (c *Caller) allow(m *Method, tenant, target string) error {
 	if c == nil {
 		return nil
 	}
@@ -124,8 +128,14 @@ func (c *Caller) allow(m *Method, tenant string) error {
 		return err
 	}
 	switch m.access {
-	case accessAnyone:
-		return nil
+	case accessJoin:
+		switch {
+		case c.principal.Admin(), c.principal.MayJoin(target):
+			return nil
+		case c.principal.Storage():
+			return errOtherNode
+		}
+		return errNoJoin
 	case accessAdmin:
 		if c.principal.Admin() {
 			return nil
@@ -140,6 +150,47 @@ func (c *Caller) allow(m *Method, tenant string) error {
 		return errNoRule
 	}
 	return c.mayReach(tenant)
+}
+
+// callerKey is the key of the *Caller in the context of a request with accessJoin.
+type callerKey struct{}
+
+// admin reports whether the caller has the role admin, or needs none.
+func (c *Caller) admin() bool { return c == nil || c.principal.Admin() }
+
+// seesNodes reports whether errors may name storage nodes. Each of these knows all others anyway.
+func (c *Caller) seesNodes() bool { return c.admin() || c.principal.Storage() }
+
+// MayTrace fails if the caller may not see the trace of a request.
+func (c *Caller) MayTrace() error {
+	if c.admin() {
+		return nil
+	}
+	return errNoTrace
+}
+
+// NeedsTokens reports whether requests need a token.
+func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
+
+// ServeOperator calls handle if a token has the role admin, or none is needed. The context of handle
+// ends when the token is no longer valid. Unlike Serve, it works while the gate is closed, because
+// operators need the console most then. It returns the Failure for the client, or nil.
+func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(context.Context)) *Failure {
+	caller, err := g.Authenticate(token)
+	if err == nil && !caller.admin() {
+		err = errNoAdmin
+	}
+	switch {
+	case err != nil:
+		failure := Explain(err, "")
+		g.Rejections().Add(rejections.Ops, rejections.Reason(failure.Reason))
+		return failure
+	case caller == nil:
+		handle(ctx)
+	default:
+		_ = caller.whileValid(ctx, func(ctx context.Context) error { handle(ctx); return nil }) // it only passes errors on
+	}
+	return nil
 }
 
 // May fails if the caller's token does not permit a tenant, or the id is invalid.

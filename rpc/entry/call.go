@@ -144,6 +144,9 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 			return err
 		}
 	}
+	if c.Method.access == accessJoin {
+		ctx = context.WithValue(ctx, callerKey{}, c.Caller)
+	}
 	if c.Method.long && c.Caller != nil {
 		return c.Caller.whileValid(ctx, handle)
 	}
@@ -164,7 +167,7 @@ func (g *Gate) bound(ctx context.Context, m *Method) (context.Context, context.C
 }
 
 // Allow fails if the caller's token does not permit the request.
-func (c *Call) Allow() error { return c.Caller.allow(c.Method, c.Tenant) }
+func (c *Call) Allow() error { return c.Caller.allow(c.Method, c.Tenant, c.Target) }
 
 // report reports a call that has ended.
 func (g *Gate) report(c *Call) {
@@ -177,7 +180,7 @@ func (g *Gate) report(c *Call) {
 	if g.opts.Observe != nil {
 		g.opts.Observe(c)
 	}
-	if c.Method.access == accessAdmin {
+	if c.Method.access == accessAdmin || c.Method.access == accessJoin {
 		g.audit.record(c)
 	}
 }
@@ -211,5 +214,9 @@ func (c *Call) fail(err error) *Failure {
 	if v.code == Internal {
 		requestID = c.RequestID()
 	}
-	return v.failure(err, c.Method.changesKeys(), requestID)
+	failure := v.failure(err, c.Method.changesKeys(), requestID)
+	if !c.Caller.seesNodes() {
+		failure.Message = withoutNodes(err, failure.Message)
+	}
+	return failure
 }

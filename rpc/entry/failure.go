@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -161,6 +162,34 @@ func (v verdict) message(err error, requestID string) string {
 		return v.word + ": " + text
 	}
 	return text
+}
+
+// withoutNodes returns the message of an error without the ids and addresses of storage nodes. It
+// still says how many replicas have failed, and in which way.
+func withoutNodes(err error, message string) string {
+	const hint = "; the coordinator's log names the storage nodes"
+	if quorum := (*coord.QuorumError)(nil); errors.As(err, &quorum) {
+		plain := *quorum
+		plain.Replicas = make([]coord.ReplicaError, len(quorum.Replicas))
+		for i, r := range quorum.Replicas {
+			plain.Replicas[i] = coord.ReplicaError{Node: "a node", Err: cmp.Or(replicaFault(r.Err), coord.ErrReplicaUnavailable)}
+		}
+		return cmp.Or(judge(err).kind, coord.ErrNoQuorum).Error() + ": " + plain.Error() + hint
+	}
+	if kind := replicaFault(err); kind != nil {
+		return "node: " + kind.Error() + hint
+	}
+	return message
+}
+
+// replicaFault returns the kind of an error of a storage node, and nil for other errors.
+func replicaFault(err error) error {
+	for _, kind := range []error{coord.ErrDiskFull, coord.ErrReplicaUnavailable, coord.ErrReplicaRejected, coord.ErrNoQuorum} {
+		if errors.Is(err, kind) {
+			return kind
+		}
+	}
+	return nil
 }
 
 // outcome returns what a failed write or delete has done. The engine reports it

@@ -43,7 +43,7 @@ var methods = []*Method{
 	{Name: "ListKeys", Operation: OperationRead, access: accessTenant, readOnly: true},
 	{Name: "ScanKeys", Operation: OperationRead, access: accessTenant, readOnly: true, long: true},
 	WatchKeys,
-	{Name: "Explain", Operation: OperationRead, access: accessTenantOrAdmin, readOnly: true},
+	{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
 
 	{Name: "CreateTenant", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "UpdateReplicationFactor", Operation: OperationAdmin, access: accessAdmin},
@@ -53,11 +53,11 @@ var methods = []*Method{
 	{Name: "GetTenantLimits", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "SetTenantLimits", Operation: OperationAdmin, access: accessAdmin},
 
-	{Name: "AddStorageNode", Operation: OperationAdmin, access: accessAdmin},
+	{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
 	{Name: "RemoveStorageNode", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "AcceptOlderDisks", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "RecoverMetadata", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "ListStorageNodes", Operation: OperationAdmin, access: accessAnyone, readOnly: true},
+	{Name: "ListStorageNodes", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "ApplyZones", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "PlanNodeChange", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "GetMigrationStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
@@ -68,7 +68,7 @@ var methods = []*Method{
 	{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, long: true},
 	importVersions,
 	{Name: "GetStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "ListCoordinators", Operation: OperationAdmin, access: accessAnyone, readOnly: true},
+	{Name: "ListCoordinators", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 }
 
 var importVersions = &Method{Name: "ImportVersions", Operation: OperationAdmin, access: accessAdmin}

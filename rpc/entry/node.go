@@ -34,6 +34,11 @@ func (g *Gate) AddNode(ctx context.Context, n NodeToAdd) (migration, message str
 	if err != nil {
 		return "", "", err
 	}
+	if caller, _ := ctx.Value(callerKey{}).(*Caller); !caller.admin() {
+		if err := g.onlyJoins(ctx, node, n.AcceptDataLoss); err != nil {
+			return "", "", err
+		}
+	}
 	begun, err := g.engine.AddNode(ctx, node)
 	if err == nil && n.AcceptDataLoss {
 		begun, err = g.engine.AcceptLostDisks(ctx, n.ID)
@@ -55,6 +60,21 @@ func (g *Gate) AddNode(ctx context.Context, n NodeToAdd) (migration, message str
 		}
 	}
 	return begun.ID, message, nil
+}
+
+// onlyJoins fails for a request that goes beyond the role storage. Every storage node knows the
+// UUIDs of all others, so a UUID does not prove that a member has moved.
+func (g *Gate) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bool) error {
+	if acceptLoss {
+		return fmt.Errorf("%w, which accept_data_loss needs", errNoAdmin)
+	}
+	members, err := g.engine.Nodes(ctx)
+	for _, m := range members {
+		if m.ID == n.ID && m.Address() != n.Address() && m.Unavailable == nil {
+			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s", errNoAdmin, n.ID, m.Address())
+		}
+	}
+	return err
 }
 
 func (n *NodeToAdd) check() (coord.StorageNode, error) {

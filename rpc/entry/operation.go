@@ -81,6 +81,9 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 	if err == nil {
 		err = o.Caller.mayReach(r.Tenant)
 	}
+	if err == nil && r.Trace != nil {
+		err = o.Caller.MayTrace()
+	}
 	if err != nil {
 		g.Reject(o, r, err, w)
 		return false

@@ -5,7 +5,8 @@ imagePullSecrets: []
 # A Secret that you create. Its keys:
 #   DATABASE_PASSWORD, REDIS_PASSWORD  may be missing
 #   token.pem                          verifies the tokens of clients
-#   admin.token                        an administrator's token, with which storage nodes join
+#   storage.token                      a token with the role storage, with which storage nodes join
+#   admin.token                        an administrator's token; only the Job that removes storage nodes gets it
 secret: pairdb
 
 # Environment variables of coordinators. They override the configuration. Usual ones:

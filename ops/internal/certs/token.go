@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/pairdb/coordinator/rpc/auth"
 )
 
 // The key that signs development tokens, as the configuration usually names it.
@@ -27,6 +29,7 @@ type DevToken struct {
 	KeyID   string   // as the configuration names the key; empty: DevTokenKeyID
 	Tenants []string // "*" stands for all
 	Roles   []string
+	Node    string // the only storage node that the role storage may register; empty: any
 	TTL     time.Duration
 }
 
@@ -45,6 +48,9 @@ func SignDev(dir string, t DevToken) (token, publicKey string, err error) {
 	}
 	if len(t.Roles) > 0 {
 		claims["roles"] = t.Roles
+	}
+	if t.Node != "" {
+		claims[auth.NodeClaim] = t.Node
 	}
 	unsigned := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims)
 	unsigned.Header["kid"] = cmp.Or(t.KeyID, DevTokenKeyID)

@@ -161,6 +161,9 @@ func TestPodsGetTheirSecrets(t *testing.T) {
 				t.Errorf("%s: its configuration names %s, and it gets %q", app, m[1], files)
 			}
 		}
+		if slices.Contains(files, "admin.token") != (app == "scale-down") {
+			t.Errorf("only the Job needs an administrator's token, and %s gets %q", app, files)
+		}
 		if slices.Sort(files); len(files) < 4 || len(slices.Compact(slices.Clone(files))) != len(files) {
 			t.Errorf("%s gets %q", app, files)
 		}

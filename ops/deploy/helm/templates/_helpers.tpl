@@ -33,16 +33,17 @@ securityContext:
 {{- end }}
 {{- end }}
 
+{{/* The certificate of storage nodes, and the key "token" of the Secret. */}}
 {{- define "storage.secrets" -}}
 - name: secrets
   projected:
     defaultMode: 0440
     sources:
-      {{- include "certificate" (dict "secrets" .Values.tls.secrets "name" "storage" "ca" true) | nindent 6 }}
+      {{- include "certificate" (dict "secrets" .values.tls.secrets "name" "storage" "ca" true) | nindent 6 }}
       - secret:
-          name: {{ .Values.secret }}
+          name: {{ .values.secret }}
           items:
-            - {key: admin.token, path: admin.token}
+            - {key: {{ .token }}, path: {{ .token }} }
 {{- end }}
 
 {{/* The text of the configuration file. */}}

@@ -40,4 +40,4 @@ spec:
               mountPath: /run/secrets/pairdb
               readOnly: true
       volumes:
-        {{- include "storage.secrets" . | nindent 8 }}
+        {{- include "storage.secrets" (dict "values" .Values "token" "admin.token") | nindent 8 }}

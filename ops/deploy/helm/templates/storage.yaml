@@ -85,7 +85,7 @@ spec:
             - -tls-client-ca=/run/secrets/pairdb/ca.pem
             - -join=coordinator:50051
             - -ca=/run/secrets/pairdb/ca.pem
-            - -token-file=/run/secrets/pairdb/admin.token
+            - -token-file=/run/secrets/pairdb/storage.token
             {{- range .Values.storage.args }}
             - {{ . | quote }}
             {{- end }}
@@ -137,7 +137,7 @@ spec:
               mountPath: /run/secrets/pairdb
               readOnly: true
       volumes:
-        {{- include "storage.secrets" . | nindent 8 }}
+        {{- include "storage.secrets" (dict "values" .Values "token" "storage.token") | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
