@@ -21,7 +21,7 @@ func (o *operation) store(step protocol.StoreStep) {
 	switch step {
 	case protocol.StepReserve:
 		err = o.standAside(func() (err error) {
-			record, err = o.x.options.Idempotency.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, protocol.RecordLease)
+			record, err = o.x.options.Idempotency.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, o.reservationTime())
 			return err
 		})
 	case protocol.StepAssignVersion:
@@ -46,6 +46,15 @@ func (o *operation) store(step protocol.StoreStep) {
 	}
 	o.refs--
 	o.dispatch()
+}
+
+// minReservation is how long a reservation blocks other attempts at least, if its owner has died.
+const minReservation = 700 * time.Millisecond
+
+// reservationTime grows with the age of the operation. An owner that is slower than its
+// reservation must reserve again, and then gets enough time.
+func (o *operation) reservationTime() time.Duration {
+	return minReservation + time.Duration(o.x.cluster.Now()-o.started)
 }
 
 // reserveWait is how long an update keeps others from its key while it waits for its reservation.

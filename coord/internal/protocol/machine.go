@@ -98,7 +98,3 @@ type Environment struct {
 func NewEnvironment(hlc *HLC, hedges int) Environment {
 	return Environment{hlc: hlc, hedges: newHedgeBudget(hedges)}
 }
-
-// RecordLease is how long a reservation blocks other attempts if its owner has
-// died. A slower owner must reserve again.
-const RecordLease = 2 * time.Second

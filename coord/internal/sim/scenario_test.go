@@ -354,7 +354,7 @@ func (s *scenario) operation(t *testing.T, words []string) *bool {
 			if *crashed {
 				return
 			}
-			record := s.records.take(step, idempotentRequest, op.write, protocol.RecordLease)
+			record := s.records.take(step, idempotentRequest, op.write, reservationTime)
 			s.after(time.Millisecond, func() {
 				if !*crashed {
 					done(record, nil)

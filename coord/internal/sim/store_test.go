@@ -7,6 +7,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
+// reservationTime is how long a reservation lasts. The protocol is safe with any.
+const reservationTime = 2 * time.Second
+
 // simStep is one copy of a step on the idempotency store, on its way there or
 // back.
 type simStep struct {
@@ -71,10 +74,10 @@ func (m *simStep) happen() {
 	case s.storeDownUntil > s.now:
 		m.err = errSimStoreFailed
 		if s.chance(0.3) { // the step took effect before the store failed
-			s.records.apply(&m.recordStep, m.idempotentRequest, protocol.RecordLease)
+			s.records.apply(&m.recordStep, m.idempotentRequest, reservationTime)
 		}
 	default:
-		m.record = s.records.apply(&m.recordStep, m.idempotentRequest, protocol.RecordLease)
+		m.record = s.records.apply(&m.recordStep, m.idempotentRequest, reservationTime)
 	}
 	if s.traced(m.key) {
 		s.note(m.key, "store: %s of attempt %d for %s: %s", stepNames[m.step], m.serial, m.idempotentRequest.IdempotencyKey, s.describeRecord(m))

@@ -123,7 +123,7 @@ func (s slowAssignment) AssignVersion(ctx context.Context, key coord.IdempotentR
 	return s.Idempotency.AssignVersion(ctx, key, attempt, version, response)
 }
 
-// The reservation of c1 ends after 2 s, and c2 reserves the idempotency key for another
+// The reservation of c1 ends within a second, and c2 reserves the idempotency key for another
 // value after 2.5 s. The assignment of c1 arrives after 3 s, before that of c2.
 var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Options) {
 	delays := map[string]time.Duration{"c1": 3 * time.Second, "c2": time.Second}
@@ -146,6 +146,56 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 }}
 
 func TestLateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) }
+
+// keyedRequests are a write and an update with an idempotency key.
+var keyedRequests = map[string]func(c *cluster.Cluster, e *engine.Coordinator) error{
+	"write": func(c *cluster.Cluster, e *engine.Coordinator) error {
+		_, err := e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "id"})
+		return err
+	},
+	"update": func(c *cluster.Cluster, e *engine.Coordinator) error {
+		_, err := e.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: "id",
+			Update: func(coord.State, time.Time) (coord.Mutation, any) {
+				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
+			},
+			Encode: func(any) []byte { return nil },
+			Decode: func([]byte) (any, error) { return nil, nil },
+		})
+		return err
+	},
+}
+
+// c1 reserves an idempotency key and gets no further. The client repeats its request with c2.
+func TestAbandonedReservationCostsLessThanASecond(t *testing.T) {
+	for name, request := range keyedRequests {
+		t.Run(name, scenario{cluster.Config{}, func(c *cluster.Cluster) {
+			c.Refresh()
+			for _, n := range c.Nodes() {
+				c.Coordinators[0].Route(n).Set(cluster.Silent)
+			}
+			var first sync.WaitGroup
+			defer first.Wait()
+			first.Go(func() { _ = request(c, c.Coordinators[0].Engine()) }) // it may find the record of c2
+			time.Sleep(50 * time.Millisecond)
+			began := time.Now()
+			c.Must(request(c, c.Coordinators[1].Engine()))
+			if took := time.Since(began); took < 100*time.Millisecond || took > time.Second {
+				c.Errorf("the repetition took %v; it must wait for the reservation, and less than a second", took)
+			}
+		}}.run)
+	}
+}
+
+func TestSlowOwnerGetsLongerReservation(t *testing.T) {
+	for name, request := range keyedRequests {
+		t.Run(name, scenario{cluster.Config{Options: func(o *engine.Options) {
+			o.Idempotency = slowAssignment{o.Idempotency, 1200 * time.Millisecond}
+		}}, func(c *cluster.Cluster) {
+			c.Must(request(c, c.Engine()))
+			expect(c, "value", c.Get("k"), "v")
+		}}.run)
+	}
+}
 
 // laggingStore is an idempotency store with a replica that takes over without some records.
 type laggingStore struct {
