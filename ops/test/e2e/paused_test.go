@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,14 +16,24 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-// A client of two coordinators continues, and keeps its lease, while one of them is paused.
-// The log has its rate. Package integration asserts the times, in virtual time.
 func TestClientLeavesPausedCoordinator(t *testing.T) {
-	const workers, interval = 16, 250 * time.Millisecond
 	dir := t.TempDir()
 	p := harness.StartPair(t, func(i int, listen string) *harness.Process {
 		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, harness.QuickRing)
 	})
+	clientContinues(t, p, func(during func()) {
+		p.Coordinators[0].Pause()
+		defer p.Coordinators[0].Resume()
+		during()
+	})
+}
+
+// clientContinues checks that a client of two coordinators regains its rate, and keeps its lease,
+// during a fault of one of them. The log has the time that this took. Package integration
+// asserts it, in virtual time.
+func clientContinues(t *testing.T, p *harness.Pair, fault func(during func())) {
+	// Workers pause between operations, so that the rate depends little on the machine.
+	const workers, pause, interval = 16, 20 * time.Millisecond, 250 * time.Millisecond
 	c, err := client.Dial(p.Coordinators[0].GRPC+","+p.Coordinators[1].GRPC, client.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -38,6 +49,7 @@ func TestClientLeavesPausedCoordinator(t *testing.T) {
 	for worker := range workers {
 		running.Go(func() {
 			for n := worker; !stopped.Load(); n++ {
+				time.Sleep(pause)
 				var err error
 				if n%2 == 0 {
 					err = c.Put(t.Context(), fmt.Sprint("k", worker), nil)
@@ -48,7 +60,7 @@ func TestClientLeavesPausedCoordinator(t *testing.T) {
 				switch {
 				case err == nil:
 					succeeded.Add(1)
-				case errors.As(err, &failed) && failed.Outcome == client.InDoubt && errors.Is(err, client.ErrUnavailable):
+				case errors.As(err, &failed) && failed.Outcome == client.InDoubt:
 					doubts.Add(1)
 				default:
 					t.Error(err)
@@ -65,14 +77,24 @@ func TestClientLeavesPausedCoordinator(t *testing.T) {
 		}
 		return perSecond
 	}
-	t.Logf("operations per second, every %v: %v", interval, rates(2*time.Second))
-	p.Coordinators[0].Pause()
-	defer p.Coordinators[0].Resume()
-	t.Logf("while one coordinator is paused: %v", rates(8*time.Second))
+	before := rates(3 * time.Second)
+	t.Logf("operations per second, every %v: %v", interval, before)
+	enough := slices.Sorted(slices.Values(before))[len(before)/2] * 8 / 10
+	fault(func() {
+		during := rates(10 * time.Second)
+		t.Logf("during the fault: %v", during)
+		if !slices.ContainsFunc(during[len(during)/2:], func(rate int64) bool { return rate >= enough }) {
+			t.Errorf("the rate stays below %d", enough)
+		}
+		for len(during) > 0 && during[len(during)-1] >= enough {
+			during = during[:len(during)-1]
+		}
+		t.Logf("the rate stays above 80 %% from %v on", time.Duration(len(during))*interval)
+		if err := errors.Join(context.Cause(lease.Context()), lease.Release()); err != nil {
+			t.Error(err)
+		}
+	})
 	stopped.Store(true)
 	running.Wait()
 	t.Logf("%d writes are in doubt", doubts.Load())
-	if err := errors.Join(context.Cause(lease.Context()), lease.Release()); err != nil {
-		t.Error(err)
-	}
 }

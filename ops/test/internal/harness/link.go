@@ -16,9 +16,10 @@ type Link struct {
 	mu      sync.Mutex
 	server  string // where connections lead
 	refuses bool
-	delay   time.Duration // of each piece that is forwarded
-	clients map[net.Conn]bool
-	silence chan struct{} // nothing is forwarded until it is closed; may be nil
+	delay   time.Duration              // of each piece that is forwarded
+	only    func(client net.Addr) bool // the clients that faults affect; nil: all
+	clients map[net.Conn]bool          // true if faults affect it
+	silence chan struct{}              // nothing is forwarded until it is closed; may be nil
 }
 
 // StartLink starts a link that leads nowhere until LeadTo is called.
@@ -41,6 +42,7 @@ func StartLink(t *testing.T) *Link {
 	})
 	t.Cleanup(func() {
 		listener.Close()
+		l.Only(nil)
 		l.Cut()
 		forwarding.Wait()
 	})
@@ -52,8 +54,9 @@ func (l *Link) forward(client net.Conn) {
 	defer client.Close()
 	l.mu.Lock()
 	address, refuses := l.server, l.refuses
+	affected := refuses || l.only == nil || l.only(client.RemoteAddr())
 	if !refuses {
-		l.clients[client] = true
+		l.clients[client] = affected
 	}
 	l.mu.Unlock()
 	if refuses {
@@ -70,12 +73,12 @@ func (l *Link) forward(client net.Conn) {
 	}
 	defer server.Close()
 	var back sync.WaitGroup
-	back.Go(func() { l.copy(client, server) })
-	l.copy(server, client)
+	back.Go(func() { l.copy(client, server, affected) })
+	l.copy(server, client, affected)
 	back.Wait()
 }
 
-func (l *Link) copy(to, from net.Conn) {
+func (l *Link) copy(to, from net.Conn, affected bool) {
 	defer to.Close()
 	defer from.Close()
 	buffer := make([]byte, 32<<10)
@@ -84,9 +87,11 @@ func (l *Link) copy(to, from net.Conn) {
 		l.mu.Lock()
 		delay, silence := l.delay, l.silence
 		l.mu.Unlock()
-		time.Sleep(delay)
-		if silence != nil {
-			<-silence
+		if affected {
+			time.Sleep(delay)
+			if silence != nil {
+				<-silence
+			}
 		}
 		if _, writeErr := to.Write(buffer[:n]); err != nil || writeErr != nil {
 			return
@@ -101,13 +106,23 @@ func (l *Link) LeadTo(server string) {
 	l.server = server
 }
 
+// Only limits faults to the clients that match when they connect, except that a cut refuses all
+// new connections. Nil removes the limit.
+func (l *Link) Only(match func(client net.Addr) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.only = match
+}
+
 // Cut breaks all connections and refuses new ones until Mend is called.
 func (l *Link) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refuses = true
-	for client := range l.clients {
-		client.Close()
+	for client, affected := range l.clients {
+		if affected || l.only == nil {
+			client.Close()
+		}
 	}
 }
 
