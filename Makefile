@@ -119,9 +119,9 @@ sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (
 cluster: ## the real engine in virtual time with random faults; RUNS=n sets the number of runs, SEED=n the first seed
 	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults -cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
 
-faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds, QUICK=1 fails on operations of more than 2 s
+faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds, RATE=n limits the operations per second, QUICK=1 fails on operations of more than 2 s
 	$(PROCESS) -tags ci ./ops/test/faults -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
-		$(if $(QUICK),-faults.quick) \
+		$(if $(QUICK),-faults.quick) $(if $(RATE),-faults.rate=$(RATE)) \
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
 planted: ## show that the simulator and cluster runs find planted bugs

@@ -1,9 +1,7 @@
 package cluster
 
 import (
-	"bytes"
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -12,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/internal/table"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -144,44 +142,14 @@ func (n *Node) Damage(token ring.Token) {
 	n.Crash()
 	name := slices.Max(n.filesEndingIn(".sst"))
 	content := n.readFile(name)
-	at := n.blockOf(name, binary.BigEndian.AppendUint64([]byte{'r'}, uint64(token)))
+	at, err := table.Corrupt(content, token)
+	if err != nil {
+		n.cluster.Fatalf("invalid run: table %s of %s: %v", name, n.ID, err)
+	}
 	n.cluster.Logf("%s gets a corrupt block at byte %d of %s", n.ID, at, name)
-	content[at+10] ^= 0xff
 	n.writeFile(name, content)
 	n.Start()
 	n.cluster.Until(n.ID+" notices the damage", func() bool { return n.Store().Stats().DamagedTables > 0 })
-}
-
-// blockOf returns the offset of the block of a table that is nearest to a key, among those that
-// are between other records.
-func (n *Node) blockOf(name string, key []byte) (offset uint64) {
-	c := n.cluster
-	f, err := n.files.Open(name)
-	c.Must(err)
-	readable, err := sstable.NewSimpleReadable(f)
-	c.Must(err)
-	r, err := sstable.NewReader(c.ctx, readable, sstable.ReaderOptions{})
-	c.Must(err)
-	defer r.Close()
-	it, err := r.NewIter(sstable.NoTransforms, []byte{'r'}, []byte{'r' + 1}, sstable.AssertNoBlobHandles)
-	c.Must(err)
-	defer it.Close()
-	var offsets []uint64 // of the blocks with records
-	nearest := 0
-	for kv := it.SeekGE([]byte{'r'}, 0); kv != nil; kv = it.Next() {
-		through, err := r.EstimateDiskUsage([]byte{0}, kv.K.UserKey, sstable.NoReadEnv)
-		c.Must(err)
-		if !slices.Contains(offsets, through) {
-			offsets = append(offsets, through) // where the next block begins
-		}
-		if bytes.Compare(kv.K.UserKey[:len(key)], key) <= 0 {
-			nearest = len(offsets) - 1
-		}
-	}
-	if len(offsets) < 3 {
-		c.Fatalf("invalid run: the records of %s fill only %d blocks of %s", n.ID, len(offsets), name)
-	}
-	return offsets[min(max(nearest, 1), len(offsets)-2)-1]
 }
 
 // AwaitHealthy waits until no member has damage, and no migration is left.

@@ -24,7 +24,8 @@ import (
 var (
 	faultsFor   = flag.Duration("faults.for", 20*time.Second, "how long TestFaults starts rounds, of a minute or, if it is shorter, this time")
 	faultsSeed  = flag.Uint64("faults.seed", 1, "the seed of the first round of TestFaults; each further round adds one")
-	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; default: those except "clock", and in short runs "silent"`)
+	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; default: those except "clock", and in short runs "silent" and "frozen"`)
+	faultsRate  = flag.Uint("faults.rate", 1600, "operations per second that the clients of TestFaults make at most; fewer also mean fewer watches")
 	faultsQuick = flag.Bool("faults.quick", false, "fail TestFaults if an operation takes more than 2 s although everything that it needs is available")
 )
 
@@ -47,6 +48,9 @@ const (
 // which determines its faults.
 func TestFaults(t *testing.T) {
 	faults := chooseFaults(t, *faultsNames)
+	if *faultsRate == 0 {
+		t.Fatal("-faults.rate: want at least 1")
+	}
 	logging.Disable() // the Redis driver would print every connection that fails
 	interrupted, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -59,7 +63,7 @@ func TestFaults(t *testing.T) {
 			defer cancel()
 			go func() { // on a slow machine, a short round lasts until it is evidence
 				defer cancel()
-				for harness.Pause(ctx, *faultsFor); ctx.Err() == nil && r.seen.Short(); {
+				for harness.Pause(ctx, *faultsFor); ctx.Err() == nil && r.short(); {
 					harness.Pause(ctx, time.Second)
 				}
 			}()

@@ -16,11 +16,13 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/anishathalye/porcupine"
 	"github.com/bsm/redislock"
 	driver "github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 const (
@@ -41,16 +43,15 @@ type round struct {
 
 	watches []*faultWatch
 
-	mu         sync.Mutex
-	outages    []*outage
-	failures   []failure
-	slow       []failure // operations that took longer than slowAfter, with or without an error
-	operations int
-	once       map[string]string // acknowledged values of keys that are written only once
-	counted    int64             // acknowledged increments of sumKey
-	uncertain  int64             // those in doubt
-	leader     *client.Lease     // the last one that was acquired
-	locked     time.Time         // until when a client of a Redis library has the lock
+	mu        sync.Mutex
+	outages   []*outage
+	failures  []failure
+	timed     []failure         // all operations, with or without an error
+	once      map[string]string // acknowledged values of keys that are written only once
+	counted   int64             // acknowledged increments of sumKey
+	uncertain int64             // those in doubt
+	leader    *client.Lease     // the last one that was acquired
+	locked    time.Time         // until when a client of a Redis library has the lock
 }
 
 const (
@@ -60,9 +61,10 @@ const (
 
 // outage is the time in which a fault disturbs a server.
 type outage struct {
-	fault    fault
-	server   *server
-	from, to time.Time // to is zero while it lasts
+	fault     fault
+	server    *server
+	from, to  time.Time // to is zero while it lasts
+	continued bool      // an earlier outage belongs to the same strike
 }
 
 func (o *outage) String() string { return o.fault.name + ":" + o.server.name }
@@ -73,8 +75,10 @@ func (o *outage) includes(at time.Time) bool {
 
 // failure is an operation that failed although the client tried again.
 type failure struct {
+	what         string
 	from, to     time.Time
 	write, keyed bool
+	changed      string // the key of a conditional write
 	err          error
 }
 
@@ -86,8 +90,8 @@ func newRound(b *testbed, faults []fault, seed uint64) *round {
 // run disturbs servers under load until ctx ends, and then restores them.
 func (r *round) run(ctx context.Context) {
 	var running sync.WaitGroup
-	for lane := range uint64(lanes) {
-		running.Go(func() { r.disturb(ctx, rand.New(rand.NewPCG(r.seed, lane))) })
+	for lane := range lanes {
+		running.Go(func() { r.disturb(ctx, lane) })
 	}
 	for id := range faultClients {
 		running.Go(func() { r.use(ctx, id) })
@@ -99,7 +103,7 @@ func (r *round) run(ctx context.Context) {
 // list lists the keys of the clients' first operations again and again, until ctx ends.
 func (r *round) list(ctx context.Context) {
 	for ; ctx.Err() == nil; harness.Pause(ctx, 500*time.Millisecond) {
-		listing := failure{from: time.Now()}
+		listing := failure{what: "listing", from: time.Now()}
 		for _, err := range r.client.Keys(context.Background(), fmt.Sprintf("%d-0-", r.seed)) {
 			listing.err = err
 		}
@@ -107,10 +111,13 @@ func (r *round) list(ctx context.Context) {
 	}
 }
 
-// disturb applies one random fault after the other. The choice does not depend on time.
-func (r *round) disturb(ctx context.Context, rng *rand.Rand) {
-	for ctx.Err() == nil {
-		f := r.faults[rng.IntN(len(r.faults))]
+// disturb applies one fault after the other. The choice does not depend on time. The lanes share
+// a series of shuffled lists of all faults, so that even a short round has each of them.
+func (r *round) disturb(ctx context.Context, lane int) {
+	rng := rand.New(rand.NewPCG(r.seed, uint64(lane)))
+	for n := lane; ctx.Err() == nil; n += lanes {
+		order := rand.New(rand.NewPCG(uint64(n/len(r.faults)), r.seed)).Perm(len(r.faults))
+		f := r.faults[order[n%len(order)]]
 		candidates := slices.DeleteFunc(slices.Clone(r.servers), func(s *server) bool { return !slices.Contains(f.roles, s.role) })
 		s := candidates[rng.IntN(len(candidates))]
 		lasts, rest := time.Duration(rng.IntN(1500))*time.Millisecond, time.Duration(rng.IntN(1000))*time.Millisecond
@@ -120,20 +127,47 @@ func (r *round) disturb(ctx context.Context, rng *rand.Rand) {
 }
 
 func (r *round) strike(ctx context.Context, f fault, s *server, lasts time.Duration) {
+	if f.unseats {
+		r.rebuilding.Lock()
+		defer r.rebuilding.Unlock()
+	}
 	s.busy.Lock()
 	defer s.busy.Unlock()
 	if ctx.Err() != nil {
 		return
 	}
 	s.mustRun()
-	o := &outage{fault: f, server: s, from: time.Now()}
-	r.mu.Lock()
-	r.outages = append(r.outages, o)
-	r.mu.Unlock()
+	o := r.beginOutage(outage{fault: f, server: s})
+	s.unharmed = func(step func()) {
+		r.endOutage(o)
+		step()
+		o = r.beginOutage(outage{fault: f, server: s, continued: true})
+	}
 	f.strike(s, func() { harness.Pause(ctx, lasts) })
+	r.endOutage(o)
+}
+
+func (r *round) beginOutage(o outage) *outage {
 	r.mu.Lock()
+	defer r.mu.Unlock()
+	o.from = time.Now()
+	r.outages = append(r.outages, &o)
+	return &o
+}
+
+func (r *round) endOutage(o *outage) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	o.to = time.Now()
-	r.mu.Unlock()
+}
+
+// short reports whether the round is no evidence yet: it has too few operations, or lacks a fault.
+func (r *round) short() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.seen.Short() || slices.ContainsFunc(r.faults, func(f fault) bool {
+		return !slices.ContainsFunc(r.outages, func(o *outage) bool { return o.fault.name == f.name })
+	})
 }
 
 // use is a client that works until ctx ends.
@@ -164,7 +198,7 @@ func (r *round) use(ctx context.Context, id int) {
 			// A second effect would also show in the history, which lacks this request.
 			began := time.Now()
 			again, err := r.client.Write(context.Background(), keyed)
-			r.count(failure{from: began, write: true, keyed: true, err: err})
+			r.count(failure{what: "repeated write", from: began, write: true, keyed: true, err: err})
 			if err == nil && (!again.Duplicate || !reflect.DeepEqual(again.Clock, answer.Clock)) {
 				r.t.Errorf("a write with the idempotency key %s was acknowledged with %+v, and its repetition with %+v", keyed.IdempotencyKey, answer, again)
 			}
@@ -186,7 +220,7 @@ func (r *round) use(ctx context.Context, id int) {
 				r.mu.Unlock()
 			}
 		}
-		harness.Pause(ctx, time.Duration(rng.IntN(10))*time.Millisecond)
+		harness.Pause(ctx, time.Duration(rng.Float64()*2*faultClients/float64(*faultsRate)*float64(time.Second)))
 	}
 }
 
@@ -212,13 +246,13 @@ func (r *round) change(id int, key, value string) {
 			r.seen.Add(id, key, in, began, harness.InDoubt, harness.Register{})
 		}
 	}
-	r.count(failure{from: began, write: true, err: err})
+	r.count(failure{what: "conditional write", changed: key, from: began, write: true, err: err})
 }
 
 func (r *round) increment(idempotencyKey string) {
 	began := time.Now()
 	_, err := r.client.Increment(context.Background(), client.IncrementRequest{Key: sumKey, Delta: 1, IdempotencyKey: idempotencyKey})
-	r.count(failure{from: began, write: true, keyed: idempotencyKey != "", err: err})
+	r.count(failure{what: "increment", from: began, write: true, keyed: idempotencyKey != "", err: err})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
@@ -290,7 +324,7 @@ func (r *round) read(id int, key string) error {
 	if err == nil {
 		r.seen.Add(id, key, harness.Register{}, began, time.Since(r.seen.Began).Nanoseconds(), harness.Register{Value: string(value)})
 	}
-	r.count(failure{from: began, err: err})
+	r.count(failure{what: "read", from: began, err: err})
 	return err
 }
 
@@ -303,7 +337,7 @@ func (r *round) write(id int, req client.WriteRequest) (client.WriteResult, erro
 	} else if _, outcome := harness.InfoOf(err); outcome != string(client.NotApplied) {
 		r.seen.Add(id, req.Key, in, began, harness.InDoubt, harness.Register{})
 	}
-	r.count(failure{from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
+	r.count(failure{what: "write", from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
 	return result, err
 }
 
@@ -311,10 +345,8 @@ func (r *round) write(id int, req client.WriteRequest) (client.WriteResult, erro
 func (r *round) count(f failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.operations++
-	if f.to = time.Now(); f.to.Sub(f.from) > slowAfter {
-		r.slow = append(r.slow, f)
-	}
+	f.to = time.Now()
+	r.timed = append(r.timed, f)
 	if f.err != nil {
 		r.failures = append(r.failures, f)
 	}
@@ -353,6 +385,19 @@ func (r *round) excused(f failure) bool {
 		}
 	}
 	return false
+}
+
+// overtaken reports whether a conditional write is in doubt because a plain write of its key ran
+// at the same time. That one erases the history which would show its outcome.
+func (r *round) overtaken(f failure) bool {
+	if _, outcome := harness.InfoOf(f.err); outcome != string(client.InDoubt) || !errors.Is(f.err, client.ErrQuorumNotReached) {
+		return false
+	}
+	from, to := f.from.Sub(r.seen.Began).Nanoseconds(), f.to.Sub(r.seen.Began).Nanoseconds()
+	return slices.ContainsFunc(r.seen.Operations[f.changed], func(op porcupine.Operation) bool {
+		in := op.Input.(harness.Register)
+		return in.Write && !in.Conditional && op.Call < to && op.Return > from && op.Return != harness.InDoubt
+	})
 }
 
 // down returns how many servers of a role could not serve at a time.
@@ -395,8 +440,12 @@ func (r *round) judge() {
 	}
 	for _, id := range r.tenants {
 		harness.Eventually(r.t, harness.StartTimeout, func() error {
-			_, err := r.client.Read(context.Background(), client.ReadRequest{Tenant: id, Key: "k"})
-			return err
+			stored, err := r.api(0).ListTenants(r.t.Context(), &pb.ListTenantsRequest{PageSize: 1000})
+			if err == nil && !slices.ContainsFunc(stored.GetTenants(), func(t *pb.GetTenantResponse) bool { return t.GetTenantId() == id }) {
+				return fmt.Errorf("the promoted standby still lacks %s", id)
+			}
+			_, unread := r.client.Read(context.Background(), client.ReadRequest{Tenant: id, Key: "k"})
+			return errors.Join(err, unread)
 		})
 	}
 	for _, w := range r.watches {
@@ -407,8 +456,9 @@ func (r *round) judge() {
 
 // tally adds up rounds.
 type tally struct {
-	operations, failed, avoidable, slow int
-	struck, near                        map[string]int // by fault
+	operations, failed, overtaken, avoidable, slow int
+	struck, near                                   map[string]int  // by fault
+	took                                           []time.Duration // by the operations that had everything that they needed
 }
 
 // aftermath is how long after a fault a failed operation is counted for it.
@@ -418,13 +468,19 @@ func (t *tally) add(r *round) {
 	if t.struck == nil {
 		t.struck, t.near = map[string]int{}, map[string]int{}
 	}
-	t.operations += r.operations
+	t.operations += len(r.timed)
 	t.failed += len(r.failures)
 	for _, o := range r.outages {
-		t.struck[o.fault.name]++
+		if !o.continued {
+			t.struck[o.fault.name]++
+		}
 	}
 	for _, f := range r.failures {
 		if r.excused(f) {
+			continue
+		}
+		if r.overtaken(f) {
+			t.overtaken++
 			continue
 		}
 		t.avoidable++
@@ -434,14 +490,28 @@ func (t *tally) add(r *round) {
 				t.near[kind.name]++
 			}
 		}
-		r.t.Logf("avoidable failure after %v, near %v: %v", f.to.Sub(f.from).Round(time.Millisecond), near, f.err)
+		r.t.Logf("avoidable failure: %s", r.describe(f))
 	}
-	for _, f := range r.slow {
-		if !r.excused(f) {
+	for _, f := range r.timed {
+		if r.excused(f) {
+			continue
+		}
+		took := f.to.Sub(f.from)
+		if t.took = append(t.took, took); took > slowAfter {
 			t.slow++
-			r.t.Logf("slow operation (write: %t) of %v, near %v", f.write, f.to.Sub(f.from).Round(time.Millisecond), r.near(f))
+			r.t.Logf("slow operation: %s", r.describe(f))
 		}
 	}
+}
+
+// describe returns an operation and the outages near it, with their times relative to its start.
+func (r *round) describe(f failure) string {
+	since := func(at time.Time) time.Duration { return at.Sub(f.from).Round(time.Millisecond) }
+	text := fmt.Sprintf("%s (idempotency key: %t) at %s took %v, error %v", f.what, f.keyed, f.from.Format("15:04:05.000"), since(f.to), f.err)
+	for _, o := range r.near(f) {
+		text += fmt.Sprintf("\n%v from %v to %v", o, since(o.from), since(o.to))
+	}
+	return text
 }
 
 // near returns the outages during an operation or shortly before it.
@@ -461,6 +531,11 @@ func (t *tally) table(faults []fault) string {
 	w.Flush()
 	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: a quorum and, for idempotency keys, Redis were available",
 		t.operations, t.failed, t.avoidable)
-	fmt.Fprintf(&text, "\n%d took more than %v although they had all that", t.slow, slowAfter)
+	fmt.Fprintf(&text, "\n%d other failures were conditional writes that a plain write left in doubt", t.overtaken)
+	if slices.Sort(t.took); len(t.took) > 0 {
+		percentile := func(p int) time.Duration { return t.took[(len(t.took)-1)*p/100].Round(time.Millisecond) }
+		fmt.Fprintf(&text, "\n%d operations had all that: median %v, 99th percentile %v, slowest %v; %d took more than %v",
+			len(t.took), percentile(50), percentile(99), percentile(100), t.slow, slowAfter)
+	}
 	return text.String()
 }

@@ -3,7 +3,6 @@
 package faults
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -32,6 +30,9 @@ type fault struct {
 	orderly bool
 	// rebuilds means that the fault needs another build of the program, which takes minutes.
 	rebuilds bool
+	// unseats means that a storage node loses its vote until it is rebuilt. Only one such fault is
+	// in effect at a time, because an operator would have to decide about two.
+	unseats bool
 	// long means that the fault lasts several seconds, so that runs of less than a round omit it.
 	long bool
 	// lacks returns what the machine lacks for the fault. It may be nil.
@@ -59,7 +60,9 @@ var allFaults = []fault{
 	{name: "full", roles: []role{roleStorage}, lacks: mountDisks, strike: fillDisk},
 	{name: "clock", roles: anyProcess, orderly: true, rebuilds: true, strike: shiftClock},
 	{name: "descriptors", roles: anyProcess, orderly: true, strike: exhaustDescriptors},
-	{name: "old-disk", roles: []role{roleStorage}, strike: restoreOldDisk},
+	{name: "old-disk", roles: []role{roleStorage}, unseats: true, strike: restoreOldDisk},
+	{name: "frozen", roles: []role{roleStorage}, long: true, lacks: func(*testing.T) error { return harness.CheckDisks() }, strike: freezeDisk},
+	{name: "damage", roles: []role{roleStorage}, unseats: true, strike: damageTable},
 }
 
 // crash ends the server as a crash does.
@@ -85,20 +88,29 @@ func restartQuickly(s *server, _ func()) {
 // promoteStandby replaces Postgres by a standby that has missed a tenant with a key.
 func promoteStandby(s *server, hold func()) {
 	b := s.bed
-	promote := b.postgres.LaggingStandby(s.t)
+	var promote func()
+	s.unharmed(func() {
+		promote = b.postgres.LaggingStandby(s.t)
+		b.addTenant()
+		hold()
+	})
+	promote()
+}
+
+// addTenant creates a tenant with the key "k", through whichever coordinator works.
+func (b *testbed) addTenant() {
 	id := fmt.Sprint("tenant-", time.Now().UnixNano())
-	for _, conn := range b.conns {
-		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
-		api := pb.NewCoordinatorServiceClient(conn)
+	attempt := 0
+	harness.Eventually(b.t, time.Minute, func() error {
+		ctx, cancel := context.WithTimeout(b.t.Context(), time.Second)
+		defer cancel()
+		attempt++
+		api := b.api(attempt % len(b.conns))
 		_, _ = api.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id}) // the write shows whether it exists
 		_, err := api.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: id, Key: "k"})
-		if cancel(); err == nil {
-			b.tenants = append(b.tenants, id)
-			break
-		}
-	}
-	hold()
-	promote()
+		return err
+	})
+	b.tenants = append(b.tenants, id)
 }
 
 func cutLink(s *server, hold func()) {
@@ -119,45 +131,6 @@ func slowLink(s *server, hold func()) {
 	s.link.Slow(20 * time.Millisecond)
 	hold()
 	s.link.Slow(0)
-}
-
-// diskBytes is the size of a storage node's disk, most of which stays empty.
-const diskBytes = 4 << 30
-
-// mountDisks reports whether disks can be mounted.
-func mountDisks(t *testing.T) error {
-	dir := t.TempDir()
-	if err := mountDisk(dir); err != nil {
-		return err
-	}
-	return runTool("umount", dir)
-}
-
-// mountDisk mounts a disk in memory, on which a storage node is alone.
-func mountDisk(dir string) error {
-	return runTool("mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%d", diskBytes), "none", dir)
-}
-
-func runTool(name string, args ...string) error {
-	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", name, err, bytes.TrimSpace(out))
-	}
-	return nil
-}
-
-// fillDisk shrinks the disk of a storage node until it is practically full.
-func fillDisk(s *server, hold func()) {
-	disk := filepath.Dir(s.dir)
-	resize := func(bytes uint64) error {
-		return runTool("mount", "-o", fmt.Sprintf("remount,size=%d", bytes), disk)
-	}
-	harness.Eventually(s.t, 10*time.Second, func() error { // it fails if more has been written since
-		var usage syscall.Statfs_t
-		must(s.t, syscall.Statfs(disk, &usage))
-		return resize((usage.Blocks-usage.Bfree)*uint64(usage.Bsize) + 1<<20)
-	})
-	hold()
-	must(s.t, resize(diskBytes))
 }
 
 // shiftClock runs the server for a while with a clock that is two hours ahead. The clocks
@@ -211,37 +184,6 @@ func exhaustDescriptors(s *server, hold func()) {
 	}
 	hold()
 	s.restart()
-}
-
-// restoreOldDisk replaces the data of a storage node with an earlier copy, and waits until it
-// is rebuilt. With two such nodes at once, an operator would have to decide.
-func restoreOldDisk(s *server, hold func()) {
-	s.bed.rebuilding.Lock()
-	defer s.bed.rebuilding.Unlock()
-	before := s.await(func(coord.NodeDescription) error { return nil })
-	old := s.t.TempDir()
-	s.process.Terminate()
-	must(s.t, os.CopyFS(old, os.DirFS(s.dir)))
-	s.start()
-	s.await(func(now coord.NodeDescription) error {
-		// A generation that only one coordinator knows could be lost with it.
-		topology, err := s.process.Topology()
-		if n := topology.Node(now.ID); err == nil && (n == nil || n.Generation <= before.Generation) {
-			err = fmt.Errorf("generation %d of %s is not raised and recorded", now.Generation, now.ID)
-		}
-		return err
-	})
-	hold()
-	s.kill()
-	must(s.t, os.RemoveAll(s.dir))
-	must(s.t, os.CopyFS(s.dir, os.DirFS(old)))
-	s.start()
-	s.await(func(now coord.NodeDescription) error {
-		if now.UUID == before.UUID {
-			return fmt.Errorf("the disk of %s is not cleared", now.ID)
-		}
-		return s.bed.settled()
-	})
 }
 
 // await waits until the description of a storage node passes the check.

@@ -39,15 +39,18 @@ type server struct {
 	role  role
 	link  *harness.Link
 	kill  func()
-	start func()                 // after kill
-	busy  sync.Mutex             // held by the fault that disturbs the server
-	redis atomic.Pointer[string] // where Redis clients reach a coordinator
+	start func()     // after kill
+	busy  sync.Mutex // held by the fault that disturbs the server
+	// unharmed is set for that fault. It runs a step in which the server works, and so excuses no failure.
+	unharmed func(step func())
+	redis    atomic.Pointer[string] // where Redis clients reach a coordinator
 
 	// The rest is for coordinators and storage nodes.
 	process *harness.Process
 	args    []string
-	dir     string // data of a storage node
-	skewed  string // the program with a wrong clock
+	dir     string        // data of a storage node
+	disk    *harness.Disk // of a storage node, if it may freeze
+	skewed  string        // the program with a wrong clock
 }
 
 // run starts the process. If there is a command, it precedes the arguments of the server.
@@ -56,7 +59,11 @@ func (s *server) run(command ...string) {
 	if len(command) == 0 {
 		command = []string{harness.Program()}
 	}
-	s.process = harness.StartProgram(s.t, command[0], harness.ServingLine, slices.Concat(command[1:], s.args)...)
+	start := harness.StartProgram
+	if s.disk != nil {
+		start = s.disk.StartProgram
+	}
+	s.process = start(s.t, command[0], harness.ServingLine, slices.Concat(command[1:], s.args)...)
 	s.link.LeadTo(s.process.GRPC)
 	s.redis.Store(&s.process.Redis)
 }
@@ -96,12 +103,17 @@ type testbed struct {
 	shifted    sync.Mutex // held while the clock of a storage node is wrong
 }
 
+// api returns a client of coordinator i alone.
+func (b *testbed) api(i int) pb.CoordinatorServiceClient {
+	return pb.NewCoordinatorServiceClient(b.conns[i])
+}
+
 // settled returns an error while a topology change is in progress.
 func (b *testbed) settled() error {
 	var err error
-	for _, conn := range b.conns {
+	for i := range b.conns {
 		var l *pb.ListMigrationsResponse
-		if l, err = pb.NewCoordinatorServiceClient(conn).ListMigrations(b.t.Context(), &pb.ListMigrationsRequest{}); err != nil {
+		if l, err = b.api(i).ListMigrations(b.t.Context(), &pb.ListMigrationsRequest{}); err != nil {
 			continue
 		}
 		for _, m := range l.GetMigrations() {
@@ -169,11 +181,17 @@ func startTestbed(t *testing.T, faults []fault) *testbed {
 			t.Cleanup(func() { must(t, runTool("umount", "-l", disk)) })
 		}
 		s.dir = filepath.Join(disk, "data")
-		s.args = []string{"storage", "-id", s.name, "-data", s.dir, "-listen", "127.0.0.1:0", "-sync=false",
+		if uses("frozen") {
+			s.disk = new(harness.Disk)
+		}
+		s.args = []string{"storage", "-id", s.name, "-data", s.dir, "-listen", "127.0.0.1:0", fmt.Sprint("-sync=", s.disk != nil),
 			"-advertise", s.link.Address, "-join", b.conns[0].Target()}
 		s.run()
 	}
 	b.pair().Prepare()
+	if uses("damage") {
+		b.pad()
+	}
 	b.client, err = client.New(b.conns, client.Options{Timeout: 5 * time.Second, Level: client.Quorum})
 	must(t, err)
 	t.Cleanup(func() { b.client.Close() })

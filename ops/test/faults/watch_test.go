@@ -13,8 +13,9 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-// faultWatches is how many clients watch all keys during a round.
-const faultWatches = 50
+// ratePerWatch sets how many clients watch all keys, which is most of the load: one for so many
+// operations per second.
+const ratePerWatch = 32
 
 // faultWatch is a client that knows the keys only from what it was sent.
 type faultWatch struct {
@@ -27,7 +28,7 @@ type faultWatch struct {
 func (r *round) watch() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	for range faultWatches {
+	for range max(*faultsRate/ratePerWatch, 1) {
 		w := &faultWatch{known: map[string]string{}}
 		r.watches = append(r.watches, w)
 		running.Go(func() { w.run(ctx, r.client) })

@@ -69,13 +69,18 @@ func Start(t *testing.T, up func(p *Process, line string) bool, args ...string) 
 // StartProgram is like Start, with another build of the binary.
 func StartProgram(t *testing.T, program string, up func(p *Process, line string) bool, args ...string) *Process {
 	t.Helper()
+	return startWith(t, func(p *Process) error { return p.Cmd.Start() }, program, up, args)
+}
+
+func startWith(t *testing.T, start func(*Process) error, program string, up func(p *Process, line string) bool, args []string) *Process {
+	t.Helper()
 	p := &Process{T: t, Cmd: exec.Command(program, args...), Done: make(chan struct{})}
 	// A process that is killed leaves its temporary files behind. Main removes them.
 	p.Cmd.Env = append(os.Environ(), "TMPDIR="+filepath.Dir(binary))
 	lines, w := io.Pipe()
 	p.Cmd.Stdout = io.MultiWriter(w, p)
 	p.Cmd.Stderr = io.MultiWriter(w, p)
-	if err := p.Cmd.Start(); err != nil {
+	if err := start(p); err != nil {
 		t.Fatal(err)
 	}
 	go func() {

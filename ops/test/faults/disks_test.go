@@ -1,0 +1,157 @@
+//go:build ci || soak
+
+package faults
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	mathrand "math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/internal/table"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// diskBytes is the size of a storage node's disk, most of which stays empty.
+const diskBytes = 4 << 30
+
+// mountDisks reports whether disks can be mounted.
+func mountDisks(t *testing.T) error {
+	dir := t.TempDir()
+	if err := mountDisk(dir); err != nil {
+		return err
+	}
+	return runTool("umount", dir)
+}
+
+// mountDisk mounts a disk in memory, on which a storage node is alone.
+func mountDisk(dir string) error {
+	return runTool("mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%d", diskBytes), "none", dir)
+}
+
+func runTool(name string, args ...string) error {
+	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", name, err, bytes.TrimSpace(out))
+	}
+	return nil
+}
+
+// fillDisk shrinks the disk of a storage node until it is practically full.
+func fillDisk(s *server, hold func()) {
+	disk := filepath.Dir(s.dir)
+	resize := func(bytes uint64) error {
+		return runTool("mount", "-o", fmt.Sprintf("remount,size=%d", bytes), disk)
+	}
+	harness.Eventually(s.t, 10*time.Second, func() error { // it fails if more has been written since
+		var usage syscall.Statfs_t
+		must(s.t, syscall.Statfs(disk, &usage))
+		return resize((usage.Blocks-usage.Bfree)*uint64(usage.Bsize) + 1<<20)
+	})
+	hold()
+	must(s.t, resize(diskBytes))
+}
+
+// restoreOldDisk replaces the data of a storage node with an earlier copy, and waits until it
+// is rebuilt.
+func restoreOldDisk(s *server, hold func()) {
+	before := s.await(func(coord.NodeDescription) error { return nil })
+	old := s.t.TempDir()
+	s.process.Terminate()
+	must(s.t, os.CopyFS(old, os.DirFS(s.dir)))
+	s.start()
+	s.unharmed(func() {
+		s.await(func(now coord.NodeDescription) error {
+			// A generation that only one coordinator knows could be lost with it.
+			topology, err := s.process.Topology()
+			if n := topology.Node(now.ID); err == nil && (n == nil || n.Generation <= before.Generation) {
+				err = fmt.Errorf("generation %d of %s is not raised and recorded", now.Generation, now.ID)
+			}
+			return err
+		})
+		hold()
+	})
+	s.kill()
+	must(s.t, os.RemoveAll(s.dir))
+	must(s.t, os.CopyFS(s.dir, os.DirFS(old)))
+	s.start()
+	s.await(func(now coord.NodeDescription) error {
+		if now.UUID == before.UUID {
+			return fmt.Errorf("the disk of %s is not cleared", now.ID)
+		}
+		return s.bed.settled()
+	})
+}
+
+// freezeDisk lasts until the node reports that its disk is frozen, and then a little longer.
+func freezeDisk(s *server, hold func()) {
+	s.disk.Freeze(func() {
+		s.await(func(now coord.NodeDescription) error {
+			if now.Stalled == 0 {
+				return fmt.Errorf("%s does not report its frozen disk", now.ID)
+			}
+			return nil
+		})
+		hold()
+	})
+}
+
+// pad writes enough records for damageTable.
+func (b *testbed) pad() {
+	for i := range 60 {
+		value := make([]byte, 800)
+		rand.Read(value) // so that it cannot be compressed
+		key := fmt.Sprint("padding-", i)
+		harness.Eventually(b.t, harness.StartTimeout, func() error { return harness.Write(b.t, b.api(0), key, string(value), "all") })
+	}
+}
+
+// damageTable restarts a storage node with a corrupt block of records, and waits until it is healed.
+func damageTable(s *server, _ func()) {
+	harness.Eventually(s.t, time.Minute, func() error {
+		s.process.Terminate()
+		err := corruptNewestTable(s.dir)
+		s.start() // writes the log to a table
+		if err != nil {
+			return err
+		}
+		// The node reads all records when it starts, but it may no longer use that block.
+		noticed := s.process.Logged("is corrupt")
+		for end := time.Now().Add(5 * time.Second); noticed() != nil && time.Now().Before(end); {
+			time.Sleep(50 * time.Millisecond)
+		}
+		return noticed()
+	})
+	s.await(func(now coord.NodeDescription) error {
+		if now.Damaged != nil || s.process.Logged("removed a damaged range")() != nil {
+			return fmt.Errorf("%s has not removed its damage", now.ID)
+		}
+		return s.bed.settled()
+	})
+}
+
+// corruptNewestTable corrupts the newest table that has enough records.
+func corruptNewestTable(dir string) error {
+	names, _ := filepath.Glob(filepath.Join(dir, "*.sst")) // the pattern is valid
+	failures := []error{errors.New("no table can be damaged")}
+	for _, name := range slices.Backward(names) {
+		content, err := os.ReadFile(name)
+		if err == nil {
+			_, err = table.Corrupt(content, ring.Token(mathrand.Uint64()))
+		}
+		if err == nil {
+			return os.WriteFile(name, content, 0o600)
+		}
+		failures = append(failures, fmt.Errorf("%s: %w", name, err))
+	}
+	return errors.Join(failures...)
+}

@@ -1,0 +1,37 @@
+package harness
+
+import (
+	"os/exec"
+	"sync"
+	"testing"
+)
+
+// Disk stands between processes and their files, and can freeze. Its syncs succeed without
+// reaching the real disk, which other tests keep busy. The zero value is ready to use.
+type Disk struct {
+	frozen sync.Mutex
+}
+
+// StartProgram is like the function StartProgram, for a process that uses the disk.
+func (d *Disk) StartProgram(t *testing.T, program string, up func(p *Process, line string) bool, args ...string) *Process {
+	t.Helper()
+	return startWith(t, func(p *Process) error { return d.start(p.Cmd, p.Done) }, program, up, args)
+}
+
+// Freeze makes syncs, reads of tables and the allocation of space wait while during runs.
+// Appends succeed, as they do in the page cache.
+func (d *Disk) Freeze(during func()) {
+	d.frozen.Lock()
+	defer d.frozen.Unlock()
+	during()
+}
+
+// CheckDisks returns why this machine cannot start processes on a Disk, or nil.
+func CheckDisks() error {
+	cmd, done := exec.Command(Program(), "version"), make(chan struct{})
+	defer close(done)
+	if err := new(Disk).start(cmd, done); err != nil {
+		return err
+	}
+	return cmd.Wait()
+}
