@@ -24,6 +24,11 @@ node_id = "coordinator-1"
 # the console and profiles. Flag: -insecure.
 insecure = false
 
+# Where no token is needed, the HTTP API and the ops port respond only under localhost,
+# IP addresses and these names, so that web pages cannot reach them by DNS rebinding.
+# Health and metrics at a non-loopback address accept any name. Flag: -allowed-hosts.
+# allowed_hosts = ["pairdb", "*.shop.svc", "*.shop.svc.cluster.local"]
+
 # The directory for SQLite, Badger and embedded storage nodes.
 data_dir = "/var/lib/pairdb"
 

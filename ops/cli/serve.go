@@ -26,6 +26,7 @@ func (in *invocation) coordinatorCommand() *cli.Command {
 			&cli.StringFlag{Name: "data", Local: true, Destination: &s.Flags.DataDir, Usage: "data directory `DIR`; default with -dev: a temporary directory"},
 			&cli.StringFlag{Name: "listen", Local: true, Destination: &s.Flags.Listen, Usage: "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port"},
 			&cli.BoolFlag{Name: "insecure", Local: true, Destination: &s.Flags.Insecure, Usage: "allow non-loopback addresses without TLS and tokens; everyone who can reach them can read and change all data"},
+			&cli.StringFlag{Name: "allowed-hosts", Local: true, Destination: &s.Flags.AllowedHosts, Usage: "comma-separated host `NAMES` under which the HTTP API and the ops port respond without tokens, besides localhost and IP addresses"},
 			&cli.StringFlag{Name: "http-listen", Local: true, Destination: &s.Flags.HTTPListen, Usage: "`ADDR`ess of the HTTP API, HOST:PORT; default: none; with -dev: 127.0.0.1:50080"},
 			&cli.StringFlag{Name: "redis-listen", Local: true, Destination: &s.Flags.RedisListen, Usage: "`ADDR`ess for Redis clients, HOST:PORT; default: none; with -dev: 127.0.0.1:50379"},
 			&cli.StringFlag{Name: "ops-listen", Local: true, Destination: &s.Flags.OpsListen, Usage: "`ADDR`ess of the HTTP server with health, metrics and the console, HOST:PORT"},
@@ -71,7 +72,7 @@ func (in *invocation) validateCommand() *cli.Command {
 
 func (in *invocation) storageCommand() *cli.Command {
 	var s config.StorageProcess
-	var names, traces, traceCA string
+	var names, hosts, traces, traceCA string
 	return &cli.Command{
 		Name: "storage", Usage: "Run a storage node", UsageText: "coordinator storage -id ID -listen ADDR -data DIR [flags]",
 		Flags: append([]cli.Flag{
@@ -80,6 +81,7 @@ func (in *invocation) storageCommand() *cli.Command {
 			&cli.StringFlag{Name: "data", Destination: &s.DataDir, Usage: "data `DIR`ectory"},
 			&cli.StringFlag{Name: "advertise", Destination: &s.Advertise, Usage: "`HOST:PORT` at which coordinators reach this node; default: the listen address"},
 			&cli.StringFlag{Name: "ops-listen", Destination: &s.OpsListen, Usage: "`ADDR`ess of the HTTP server with health and metrics; empty: none"},
+			&cli.StringFlag{Name: "allowed-hosts", Destination: &hosts, Usage: "comma-separated host `NAMES` of -ops-listen besides localhost and IP addresses; health and metrics at a non-loopback address accept any name"},
 			&cli.BoolFlag{Name: "pprof", Destination: &s.PProf, Usage: "serve /debug/pprof at -ops-listen; everyone who can reach it can profile this process"},
 			&cli.BoolFlag{Name: "sync", Destination: &s.Sync, Value: true, Usage: "sync writes to disk before acknowledging them; with -sync=false they survive a crash of the process, but not of the machine"},
 			&cli.Int64Flag{Name: "watch-log", Destination: &s.WatchLog, Value: 64, Usage: "`MIB` of disk space for changes of the last hour, so that clients that watch keys can continue after an absence"},
@@ -97,6 +99,9 @@ func (in *invocation) storageCommand() *cli.Command {
 		Action: in.does(func(ctx context.Context, in *invocation) (err error) {
 			if s.Tracing, err = tracing(traces, traceCA); err != nil {
 				return wrongUsage("-trace-endpoint: %w", err)
+			}
+			if s.AllowedHosts, err = config.ParseAllowedHosts(hosts); err != nil {
+				return wrongUsage("-allowed-hosts: %w", err)
 			}
 			if s.TLS.ClientCAFile != "" && names != "" {
 				s.TLS.ClientNames = strings.Split(names, ",")

@@ -14,9 +14,10 @@ import (
 // returned it.
 type Config struct {
 	NodeID       string
-	Zone         string // where this process runs; may be empty
-	DataDir      string // empty in dev mode unless given; it means a temporary directory
-	Insecure     bool   // others may connect without TLS and tokens
+	Zone         string   // where this process runs; may be empty
+	DataDir      string   // empty in dev mode unless given; it means a temporary directory
+	Insecure     bool     // others may connect without TLS and tokens
+	AllowedHosts []string // names under which HTTP is served without tokens, besides localhost and IP addresses
 	Server       Server
 	Redis        Listener
 	HTTP         Listener

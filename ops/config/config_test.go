@@ -136,8 +136,8 @@ coordinator.hcl:8,19-20: Virtual nodes must be between 1 and 4096; hash_ring.vir
 // Errors about unexpected attributes and blocks list the expected ones, at all levels.
 func TestFaultReportsWhatIsExpected(t *testing.T) {
 	for text, want := range map[string]string{
-		`wrong = 1`:                                       "Expected the attributes node_id, zone, data_dir, insecure; the blocks server, redis, http, metadata,",
-		`wrong {}`:                                        "Expected the attributes node_id, zone, data_dir, insecure; the blocks server, redis, http, metadata,",
+		`wrong = 1`:                                       "Expected the attributes node_id, zone, data_dir, insecure, allowed_hosts; the blocks server, redis, http, metadata,",
+		`wrong {}`:                                        "Expected the attributes node_id, zone, data_dir, insecure, allowed_hosts; the blocks server, redis, http, metadata,",
 		`server { wrong = 1 }`:                            "Expected the attributes listen, max_connections, read_timeout, write_timeout, shutdown_timeout; the blocks tls.",
 		"server {\ntls {\nwrong = 1\n}\n}":                "Expected the attributes cert_file, key_file, client_ca_file, client_names.",
 		"server {\ntls {\nwrong {}\n}\n}":                 "Expected the attributes cert_file, key_file, client_ca_file, client_names.",

@@ -29,6 +29,7 @@ func (b *block) file(c *Config) postgresAddress {
 	b.text(&c.Zone, "zone", coord.CheckZone)
 	b.text(&c.DataDir, "data_dir", checkPath)
 	b.boolean(&c.Insecure, "insecure")
+	b.texts(&c.AllowedHosts, "allowed_hosts", checkAllowedHost)
 	b.server(&c.Server)
 	b.listener(&c.Redis, "redis")
 	b.listener(&c.HTTP, "http")

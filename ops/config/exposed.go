@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -50,6 +51,27 @@ func (d *decoder) exposed(c *Config, src Source) {
 			d.report(at.Expr.Range(), summary, detail)
 		}
 	}
+}
+
+// ParseAllowedHosts returns the names in the value of the flag -allowed-hosts.
+func ParseAllowedHosts(flag string) ([]string, error) {
+	if flag == "" {
+		return nil, nil
+	}
+	hosts := strings.Split(flag, ",")
+	for _, host := range hosts {
+		if err := checkAllowedHost(host); err != nil {
+			return nil, fmt.Errorf("%q: %w", host, err)
+		}
+	}
+	return hosts, nil
+}
+
+func checkAllowedHost(s string) error {
+	if name := strings.TrimPrefix(s, "*."); checkHost(name) != nil || strings.ContainsAny(name, "*:/") || strings.HasSuffix(name, ".") {
+		return errors.New("want a host name without a port, such as pairdb.internal or *.shop.svc")
+	}
+	return nil
 }
 
 // IsLoopback reports whether only processes on this machine can reach an address.

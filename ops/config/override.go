@@ -11,16 +11,17 @@ import (
 
 // Flags are settings from the command line. Empty ones were not given.
 type Flags struct {
-	NodeID      string // -node-id
-	Zone        string // -zone
-	DataDir     string // -data
-	Listen      string // -listen
-	OpsListen   string // -ops-listen
-	RedisListen string // -redis-listen
-	HTTPListen  string // -http-listen
-	LogLevel    string // -log-level
-	LogFormat   string // -log-format
-	Insecure    bool   // -insecure
+	NodeID       string // -node-id
+	Zone         string // -zone
+	DataDir      string // -data
+	Listen       string // -listen
+	OpsListen    string // -ops-listen
+	RedisListen  string // -redis-listen
+	HTTPListen   string // -http-listen
+	LogLevel     string // -log-level
+	LogFormat    string // -log-format
+	Insecure     bool   // -insecure
+	AllowedHosts string // -allowed-hosts, with commas between
 }
 
 // set sets dst to value, unless value is empty or invalid.
@@ -46,6 +47,11 @@ func (d *decoder) flags(c *Config, f Flags) {
 	d.set(&c.Logging.Level, "flag -log-level", f.LogLevel, checkLogLevel)
 	d.set(&c.Logging.Format, "flag -log-format", f.LogFormat, checkLogFormat)
 	c.Insecure = c.Insecure || f.Insecure
+	if hosts, err := ParseAllowedHosts(f.AllowedHosts); err != nil {
+		d.reportSetting("flag -allowed-hosts", "Invalid value", err.Error()+".")
+	} else if hosts != nil {
+		c.AllowedHosts = hosts
+	}
 }
 
 // environment applies the variables that override the file. Empty ones

@@ -13,20 +13,21 @@ import (
 
 // StorageProcess configures a storage node, which has flags and no file.
 type StorageProcess struct {
-	ID        string
-	Listen    string
-	DataDir   string
-	Advertise string // empty: the listen address
-	OpsListen string // empty: none
-	PProf     bool   // serve profiles at OpsListen
-	Sync      bool
-	WatchLog  int64 // MiB for remembered changes
-	LogLevel  string
-	LogFormat string
-	TLS       ServerTLS // of connections to it; zero: no TLS
-	Insecure  bool      // others may connect without a client certificate
-	Join      Join
-	Tracing   *Tracing // nil: nothing is traced
+	ID           string
+	Listen       string
+	DataDir      string
+	Advertise    string // empty: the listen address
+	OpsListen    string // empty: none
+	PProf        bool   // serve profiles at OpsListen
+	Sync         bool
+	WatchLog     int64 // MiB for remembered changes
+	LogLevel     string
+	LogFormat    string
+	TLS          ServerTLS // of connections to it; zero: no TLS
+	Insecure     bool      // others may connect without a client certificate
+	AllowedHosts []string  // names of OpsListen besides localhost and IP addresses
+	Join         Join
+	Tracing      *Tracing // nil: nothing is traced
 }
 
 // Check reports invalid flags.

@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // coordinator is a coordinator's process. Its fields are set in this order.
@@ -30,9 +31,9 @@ type coordinator struct {
 	guard              *guard
 	metrics            *metrics.Set
 	requests           *requestLog
-	console            *console.Console
 	traces             *tracing.Tracing // nil: nothing is traced
 	gate               *entry.Gate      // it rejects requests until the engine is ready
+	console            *console.Console
 	stores             *backends.Stores
 	nodes              embedded
 	engine             *engine.Coordinator
@@ -82,15 +83,18 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 	c.metrics = metrics.New(Version(), Commit())
 	c.measureHealth(&c.metrics.Page, "coordinator")
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
+	if c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.Server.ShutdownTimeout); err != nil {
+		return err
+	}
+	if c.gate, err = entry.New(c.requestOptions()); err != nil {
+		return err
+	}
 	c.console = console.New(console.Options{
 		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent,
 		Stores: products(c.cfg), TenantLimits: coord.TenantLimits(c.cfg.Limits.Tenant), TraceMessage: api.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev, Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
 	})
 	c.serveOps(operators, c.opsOptions())
-	if c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.Server.ShutdownTimeout); err != nil {
-		return err
-	}
 	server, err := c.serveClients(clients)
 	if err != nil {
 		return err
@@ -142,22 +146,27 @@ func (c *coordinator) makeDataDir() error {
 
 // authorizeOperator returns the check of requests for the console and for profiles.
 // Without authentication, only processes on this machine may use them.
-func (c *coordinator) authorizeOperator() func(*http.Request) error {
-	authorize := c.guard.AuthorizeAdmin(console.ErrForbidden)
-	if authorize == nil && !c.cfg.Insecure && !config.IsLoopback(c.cfg.Metrics.Listen) {
-		return func(*http.Request) error {
-			return fmt.Errorf("%w: a non-loopback address requires a token; configure auth, or listen on 127.0.0.1", console.ErrForbidden)
-		}
+func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
+	switch {
+	case c.gate.NeedsTokens():
+		return func(next http.Handler) http.Handler { return web.Operators(c.gate, next) }
+	case c.cfg.Insecure || config.IsLoopback(c.cfg.Metrics.Listen):
+		return nil
 	}
-	return authorize
+	closed := &entry.Failure{Code: entry.PermissionDenied, Message: "forbidden: a non-loopback address requires a token; configure auth, or listen on 127.0.0.1"}
+	return func(http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { web.RejectOperator(w, r, closed) })
+	}
 }
 
 func (c *coordinator) opsOptions() opsOptions {
 	o := opsOptions{
 		Title: "PairDB coordinator " + c.cfg.NodeID, Console: c.console, OnShutdown: c.console.Close, PProf: c.cfg.Metrics.PProf,
+		Browsers: opsPolicy(c.cfg.Metrics.Listen, c.cfg.Metrics.Path, c.cfg.AllowedHosts), Rejections: c.gate.Rejections(),
 	}
 	if !config.IsLoopback(c.cfg.Metrics.Listen) {
 		o.AuthorizePProf = c.authorizeOperator()
+		o.Browsers.Tokens = o.AuthorizePProf != nil
 	}
 	if c.cfg.Metrics.Enabled {
 		o.Metrics, o.MetricsPath = c.metrics, c.cfg.Metrics.Path
@@ -168,10 +177,6 @@ func (c *coordinator) opsOptions() opsOptions {
 // serveClients starts the gRPC server. The gate rejects requests until the engine
 // is ready, so that clients learn at once why they have to wait.
 func (c *coordinator) serveClients(l net.Listener) (*api.Server, error) {
-	var err error
-	if c.gate, err = entry.New(c.requestOptions()); err != nil {
-		return nil, err
-	}
 	measureLimits(c.metrics, c.gate.Limiter())
 	o := api.Options{Gate: c.gate, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: c.maxConnections(c.cfg.Server.MaxConnections)}
 	if c.traces != nil {

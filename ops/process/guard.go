@@ -2,12 +2,9 @@ package process
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
-	"strings"
 
 	"google.golang.org/grpc/credentials"
 
@@ -180,29 +177,4 @@ func (g *guard) Watch(ctx context.Context, now <-chan os.Signal) (wait func()) {
 		g.watcher.Run(ctx, now)
 	}()
 	return func() { <-done }
-}
-
-var errNoToken = errors.New("the header Authorization: Bearer TOKEN is required")
-
-// AuthorizeAdmin returns a function that accepts only administrators, by the token
-// of an HTTP request. Its error wraps forbidden if the token is valid but lacks the role.
-// The function is nil if no token is needed.
-func (g *guard) AuthorizeAdmin(forbidden error) func(*http.Request) error {
-	if g.Tokens == nil {
-		return nil
-	}
-	return func(r *http.Request) error {
-		scheme, token, ok := strings.Cut(r.Header.Get("Authorization"), " ")
-		if !ok || !strings.EqualFold(scheme, "bearer") {
-			return errNoToken
-		}
-		p, err := g.Tokens.Verify(token)
-		if err != nil {
-			return err
-		}
-		if !p.Admin() {
-			return fmt.Errorf("%w: the token lacks the role admin", forbidden)
-		}
-		return nil
-	}
 }

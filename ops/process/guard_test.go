@@ -5,20 +5,18 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
-	"errors"
+	"net/http"
 	"net/http/httptest"
 	"path/filepath"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // Pages for administrators require an administrator's token.
 func TestAuthorizeAdmin(t *testing.T) {
-	forbidden := errors.New("no")
-	if open := new(guard).AuthorizeAdmin(forbidden); open != nil {
-		t.Error("somebody is asked for a token though nobody needs one")
-	}
 	dir := t.TempDir()
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	revoked, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -33,7 +31,10 @@ func TestAuthorizeAdmin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	authorize := g.AuthorizeAdmin(forbidden)
+	gate, err := entry.New(entry.Options{Auth: g.Tokens, Starting: func() string { return "operators need no engine" }})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, k := range makeTokens(t, key, revoked) {
 		if len(k.header) > 1 {
 			continue // net/http shows the first of two
@@ -42,13 +43,16 @@ func TestAuthorizeAdmin(t *testing.T) {
 		for _, h := range k.header {
 			r.Header.Set("Authorization", h)
 		}
-		switch err := authorize(r); {
-		case k.admin && err != nil:
-			t.Errorf("%s: %v", k.name, err)
-		case !k.admin && err == nil:
-			t.Errorf("%s: it is let in", k.name)
-		case !k.admin && k.good != errors.Is(err, forbidden):
-			t.Errorf("%s: %v; known but forbidden: %v", k.name, err, k.good)
+		want := http.StatusUnauthorized
+		if k.admin {
+			want = http.StatusOK
+		} else if k.good {
+			want = http.StatusForbidden
+		}
+		w, served := httptest.NewRecorder(), false
+		web.Operators(gate, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
+		if w.Code != want || served != k.admin {
+			t.Errorf("%s: %d %s, served: %v; want %d", k.name, w.Code, w.Body, served, want)
 		}
 	}
 }

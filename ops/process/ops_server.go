@@ -12,6 +12,10 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 const maxHeaderBytes = 16 << 10
@@ -23,8 +27,11 @@ type opsOptions struct {
 	Metrics     http.Handler     // nil: none
 	MetricsPath string           // such as "/metrics"
 	PProf       bool             // serve /debug/pprof/
-	// AuthorizePProf checks requests for profiles. If it is nil, everyone gets them.
-	AuthorizePProf func(*http.Request) error
+	// Browsers says which requests are served. The zero value is the strictest.
+	Browsers   web.Policy
+	Rejections *rejections.Counter // may be nil
+	// AuthorizePProf wraps the handlers of profiles. If it is nil, everyone gets them.
+	AuthorizePProf func(http.Handler) http.Handler
 	Console        http.Handler // at / and under /console/; nil: a page with links at /
 	OnShutdown     func()       // called at the beginning of Shutdown, to end streams; may be nil
 	ErrorLog       *log.Logger  // nil: errors of the server are not logged
@@ -60,7 +67,21 @@ func newOpsServer(o opsOptions) *opsServer {
 	return &opsServer{server}
 }
 
+// opsPolicy returns whom the ops port serves. If other machines can connect, probes and scrapers
+// may use any name for it.
+func opsPolicy(listen, metricsPath string, hosts []string) web.Policy {
+	policy := web.Policy{Hosts: hosts, Page: "/"}
+	if !config.IsLoopback(listen) {
+		policy.Public = []string{"/health/live", "/health/ready", metricsPath}
+	}
+	return policy
+}
+
 func newOpsMux(o opsOptions) http.Handler {
+	return web.Guard{Policy: o.Browsers, Protocol: rejections.Ops, Rejections: o.Rejections, Reject: web.RejectOperator}.Protect(opsRoutes(o))
+}
+
+func opsRoutes(o opsOptions) http.Handler {
 	mux := http.NewServeMux()
 	links := []string{"/health/live", "/health/ready"}
 	mux.HandleFunc("GET /health/live", o.Live)
@@ -73,7 +94,10 @@ func newOpsMux(o opsOptions) http.Handler {
 		for path, profile := range map[string]http.HandlerFunc{
 			"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 		} {
-			mux.HandleFunc("GET /debug/pprof/"+path, authorized(o.AuthorizePProf, profile))
+			if o.AuthorizePProf != nil {
+				profile = o.AuthorizePProf(profile).ServeHTTP
+			}
+			mux.HandleFunc("GET /debug/pprof/"+path, profile)
 		}
 		links = append(links, "/debug/pprof/")
 	}
@@ -84,7 +108,6 @@ func newOpsMux(o opsOptions) http.Handler {
 	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'")
 		// It fails only if the browser is gone.
 		_ = indexPage.Execute(w, struct {
 			Title string
@@ -92,20 +115,6 @@ func newOpsMux(o opsOptions) http.Handler {
 		}{o.Title, links})
 	})
 	return mux
-}
-
-// authorized calls next for requests that authorize accepts.
-func authorized(authorize func(*http.Request) error, next http.HandlerFunc) http.HandlerFunc {
-	if authorize == nil {
-		return next
-	}
-	return func(w http.ResponseWriter, r *http.Request) {
-		if err := authorize(r); err != nil {
-			http.Error(w, err.Error(), http.StatusForbidden)
-			return
-		}
-		next(w, r)
-	}
 }
 
 var indexPage = template.Must(template.New("index").Parse(`<!doctype html>

@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
@@ -78,8 +79,12 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 			return err
 		}
 		opsAddress = operators.Addr().String()
+		rejected := new(rejections.Counter)
+		page.Counter("storage_cross_site_rejections_total", "Requests to the ops port from a page of another origin, or for an unknown host name.",
+			func() uint64 { return rejected.Of(rejections.Ops, rejections.CrossSite) })
 		s.serveOps(operators, opsOptions{
 			Title: "PairDB storage node " + s.opts.ID, Metrics: page, MetricsPath: "/metrics", PProf: s.opts.PProf,
+			Browsers: opsPolicy(s.opts.OpsListen, "/metrics", s.opts.AllowedHosts), Rejections: rejected,
 		})
 	}
 	traces, err := s.trace(s.opts.Tracing, "storage", s.opts.ID, protection.Traces, page, storageShutdownTimeout)

@@ -2,13 +2,13 @@ package http
 
 import (
 	"context"
-	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // Request is what clients may send with every request. Types that others embed are exported,
@@ -37,13 +37,7 @@ func (s source) Peer() string {
 // Protocol implements entry.Source.
 func (source) Protocol() rejections.Protocol { return rejections.HTTP }
 
-func (r *Request) token() entry.Token {
-	token := entry.Token{Want: "the header Authorization: Bearer TOKEN"}
-	if scheme, rest, _ := strings.Cut(r.Authorization, " "); strings.EqualFold(scheme, "bearer") {
-		token.Text = rest
-	}
-	return token
-}
+func (r *Request) token() entry.Token { return web.Token(r.Authorization) }
 
 // about sets the subject of a request.
 type about struct{ tenant, key, target string }

@@ -16,6 +16,8 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
 // Options configure a Server. A zero field takes the default in brackets.
@@ -24,6 +26,11 @@ type Options struct {
 	Version string      // of the software
 	// Secure adds TLS to an accepted connection. If it is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
+	// Hosts are the names of the server besides localhost and IP addresses; see web.Policy. They
+	// matter only if the gate needs no tokens.
+	Hosts []string
+	// Exposed reports that other machines can connect. Their health checks may use any name.
+	Exposed bool
 	// Live and Ready serve health checks.
 	Live, Ready http.HandlerFunc
 	// MaxConnections is how many connections may be open at once [1000]. Others wait.
@@ -94,12 +101,24 @@ func New(opts Options) (*Server, error) {
 	}
 	limiter := &bodyLimiter{memory: opts.Gate.Limiter(), next: mux}
 	return &Server{opts: opts, limiter: limiter, http: http.Server{
-		Handler: limiter, ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
+		Handler: protect(&opts, limiter), ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: log.New(io.Discard, "", 0), // faults of clients
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(ctx, peerKey{}, conn.RemoteAddr().String())
 		},
 	}}, nil
+}
+
+// protect keeps pages of other origins away from a server that needs no tokens.
+func protect(opts *Options, next http.Handler) http.Handler {
+	guard := web.Guard{
+		Policy: web.Policy{Tokens: opts.Gate.NeedsTokens(), Hosts: opts.Hosts}, Protocol: rejections.HTTP, Rejections: opts.Gate.Rejections(),
+		Reject: func(w http.ResponseWriter, r *http.Request, f *entry.Failure) { rejection(f, "").of(r).write(w) },
+	}
+	if opts.Exposed {
+		guard.Public = []string{livePath, readyPath}
+	}
+	return guard.Protect(next)
 }
 
 // Rejected returns how many requests were rejected because too many bytes of others were in memory.

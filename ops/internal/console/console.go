@@ -8,8 +8,6 @@ import (
 	"compress/gzip"
 	"context"
 	"embed"
-	"errors"
-	"net"
 	"net/http"
 	"path"
 	"strings"
@@ -32,9 +30,6 @@ const (
 	// keyTimeout limits the time to inspect a key.
 	keyTimeout = 5 * time.Second
 )
-
-// ErrForbidden is wrapped by Authorize if the caller is authenticated but not allowed.
-var ErrForbidden = errors.New("forbidden")
 
 // Engine is the source of the console's data. *engine.Coordinator implements it.
 type Engine interface {
@@ -68,11 +63,10 @@ type Options struct {
 	// TraceMessage converts a trace to the message that clients get.
 	TraceMessage func(*coord.Trace) *pb.Trace
 
-	// Authorize checks whether a request may see everything. It returns nil, an
-	// error that wraps ErrForbidden, or another error, after which the page asks
-	// for a token and sends it as "Authorization: Bearer TOKEN". If Authorize is nil,
-	// no token is needed, and keys are shown only with ShowKeys.
-	Authorize func(*http.Request) error
+	// Authorize wraps the handlers that show data. After status 401 or 403, the page asks for a token
+	// and sends it as "Authorization: Bearer TOKEN". Streams end with the context of their request.
+	// If Authorize is nil, no token is needed, and keys are shown only with ShowKeys.
+	Authorize func(http.Handler) http.Handler
 	ShowKeys  bool
 	// Insecure reports that others may connect without TLS and tokens.
 	Insecure bool
@@ -139,11 +133,10 @@ func New(o Options) *Console {
 	return c
 }
 
-// ServeHTTP serves / and all paths under /console/.
+// ServeHTTP serves / and all paths under /console/. The server must protect it with a web.Guard.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
-	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-store")
 	c.mux.ServeHTTP(w, r)
@@ -192,36 +185,10 @@ func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, Engine))
 
 // authorized calls h for authorized requests.
 func (c *Console) authorized(h http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if c.options.Authorize != nil {
-			if err := c.options.Authorize(r); err != nil {
-				status := http.StatusUnauthorized
-				if errors.Is(err, ErrForbidden) {
-					status = http.StatusForbidden
-				} else {
-					w.Header().Set("WWW-Authenticate", "Bearer")
-				}
-				writeError(w, status, err.Error())
-				return
-			}
-		}
-		// Protects from DNS rebinding: a page of another site whose name was changed to
-		// resolve to this process would have the same origin.
-		if c.options.Authorize == nil && c.options.ShowKeys && !cannotBeRebound(r.Host) {
-			writeError(w, http.StatusForbidden, "without authentication, use localhost or an IP address, not a host name")
-			return
-		}
-		h(w, r)
+	if c.options.Authorize == nil {
+		return h
 	}
-}
-
-// cannotBeRebound reports whether a host is localhost or an IP address, which others cannot redirect.
-func cannotBeRebound(hostPort string) bool {
-	host, _, err := net.SplitHostPort(hostPort)
-	if err != nil {
-		host = strings.Trim(hostPort, "[]")
-	}
-	return strings.EqualFold(host, "localhost") || net.ParseIP(host) != nil
+	return c.options.Authorize(h).ServeHTTP
 }
 
 // showsKeys reports whether keys and values may be shown.

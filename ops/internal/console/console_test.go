@@ -384,44 +384,24 @@ func TestKeysAreHiddenFromStrangers(t *testing.T) {
 	}
 }
 
-// DNS rebinding: a site whose name resolves to this machine gets no data if
-// no token is required.
-func TestOtherSitesNamesGetNothing(t *testing.T) {
-	o := options()
-	o.Authorize, o.ShowKeys = nil, true
-	c := New(o)
-	t.Cleanup(c.Close)
-	c.Attach(threeNodes())
-	for host, want := range map[string]int{
-		"127.0.0.1:9090": http.StatusOK, "localhost:9090": http.StatusOK, "LOCALHOST": http.StatusOK, "[::1]:9090": http.StatusOK,
-		"10.1.2.3": http.StatusOK, "rebound.example:9090": http.StatusForbidden, "localhost.rebound.example": http.StatusForbidden, "": http.StatusForbidden,
-	} {
-		r := httptest.NewRequest(http.MethodPost, "/console/key", strings.NewReader(`{"tenant":"shop","key":"cart"}`))
-		r.Host = host
-		r.Header.Set("Content-Type", "application/json")
-		w := httptest.NewRecorder()
-		c.ServeHTTP(w, r)
-		if w.Code != want {
-			t.Errorf("at %q: %d %s, want %d", host, w.Code, w.Body, want)
-		}
-	}
-}
-
 func TestAuthorization(t *testing.T) {
 	o := options()
 	o.ShowKeys = false
-	o.Authorize = func(r *http.Request) error {
-		switch r.Header.Get("Authorization") {
-		case "Bearer admin":
-			return nil
-		case "Bearer user":
-			return fmt.Errorf("%w: the role admin is needed", ErrForbidden)
-		}
-		return errors.New("a token is needed")
+	o.Authorize = func(next http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch r.Header.Get("Authorization") {
+			case "Bearer admin":
+				next.ServeHTTP(w, r)
+			case "Bearer user":
+				w.WriteHeader(http.StatusForbidden)
+			default:
+				w.WriteHeader(http.StatusUnauthorized)
+			}
+		})
 	}
 	base, _ := serve(t, o, threeNodes())
 	for token, want := range map[string]int{"": 401, "user": 403} {
-		for _, path := range []string{"GET /console/events", "POST /console/key", "POST /console/trace", "POST /console/keys"} {
+		for _, path := range []string{"GET /console/events", "POST /console/key", "POST /console/changes", "POST /console/trace", "POST /console/keys"} {
 			method, path, _ := strings.Cut(path, " ")
 			request, err := http.NewRequestWithContext(t.Context(), method, base+path, nil)
 			if err != nil {

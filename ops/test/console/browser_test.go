@@ -120,9 +120,8 @@ func browse(t *testing.T, url string, width, height int64, colours string) conte
 		chromedp.WaitVisible("#verdict .good, #verdict .warn, #verdict .bad", chromedp.ByQuery))
 }
 
-// visit starts a browser for a page, which actions open. The test fails if the page's scripts
-// report errors.
-func visit(t *testing.T, url string, actions ...chromedp.Action) context.Context {
+// launch starts a browser.
+func launch(t *testing.T, more ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()
 	path, err := exec.LookPath("chromium")
 	if err != nil {
@@ -131,6 +130,21 @@ func visit(t *testing.T, url string, actions ...chromedp.Action) context.Context
 		}
 		t.Skip("NOT CHECKED: chromium is not on PATH (Debian: apt-get install chromium)")
 	}
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox,
+		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.UserDataDir(profile(t)), chromedp.WSURLReadTimeout(time.Minute))
+	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(options, more...)...)
+	t.Cleanup(cancel)
+	ctx, cancel = chromedp.NewContext(ctx)
+	t.Cleanup(cancel)
+	ctx, cancel = context.WithTimeout(ctx, 5*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// visit starts a browser for a page, which actions open. The test fails if the page's scripts
+// report errors.
+func visit(t *testing.T, url string, actions ...chromedp.Action) context.Context {
+	t.Helper()
 	for end := time.Now().Add(20 * time.Second); ; time.Sleep(50 * time.Millisecond) {
 		if response, err := http.Get(url); err == nil {
 			response.Body.Close()
@@ -139,14 +153,7 @@ func visit(t *testing.T, url string, actions ...chromedp.Action) context.Context
 			t.Fatal(err)
 		}
 	}
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox,
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.UserDataDir(profile(t)), chromedp.WSURLReadTimeout(time.Minute))
-	ctx, cancel := chromedp.NewExecAllocator(t.Context(), options...)
-	t.Cleanup(cancel)
-	ctx, cancel = chromedp.NewContext(ctx)
-	t.Cleanup(cancel)
-	ctx, cancel = context.WithTimeout(ctx, 5*time.Minute)
-	t.Cleanup(cancel)
+	ctx := launch(t)
 	listen := func(event any) {
 		switch e := event.(type) {
 		case *runtime.EventExceptionThrown:

@@ -53,7 +53,7 @@ func TestOpsAddressThatOthersReach(t *testing.T) {
 		{"0.0.0.0:0", "", "", http.StatusForbidden, http.StatusForbidden},
 		{"127.0.0.1:0", "", "", http.StatusOK, http.StatusOK},
 		{"0.0.0.0:0", "insecure = true", "", http.StatusOK, http.StatusOK},
-		{"0.0.0.0:0", auth, "", http.StatusUnauthorized, http.StatusForbidden},
+		{"0.0.0.0:0", auth, "", http.StatusUnauthorized, http.StatusUnauthorized},
 		{"0.0.0.0:0", auth, token, http.StatusOK, http.StatusOK},
 	} {
 		p := harness.StartFromText(t, fmt.Sprintf(`

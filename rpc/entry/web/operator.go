@@ -1,0 +1,45 @@
+package web
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// Token returns the token in the value of the header Authorization.
+func Token(authorization string) entry.Token {
+	token := entry.Token{Want: "the header Authorization: Bearer TOKEN"}
+	if scheme, rest, _ := strings.Cut(authorization, " "); strings.EqualFold(scheme, "bearer") {
+		token.Text = rest
+	}
+	return token
+}
+
+// Operators returns a handler that calls next only for administrators. The context of the request
+// ends when the token is no longer valid.
+func Operators(gate *entry.Gate, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		failure := gate.ServeOperator(r.Context(), Token(r.Header.Get("Authorization")), func(ctx context.Context) {
+			next.ServeHTTP(w, r.WithContext(ctx))
+		})
+		if failure != nil {
+			RejectOperator(w, r, failure)
+		}
+	})
+}
+
+// RejectOperator responds to a request that is unauthenticated or forbidden, in the format of
+// the console's errors.
+func RejectOperator(w http.ResponseWriter, _ *http.Request, f *entry.Failure) {
+	status := http.StatusForbidden
+	if f.Code == entry.Unauthenticated {
+		status = http.StatusUnauthorized
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(map[string]string{"error": f.Message}) // the client has gone
+}

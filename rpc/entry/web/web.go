@@ -1,0 +1,108 @@
+// Package web has the checks of everything that is served over HTTP: the API, the console, health,
+// metrics and profiles.
+//
+// A browser sends requests for any page that it shows, also to addresses that only its machine can
+// reach. It never adds a bearer token by itself, so a listener that needs one is safe. All others
+// reject two kinds of requests:
+//
+//   - Those that a page of another origin has made. Browsers mark them.
+//   - Those for an unknown host name. The owner of a name can make it resolve to this process (DNS
+//     rebinding), and a page from that name then has the same origin. Nothing marks such a request.
+package web
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+)
+
+// Policy says whom a listener serves. The zero Policy is the strictest.
+type Policy struct {
+	// Tokens reports that every request needs a token, unless it is public anyway.
+	Tokens bool
+	// Hosts are the names of the listener besides localhost and IP addresses. "*.example.com" stands
+	// for all names that end in ".example.com".
+	Hosts []string
+	// Public are the paths that everyone may read under any name, such as those of probes.
+	Public []string
+	// Page is a path without data to which other sites may link. It may be empty.
+	Page string
+}
+
+// Guard applies a Policy to the requests of a listener.
+type Guard struct {
+	Policy
+	Protocol   rejections.Protocol
+	Rejections *rejections.Counter // may be nil
+	// Reject sends the response to a rejected request.
+	Reject func(http.ResponseWriter, *http.Request, *entry.Failure)
+}
+
+// Protect returns a handler that calls next for the requests that the policy allows. No response
+// can run a script or be shown in a frame, unless next sets its own Content-Security-Policy.
+func (g Guard) Protect(next http.Handler) http.Handler {
+	origins := http.NewCrossOriginProtection()
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		h.Set("X-Content-Type-Options", "nosniff")
+		h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; form-action 'none'; frame-ancestors 'none'")
+		if g.Tokens || slices.Contains(g.Public, r.URL.Path) {
+			next.ServeHTTP(w, r)
+			return
+		}
+		// Browsers do not mark requests for images and scripts at plain HTTP addresses other than loopback.
+		h.Set("Cross-Origin-Resource-Policy", "same-origin")
+		if err := g.check(r, origins); err != nil {
+			if g.Rejections != nil {
+				g.Rejections.Add(g.Protocol, rejections.CrossSite)
+			}
+			g.Reject(w, r, &entry.Failure{Code: entry.PermissionDenied, Reason: string(rejections.Forbidden), Message: "forbidden: " + err.Error()})
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+var errCrossOrigin = errors.New("a page of another origin has sent this request, and this address needs no token; serve the page and the data from one origin")
+
+func (p *Policy) check(r *http.Request, origins *http.CrossOriginProtection) error {
+	if host := hostName(r.Host); !p.knows(host) {
+		return fmt.Errorf("the host name %.100q is unknown, and this address needs no token; use localhost or an IP address, or add the name to allowed_hosts (flag -allowed-hosts)", host)
+	}
+	if r.URL.Path == p.Page && r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document" {
+		return nil
+	}
+	// The library allows every GET. But a page could tell from errors and timing which keys exist.
+	if origins.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil {
+		return errCrossOrigin
+	}
+	return nil
+}
+
+// hostName returns the name in a Host header, in lower case.
+func hostName(header string) string {
+	host, _, err := net.SplitHostPort(header)
+	if err != nil {
+		host = strings.Trim(header, "[]")
+	}
+	return strings.ToLower(host)
+}
+
+// knows reports whether strangers cannot have made a name lead here. Browsers always send a name.
+func (p *Policy) knows(host string) bool {
+	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" || host == "" {
+		return true
+	}
+	host = strings.TrimSuffix(host, ".")
+	return slices.ContainsFunc(p.Hosts, func(allowed string) bool {
+		allowed = strings.ToLower(allowed)
+		return host == allowed || strings.HasPrefix(allowed, "*.") && strings.HasSuffix(host, allowed[1:])
+	})
+}
