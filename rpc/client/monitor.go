@@ -15,6 +15,8 @@ const (
 	probeGrace = 200 * time.Millisecond
 	// probeTimeout ends a comparison in which no coordinator serves the probe.
 	probeTimeout = 2 * time.Second
+	// probeRetry is the pause before a failed probe is repeated within a comparison.
+	probeRetry = 100 * time.Millisecond
 	// Comparisons are at least minProbePause apart, and at most maxProbePause while a
 	// coordinator is avoided.
 	minProbePause = 200 * time.Millisecond
@@ -78,13 +80,27 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 	var grace *time.Timer
 	var first sync.Once
 	var probes sync.WaitGroup
+	var firstResults sync.WaitGroup
+	firstResults.Add(len(conns))
 	for i, cn := range conns {
 		probes.Go(func() {
-			if results[i] = p.send(ctx, cn); results[i] == served {
-				first.Do(func() { grace = time.AfterFunc(probeGrace, cancel) })
+			results[i] = p.send(ctx, cn)
+			firstResults.Done()
+			// While a silent coordinator holds up the comparison, this one may recover.
+			for results[i] != served {
+				if cn.redial.Need(); sleep(ctx, probeRetry) != nil {
+					return
+				}
+				if p.send(ctx, cn) == served {
+					results[i] = served
+				}
 			}
+			cn.redial.Need() // calls can move here only once it has a stream
+			first.Do(func() { grace = time.AfterFunc(probeGrace, cancel) })
 		})
 	}
+	firstResults.Wait()
+	cancel()
 	probes.Wait()
 	anyServed := grace != nil
 	if anyServed {

@@ -28,6 +28,7 @@ type pair struct {
 	t         *testing.T
 	listeners map[string]*bufconn.Listener
 	paused    atomic.Pointer[chan struct{}] // closed when c1 resumes; nil while it runs
+	refuses   atomic.Bool                   // c2 accepts no connections
 	writes    atomic.Int64                  // that c1 was asked for
 	reads     atomic.Int64                  // likewise
 }
@@ -78,6 +79,9 @@ func (p *pair) serve(name string, e entry.Engine) {
 func (p *pair) client(opts client.Options) *client.Client {
 	opts.Tenant = cluster.Tenant
 	opts.DialOptions = []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, name string) (net.Conn, error) {
+		if name == "c2" && p.refuses.Load() {
+			return nil, errors.New("connection refused")
+		}
 		conn, err := p.listeners[name].DialContext(ctx)
 		if err == nil && name == "c1" {
 			conn = &pausable{Conn: conn, pair: p, closed: make(chan struct{})}
@@ -288,6 +292,23 @@ func TestRPCsLeaveFaultyCoordinator(t *testing.T) {
 		}
 		if _, err := stub().WriteKeyValue(t.Context(), &coordinatorpb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: "k"}); err != nil {
 			t.Errorf("write: %v", err)
+		}
+	})
+}
+
+// c2 is still restarting when c1 falls silent, and returns while the client compares them.
+func TestCallMovesToCoordinatorThatReturns(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		p.refuses.Store(true)
+		c := p.client(client.Options{})
+		p.Must(c.Put(t.Context(), "k", nil))
+		time.Sleep(5 * time.Second) // the backoff reaches its maximum
+		p.pause()
+		time.AfterFunc(450*time.Millisecond, func() { p.refuses.Store(false) })
+		began := time.Now()
+		if _, err := c.Get(t.Context(), "k"); err != nil || time.Since(began) > 1200*time.Millisecond {
+			t.Errorf("read: %v after %v", err, time.Since(began))
 		}
 	})
 }
