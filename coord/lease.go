@@ -59,6 +59,7 @@ type LeaseResponse struct {
 	// positive, the operation was rejected.
 	Left   time.Duration
 	Holder string // the other holder
+	Ended  bool   // the lease to renew has ended, and the operation was rejected
 	Err    error  // the stored lease cannot be read
 }
 
@@ -78,6 +79,19 @@ func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
 			next.token = held.token
 		}
 		return Mutation{Kind: MutationSet, Value: next.encode()}, LeaseResponse{Token: next.token}
+	}
+}
+
+// RenewLease returns the function that extends the lease that a holder has with a fencing
+// token. Unlike AcquireLease, it never begins a new lease.
+func RenewLease(holder string, token int64, ttl time.Duration) UpdateFunc {
+	acquire := AcquireLease(holder, ttl)
+	return func(found State, now time.Time) (Mutation, any) {
+		mutation, response := acquire(found, now)
+		if mutation.Kind == MutationSet && response.(LeaseResponse).Token != token {
+			return Mutation{}, LeaseResponse{Ended: true}
+		}
+		return mutation, response
 	}
 }
 

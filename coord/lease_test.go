@@ -54,6 +54,26 @@ func TestLease(t *testing.T) {
 	expect("a acquires at once", a, 0, 700, "", 0)
 }
 
+// A renewal has an allowance of its own, so it must not be a way to acquire a lease.
+func TestRenewalBeginsNoLease(t *testing.T) {
+	const ttl = 10 * time.Second
+	l := new(leases)
+	expect := func(what string, update UpdateFunc, after time.Duration, token int64, want LeaseResponse) {
+		t.Helper()
+		if got, response := l.run(update, after); got != token || response != want {
+			t.Fatalf("%s: token %d, %+v; want token %d, %+v", what, got, response, token, want)
+		}
+	}
+	renew, ended := RenewLease("a", 100, ttl), LeaseResponse{Ended: true}
+	expect("there is no lease", renew, 0, 0, ended)
+	expect("a acquires", AcquireLease("a", ttl), 0, 100, LeaseResponse{})
+	expect("in time", renew, ttl-1, 100, LeaseResponse{Token: 100})
+	expect("in time again", renew, ttl-1, 100, LeaseResponse{Token: 100})
+	expect("another token", RenewLease("a", 99, ttl), 0, 0, ended)
+	expect("another holder", RenewLease("b", 100, ttl), 0, 0, LeaseResponse{Left: ttl, Holder: "a"})
+	expect("too late", renew, ttl, 0, ended)
+}
+
 func TestUnknownLeaseFormats(t *testing.T) {
 	for _, stored := range []string{"", "\x02", "\x01", "\x01\x80", "\x01\x02", "\x01\x02\xff"} {
 		found := State{Exists: true, Value: []byte(stored)}

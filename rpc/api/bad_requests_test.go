@@ -287,6 +287,9 @@ func badRequests() []badRequest {
 	for _, token := range []int64{0, -1} {
 		add(fmt.Sprint("token ", token), "ReleaseLease", invalid, func(m proto.Message) { m.(*coordinatorpb.ReleaseLeaseRequest).FencingToken = token })
 	}
+	for _, token := range []int64{-1, 1} {
+		add(fmt.Sprint("token without holder ", token), "AcquireLease", invalid, func(m proto.Message) { m.(*coordinatorpb.AcquireLeaseRequest).FencingToken = token })
+	}
 	return all
 }
 

@@ -54,7 +54,7 @@ func (s *service) IncrementKeyValue(ctx context.Context, req *coordinatorpb.Incr
 }
 
 func (s *service) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
-	lease, err := s.gate.AcquireLease(ctx, &entry.LeaseRequest{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs})
+	lease, err := s.gate.AcquireLease(ctx, &entry.LeaseRequest{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs, Token: req.FencingToken})
 	if err != nil {
 		return nil, err
 	}

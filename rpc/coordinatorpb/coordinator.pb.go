@@ -1100,11 +1100,15 @@ func (x *IncrementKeyValueResponse) GetIsDuplicate() bool {
 // AcquireLeaseRequest fails with LEASE_HELD if the lease has another holder. The error
 // says how long that holder has it at most, if it does not renew it.
 type AcquireLeaseRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                 // 1 byte to 1 KiB, no NUL; leases and keys do not share names
-	Holder        string                 `protobuf:"bytes,3,opt,name=holder,proto3" json:"holder,omitempty"`             // up to 256 bytes; empty: a new name, so the lease cannot be renewed
-	TtlMs         int64                  `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // 100 ms to 24 h; 0: 15 s
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	TenantId string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                 // 1 byte to 1 KiB, no NUL; leases and keys do not share names
+	Holder   string                 `protobuf:"bytes,3,opt,name=holder,proto3" json:"holder,omitempty"`             // up to 256 bytes; empty: a new name, so the lease cannot be renewed
+	TtlMs    int64                  `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // 100 ms to 24 h; 0: 15 s
+	// Not 0: only renew the lease that the holder has with this token, and fail with
+	// CONDITION_NOT_MET if it has ended. Such renewals have an allowance of their own
+	// beside the limits of the tenant.
+	FencingToken  int64 `protobuf:"varint,5,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1163,6 +1167,13 @@ func (x *AcquireLeaseRequest) GetHolder() string {
 func (x *AcquireLeaseRequest) GetTtlMs() int64 {
 	if x != nil {
 		return x.TtlMs
+	}
+	return 0
+}
+
+func (x *AcquireLeaseRequest) GetFencingToken() int64 {
+	if x != nil {
+		return x.FencingToken
 	}
 	return 0
 }
@@ -7250,12 +7261,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\x03R\x05value\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12!\n" +
-	"\fis_duplicate\x18\x05 \x01(\bR\visDuplicate\"u\n" +
+	"\fis_duplicate\x18\x05 \x01(\bR\visDuplicate\"\x9a\x01\n" +
 	"\x13AcquireLeaseRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06holder\x18\x03 \x01(\tR\x06holder\x12\x15\n" +
-	"\x06ttl_ms\x18\x04 \x01(\x03R\x05ttlMs\"l\n" +
+	"\x06ttl_ms\x18\x04 \x01(\x03R\x05ttlMs\x12#\n" +
+	"\rfencing_token\x18\x05 \x01(\x03R\ffencingToken\"l\n" +
 	"\x14AcquireLeaseResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\x12\x15\n" +

@@ -970,6 +970,11 @@ func (m *AcquireLeaseRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.FencingToken != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FencingToken))
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.TtlMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TtlMs))
 		i--
@@ -6945,6 +6950,9 @@ func (m *AcquireLeaseRequest) SizeVT() (n int) {
 	if m.TtlMs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.TtlMs))
 	}
+	if m.FencingToken != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.FencingToken))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -11841,6 +11849,25 @@ func (m *AcquireLeaseRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.TtlMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FencingToken", wireType)
+			}
+			m.FencingToken = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.FencingToken |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

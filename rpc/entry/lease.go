@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // Limits of the time that a holder has a lease without renewing it.
@@ -21,7 +22,7 @@ type LeaseRequest struct {
 	Name   string
 	Holder string // empty: a new name
 	TTLms  int64  // 0: defaultLease
-	Token  int64  // which lease to release
+	Token  int64  // which lease to release or renew
 }
 
 // Lease is a lease that was acquired.
@@ -30,7 +31,8 @@ type Lease struct {
 	TTL   time.Duration
 }
 
-// AcquireLease gives a lease to a holder, or renews it.
+// AcquireLease gives a lease to a holder, or renews it. With a token it only renews, and so
+// may use the tenant's allowance for renewals.
 func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error) {
 	ttl := time.Duration(r.TTLms) * time.Millisecond
 	switch {
@@ -40,11 +42,20 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 		return Lease{}, fmt.Errorf("%w: ttl_ms is %d, want 0 (for %d), or %d to %d",
 			coord.ErrInvalidRequest, r.TTLms, defaultLease.Milliseconds(), minLease.Milliseconds(), maxLease.Milliseconds())
 	}
-	holder := r.Holder
-	if holder == "" {
-		holder = RandomID()
+	var update coord.UpdateFunc
+	switch {
+	case r.Token < 0:
+		return Lease{}, fmt.Errorf("%w: fencing_token is %d, want 0, or that of the lease to renew", coord.ErrInvalidRequest, r.Token)
+	case r.Token > 0 && r.Holder == "":
+		return Lease{}, fmt.Errorf("%w: holder is empty, want that of the lease to renew", coord.ErrInvalidRequest)
+	case r.Token > 0:
+		update = coord.RenewLease(r.Holder, r.Token, ttl)
+	case r.Holder == "":
+		update = coord.AcquireLease(RandomID(), ttl)
+	default:
+		update = coord.AcquireLease(r.Holder, ttl)
 	}
-	result, err := g.updateLease(ctx, r, coord.AcquireLease(holder, ttl))
+	result, err := g.updateLease(ctx, r, update, r.Token > 0)
 	token, _ := result.Response.(int64)
 	if token == 0 {
 		token = result.Change.Timestamp
@@ -58,7 +69,7 @@ func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	if r.Token <= 0 {
 		return fmt.Errorf("%w: fencing_token is %d, want that of the lease", coord.ErrInvalidRequest, r.Token)
 	}
-	_, err := g.updateLease(ctx, r, coord.ReleaseLease(r.Token))
+	_, err := g.updateLease(ctx, r, coord.ReleaseLease(r.Token), false)
 	return err
 }
 
@@ -77,7 +88,7 @@ func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32
 	return page.Leases, keysToken(tenant, page.Next), err
 }
 
-func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc) (coord.UpdateResult, error) {
+func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc, renewal bool) (coord.UpdateResult, error) {
 	if err := checkTenant(r.Tenant); err != nil {
 		return coord.UpdateResult{}, err
 	}
@@ -87,10 +98,22 @@ func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.Up
 	if err := checkText("holder", r.Holder, 0, coord.MaxIDBytes); err != nil {
 		return coord.UpdateResult{}, err
 	}
-	return g.update(ctx, &KeyRequest{Tenant: r.Tenant, Key: r.Name}, coord.UpdateRequest{
+	request := coord.UpdateRequest{
 		Tenant: r.Tenant, Key: r.Name, Lease: true, Update: leaseUpdate(update), NeedsValue: true,
-		Level: coord.Quorum, Deadline: deadline(time.Now(), g.opts.WriteTimeout, 0),
-	})
+		Level: coord.Quorum, Deadline: earlier(ctx, deadline(time.Now(), g.opts.WriteTimeout, 0)),
+		Trace: g.trace(ctx, &KeyRequest{Tenant: r.Tenant, Key: r.Name}, coord.Quorum),
+	}
+	var pass limit.Pass
+	var err error
+	if renewal {
+		pass, err = g.limiter.EnterRenewal(r.Tenant, request.Deadline)
+	} else {
+		pass, err = g.limiter.Enter(r.Tenant, 0, 0, request.Deadline) // leases do not count as stored
+	}
+	if err != nil {
+		return coord.UpdateResult{}, err
+	}
+	return g.updateAdmitted(ctx, pass, request)
 }
 
 // leaseUpdate makes the response of an UpdateFunc for leases a fencing token or an error.
@@ -100,6 +123,8 @@ func leaseUpdate(update coord.UpdateFunc) coord.UpdateFunc {
 		switch a := response.(coord.LeaseResponse); {
 		case a.Err != nil:
 			return mutation, &coord.WriteError{Outcome: coord.NotApplied, Err: a.Err}
+		case a.Ended:
+			return mutation, &rejectedError{kind: errConditionNotMet, text: "the lease with this token has expired or was released"}
 		case a.Left > 0:
 			after := max(a.Left, time.Millisecond)
 			return mutation, &rejectedError{

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // Why the value of a key did not permit an operation.
@@ -72,14 +73,15 @@ func updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.Update
 // becomes the error of the operation.
 func (g *Gate) update(ctx context.Context, r *KeyRequest, update coord.UpdateRequest) (result coord.UpdateResult, err error) {
 	update.Trace, update.Deadline = g.trace(ctx, r, update.Level), earlier(ctx, update.Deadline)
-	stores := r.stores()
-	if update.Lease { // leases do not count as stored
-		stores = 0
-	}
-	pass, err := g.limiter.Enter(r.Tenant, len(r.Value), stores, update.Deadline)
+	pass, err := g.limiter.Enter(r.Tenant, len(r.Value), r.stores(), update.Deadline)
 	if err != nil {
 		return coord.UpdateResult{}, err
 	}
+	return g.updateAdmitted(ctx, pass, update)
+}
+
+// updateAdmitted is update for an operation that the limiter has accepted.
+func (g *Gate) updateAdmitted(ctx context.Context, pass limit.Pass, update coord.UpdateRequest) (result coord.UpdateResult, err error) {
 	defer func() { g.limiter.Leave(pass, 0, err) }()
 	if result, err = g.engine.Update(ctx, update); err == nil {
 		err, _ = result.Response.(error)

@@ -135,6 +135,7 @@ type tenant struct {
 	lookedUp   int64
 	operations *rate.Limiter // nil without a limit
 	bytes      *rate.Limiter // likewise
+	renewals   *rate.Limiter // nil before the first renewal of a lease
 	quota      quota
 }
 

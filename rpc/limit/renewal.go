@@ -1,0 +1,46 @@
+package limit
+
+import (
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// A tenant's allowance for renewals of leases is a tenth of its operations per second, and
+// at least minRenewals per second.
+const (
+	minRenewals  = 100
+	renewalShare = 10
+)
+
+// EnterRenewal is Enter for an operation that can only extend a lease that is held. A holder
+// must not lose its lease because other clients of its tenant are busy. So a renewal within
+// the allowance does not count against the tenant's rates, and is rejected only if the
+// coordinator admits nothing at all. Beyond the allowance it is an operation like any other.
+func (l *Limiter) EnterRenewal(id string, deadline time.Time) (Pass, error) {
+	now := l.now()
+	t := l.tenant(id, now)
+	if l.inFlight.Load() >= l.window.allowed.Load() || !l.takeRenewal(t, id, now) {
+		return l.Enter(id, 0, 0, deadline)
+	}
+	l.begin(t)
+	t.used.Store(now)
+	return Pass{tenant: t, began: now, due: int64(deadline.Sub(l.origin))}, nil
+}
+
+// takeRenewal counts a renewal against the allowance, and reports whether it fits.
+func (l *Limiter) takeRenewal(t *tenant, id string, now int64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now-t.lookedUp > int64(refresh) {
+		l.lookUp(t, id, now)
+	}
+	allowance := int64(minRenewals)
+	if t.operations != nil {
+		allowance = max(allowance, t.limits.OperationsPerSecond/renewalShare)
+	}
+	if t.renewals == nil || t.renewals.Limit() != rate.Limit(allowance) {
+		t.renewals = newRate(allowance)
+	}
+	return t.renewals.AllowN(l.origin.Add(time.Duration(now)), 1)
+}
