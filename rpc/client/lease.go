@@ -5,15 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// ErrLeaseLost is the cause of the end of Lease.Context if the lease could not be
-// renewed in time.
+// ErrLeaseLost is the kind, for errors.Is, of the cause that ends Lease.Context if the lease
+// could not be renewed. The cause says why, and wraps the *Error of a failed renewal.
 var ErrLeaseLost = errors.New("lease lost")
 
 // LeaseRequest is a request for a lease. A zero field takes the default in brackets.
@@ -28,121 +30,177 @@ type LeaseRequest struct {
 	// Holder identifies the holder [a random name]. Two clients that use the same
 	// name have the lease together.
 	Holder string
-	// Wait makes the request wait while another holder has the lease.
-	Wait   bool
-	Tenant string // [Options.Tenant]
+	// Wait makes the request wait while another holder has the lease, and while
+	// coordinators are unreachable, overloaded or without a quorum. Only the context
+	// limits this time.
+	Wait bool
+	// OnWait, if not nil, is called with the error of each attempt after which the
+	// request waits.
+	OnWait func(reason error)
+	// UntilRelease keeps the lease after the context of the request has ended. Set it if
+	// that context begins a shutdown that the lease must still protect.
+	UntilRelease bool
+	Tenant       string // [Options.Tenant]
 }
 
-// Lease is a lease that this process holds. It is renewed in the background until it is
-// released or lost, or the context of the request ends.
+// Lease is a lease that this process holds. It is renewed in the background until its
+// Context ends. It is safe for concurrent use.
 type Lease struct {
 	client *Client
-	call   leaseCall
-	token  int64
-	held   int64 // the token to release, which keep may change until it has ended
-	margin time.Duration
+	call   leaseCall // of a renewal
+	usable time.Duration
 	tenant string
 	name   string
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	ended  chan struct{}
+	ended  chan struct{} // closed when keep has returned
+
+	mu      sync.Mutex
+	end     time.Time // when the lease counts as lost
+	failure *Error    // why the last renewal has failed, or nil
 }
 
-// Lease acquires a lease. It fails with ErrLeaseHeld if another holder has it. Release
-// must be called when the lease is no longer needed.
+// Lease acquires a lease. Without Wait, it fails with ErrLeaseHeld if another holder has it.
+// Release must be called when the lease is no longer needed.
 func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
-	cn := &Lease{
-		client: c, tenant: either(req.Tenant, c.opts.Tenant), name: req.Name, ended: make(chan struct{}), margin: req.Margin,
-		call: leaseCall{holder: either(req.Holder, newIdempotencyKey()), ttl: cmp.Or(req.TTL, 15*time.Second)},
+	ttl := cmp.Or(req.TTL, 15*time.Second)
+	if req.Margin < 0 || req.Margin >= ttl {
+		return nil, invalid(true, fmt.Sprintf("Margin is %v, want at least 0 and less than TTL, %v", req.Margin, ttl))
 	}
-	if cn.margin >= cn.call.ttl {
-		return nil, invalid(true, fmt.Sprintf("Margin is %v, want less than TTL, %v", cn.margin, cn.call.ttl))
+	l := &Lease{
+		client: c, tenant: either(req.Tenant, c.opts.Tenant), name: req.Name, ended: make(chan struct{}), usable: ttl - req.Margin,
+		call: leaseCall{holder: either(req.Holder, newIdempotencyKey()), ttl: ttl},
 	}
+	acquired, err := l.acquire(ctx, &req)
+	if err != nil {
+		return nil, err
+	}
+	if req.UntilRelease {
+		ctx = context.WithoutCancel(ctx)
+	}
+	l.call.token, l.end = acquired.token, acquired.sent.Add(l.usable)
+	l.ctx, l.cancel = context.WithCancelCause(ctx)
+	go l.keep(acquired.sent)
+	return l, nil
+}
+
+// acquire requests the lease, and repeats that if the caller wants to wait.
+func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Error) {
 	for {
-		acquired, err := cn.send(ctx, cn.call)
-		if err == nil {
-			cn.token, cn.held = acquired.token, acquired.token
-			cn.ctx, cn.cancel = context.WithCancelCause(ctx)
-			go cn.keep(acquired.sent)
-			return cn, nil
+		acquired, err := l.send(ctx, l.call)
+		if err == nil && req.Wait && time.Since(acquired.sent) >= l.usable {
+			err = timedOut(true, true, nil) // another holder may have it by now
 		}
-		if !req.Wait || !errors.Is(err, ErrLeaseHeld) {
-			return nil, err
+		if err == nil || !req.Wait || ctx.Err() != nil || !worthWaiting(err) {
+			return acquired, err
+		}
+		if req.OnWait != nil {
+			req.OnWait(err)
 		}
 		// The holder may release the lease early.
-		if err := sleep(ctx, jitter(min(err.RetryDelay, maxBackoff))); err != nil {
-			return nil, timedOut(true, false, err)
+		if err := sleep(ctx, jitter(min(cmp.Or(err.RetryDelay, maxBackoff), maxBackoff))); err != nil {
+			return leaseCall{}, timedOut(true, false, err)
 		}
 	}
+}
+
+// worthWaiting reports whether the cause of an error may go away by itself. That is assumed
+// of unknown errors, because proxies report outages in many ways.
+func worthWaiting(e *Error) bool {
+	switch e.Code {
+	case codes.InvalidArgument, codes.NotFound, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
+		return false
+	}
+	return !errors.Is(e, ErrClosed)
 }
 
 // Token returns the fencing token. Send it along with everything that the lease protects,
 // and let the receiver reject tokens that are lower than the highest it has seen.
 // Otherwise a holder that was paused can continue after it has lost the lease.
-func (cn *Lease) Token() int64 { return cn.token }
+func (l *Lease) Token() int64 { return l.call.token }
 
-// Context returns a context that ends when the lease does. If the lease was lost,
-// context.Cause returns ErrLeaseLost.
-func (cn *Lease) Context() context.Context { return cn.ctx }
+// Context returns a context that ends when the lease is released or lost. Without
+// UntilRelease, it also ends with the context of the request. Err says why.
+func (l *Lease) Context() context.Context { return l.ctx }
+
+// Err returns nil while the lease is held, and then the cause of the end of its Context. It
+// reads the clock, so it is also right just after a pause of the process, when the Context
+// may not have ended yet.
+func (l *Lease) Err() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case time.Now().Before(l.end):
+	case l.failure != nil:
+		l.cancel(fmt.Errorf("%w: it was not renewed within %v: %w", ErrLeaseLost, l.usable, l.failure))
+	default:
+		l.cancel(fmt.Errorf("%w: it was not renewed within %v: this process was paused, or the coordinator is slow", ErrLeaseLost, l.usable))
+	}
+	return context.Cause(l.ctx)
+}
 
 // Release ends the lease, so that others need not wait for its end. It fails with
 // ErrLeaseHeld if the lease was lost and another holder has it.
-func (cn *Lease) Release() error {
-	cn.cancel(context.Canceled)
-	<-cn.ended
-	ctx, cancel := context.WithTimeout(context.Background(), cn.call.ttl)
+func (l *Lease) Release() error {
+	l.cancel(context.Canceled)
+	<-l.ended
+	ctx, cancel := context.WithTimeout(context.Background(), l.call.ttl)
 	defer cancel()
-	request := cn.call
-	request.release, request.token = true, cn.held
-	_, err := cn.send(ctx, request)
+	request := l.call
+	request.release = true
+	_, err := l.send(ctx, request)
 	return asError(err)
 }
 
-// keep renews the lease three times as often as necessary. Began is taken before the lease is
-// requested, so that the lease expires on the holder before it does on the coordinator.
-func (cn *Lease) keep(began time.Time) {
-	defer close(cn.ended)
-	usable := cn.call.ttl - cn.margin
-	end := time.AfterFunc(time.Until(began.Add(usable)), func() { cn.cancel(ErrLeaseLost) })
-	defer end.Stop()
-	next := time.NewTimer(time.Until(began.Add(usable / 3)))
+// keep renews the lease three times as often as necessary. Times count from before a request
+// is sent, so that the lease expires on the holder before it does on the coordinator.
+func (l *Lease) keep(began time.Time) {
+	defer close(l.ended)
+	expiry := time.AfterFunc(time.Until(began.Add(l.usable)), func() { _ = l.Err() }) // it ends the context
+	defer expiry.Stop()
+	next := time.NewTimer(time.Until(began.Add(l.usable / 3)))
 	defer next.Stop()
 	for {
 		select {
 		case <-next.C:
-		case <-cn.ctx.Done():
-			return
-		case <-cn.client.ctx.Done(): // the client was closed
-			cn.cancel(ErrLeaseLost)
+		case <-l.ctx.Done():
+		case <-l.client.ctx.Done():
+			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, ErrClosed))
+		}
+		if l.Err() != nil {
 			return
 		}
-		// A renewal that was cancelled could still acquire the lease after its release.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(cn.ctx), usable/3)
-		renewed, err := cn.send(ctx, cn.call)
+		ctx, cancel := context.WithTimeout(l.ctx, l.usable/3)
+		renewed, err := l.send(ctx, l.call)
 		cancel()
 		switch {
-		case err == nil && renewed.token == cn.token:
-			end.Reset(time.Until(renewed.sent.Add(usable)))
-			next.Reset(time.Until(renewed.sent.Add(usable / 3)))
-		case err == nil: // the lease had ended, and this is a new one
-			cn.held = renewed.token
-			cn.cancel(ErrLeaseLost)
-			return
-		case errors.Is(err, ErrLeaseHeld):
-			cn.cancel(ErrLeaseLost)
-			return
+		case err == nil && renewed.token != l.call.token: // the coordinator has ignored the token
+			l.cancel(fmt.Errorf("%w: it had ended before its renewal", ErrLeaseLost))
+		case err == nil:
+			l.mu.Lock()
+			l.end, l.failure = renewed.sent.Add(l.usable), nil
+			l.mu.Unlock()
+			expiry.Reset(time.Until(renewed.sent.Add(l.usable)))
+			next.Reset(time.Until(renewed.sent.Add(l.usable / 3)))
+		case errors.Is(err, ErrLeaseHeld), errors.Is(err, ErrConditionNotMet):
+			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, err))
 		default:
-			next.Reset(usable / 20)
+			l.mu.Lock()
+			if l.failure == nil || err.Code != codes.DeadlineExceeded { // a timeout says less than other errors
+				l.failure = err
+			}
+			l.mu.Unlock()
+			next.Reset(l.usable / 20)
 		}
 	}
 }
 
 // send sends a request for the lease, with retries.
-func (cn *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error) {
-	call := cn.client.take(coordinatorpb.PipelineOperation_KIND_UNSPECIFIED, cn.tenant, cn.name, "")
+func (l *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error) {
+	call := l.client.take(coordinatorpb.PipelineOperation_KIND_UNSPECIFIED, l.tenant, l.name, "")
 	call.unary = &request
-	err := cn.client.do(ctx, call)
-	cn.client.release(call)
+	err := l.client.do(ctx, call)
+	l.client.release(call)
 	return request, err
 }
 
@@ -151,7 +209,7 @@ type leaseCall struct {
 	release bool
 	holder  string
 	ttl     time.Duration
-	token   int64     // to release, or that was acquired
+	token   int64     // to renew or release, or that was acquired
 	sent    time.Time // the time before the last attempt
 }
 
@@ -162,7 +220,7 @@ func (r *leaseCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServ
 	}
 	r.sent = time.Now()
 	a, err := stub.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{
-		TenantId: c.tenant, Name: c.key, Holder: r.holder, TtlMs: r.ttl.Milliseconds(),
+		TenantId: c.tenant, Name: c.key, Holder: r.holder, TtlMs: r.ttl.Milliseconds(), FencingToken: r.token,
 	}, options...)
 	if err == nil {
 		r.token = a.FencingToken

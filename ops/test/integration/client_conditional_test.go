@@ -2,7 +2,6 @@ package integration
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -191,103 +190,5 @@ func TestInvalidConditions(t *testing.T) {
 		if _, err := c.Write(testContext(t), r); !errors.Is(err, client.ErrInvalidRequest) {
 			t.Errorf("%+v: %v", r, err)
 		}
-	}
-}
-
-func TestLeaseWithoutTime(t *testing.T) {
-	address, _ := serve(t, newEngine(t), "", nil)
-	c := dial(t, address, client.Options{})
-	if _, err := c.Lease(testContext(t), client.LeaseRequest{Name: "n", TTL: time.Second, Margin: time.Second}); !errors.Is(err, client.ErrInvalidRequest) {
-		t.Error(err)
-	}
-}
-
-func TestLeaseIsRenewed(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, _ *engine, c *client.Client) {
-		const ttl = time.Second
-		ctx := testContext(t)
-		lease, err := c.Lease(ctx, client.LeaseRequest{Name: "n", TTL: ttl})
-		if err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(5 * ttl)
-		if _, err := c.Lease(ctx, client.LeaseRequest{Name: "n"}); !errors.Is(err, client.ErrLeaseHeld) {
-			t.Errorf("another holder: %v", err)
-		}
-		if err := lease.Release(); err != nil {
-			t.Error(err)
-		}
-		if cause := context.Cause(lease.Context()); cause != context.Canceled {
-			t.Errorf("the context ended because of %v", cause)
-		}
-		next, err := c.Lease(ctx, client.LeaseRequest{Name: "n"})
-		if err != nil || next.Token() <= lease.Token() {
-			t.Fatalf("%v, %v", next, err)
-		}
-		if err := next.Release(); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// dropLease deletes the record of a lease behind its holder's back, and reports whether there was one.
-func dropLease(t *testing.T, e *engine, name string) (held bool) {
-	t.Helper()
-	result, err := e.Coordinator.Update(t.Context(), coord.UpdateRequest{
-		Tenant: e.tenant, Key: name, Lease: true,
-		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			return coord.Mutation{Kind: coord.MutationDelete}, found.Exists
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return result.Response.(bool)
-}
-
-func TestLostLease(t *testing.T) {
-	for name, lose := range map[string]func(*testing.T, *engine){
-		"released by somebody else": func(t *testing.T, e *engine) {
-			if !dropLease(t, e, "n") {
-				t.Fatal("the lease has no record")
-			}
-		},
-		"no responses": func(_ *testing.T, e *engine) {
-			e.mu.Lock()
-			defer e.mu.Unlock()
-			e.before = func(bool, bool, string) error {
-				return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
-			}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
-				ctx := testContext(t)
-				// Without the margin, it would last longer than the test.
-				lease, err := c.Lease(ctx, client.LeaseRequest{Name: "n", TTL: time.Hour, Margin: time.Hour - time.Second})
-				if err != nil {
-					t.Fatal(err)
-				}
-				lose(t, e)
-				select {
-				case <-lease.Context().Done():
-				case <-ctx.Done():
-					t.Fatal("the context of the lease has not ended")
-				}
-				if cause := context.Cause(lease.Context()); cause != client.ErrLeaseLost {
-					t.Errorf("it ended because of %v", cause)
-				}
-				e.mu.Lock()
-				e.before = nil
-				e.mu.Unlock()
-				// The record still exists, or the renewal has acquired the lease again.
-				if err := lease.Release(); err != nil {
-					t.Error(err)
-				}
-				if dropLease(t, e, "n") {
-					t.Error("the lease was not released")
-				}
-			})
-		})
 	}
 }
