@@ -184,7 +184,6 @@ func (cn *conn) fail(e *Error) {
 func (cn *conn) session() (lasted time.Duration, err error) {
 	ctx, cancel := context.WithCancel(cn.ctx)
 	defer cancel()
-	stream.EndBackoff(cn.cc)
 	pipeline, err := cn.stub.Pipeline(ctx, callOptions...)
 	if err != nil {
 		return 0, err

@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
+
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Dial returns a client for the coordinators at the given addresses, separated by
@@ -91,7 +92,7 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 		grpc.WithStaticConnWindowSize(2 << 20),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: reopenMin, Multiplier: 2, Jitter: 0.2, MaxDelay: reopenMax},
+			Backoff:           stream.ConnectBackoff(),
 			MinConnectTimeout: 2 * time.Second,
 		}),
 	}

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Conn returns the client's connections for the RPCs that it has no method for:
@@ -87,8 +86,6 @@ func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, rep
 			return err
 		case sent:
 			response = err
-		default:
-			stream.EndBackoff(cn.cc)
 		}
 		if int(tried)+1 >= len(*f.client.conns.Load()) {
 			return cmp.Or(response, err)

@@ -35,7 +35,6 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 		return left(c.mutates(), to.Addr != nil)
 	}
 	if to.Addr == nil { // there was no connection
-		stream.EndBackoff(cn.cc)
 		failed.unsent = true
 		return failed.unsentBy(c)
 	}

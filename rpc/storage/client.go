@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
@@ -140,7 +139,7 @@ func newConn(opts *Options, dial func(context.Context, string) (net.Conn, error)
 		grpc.WithStaticStreamWindowSize(stream.Window),
 		grpc.WithStaticConnWindowSize(stream.ConnectionWindow),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: retryMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: retryMax},
+			Backoff:           stream.ConnectBackoff(),
 			MinConnectTimeout: connectTimeout,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
@@ -184,11 +183,7 @@ func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 // waits returns the option of unary calls. A call waits for its connection, which
 // may be in backoff, only if the node responds to operations.
 func (c *Client) waits() grpc.CallOption {
-	responds := c.small.unavailable() == nil
-	if responds {
-		stream.EndBackoff(c.conn)
-	}
-	return grpc.WaitForReady(responds)
+	return grpc.WaitForReady(c.small.unavailable() == nil)
 }
 
 // Describe returns the identity of the node and how full it is.
