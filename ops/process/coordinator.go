@@ -82,6 +82,7 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 	c.protect(c.guard)
 	c.metrics = metrics.New(Version(), Commit())
 	c.measureHealth(&c.metrics.Page, "coordinator")
+	c.metrics.Rejections(&c.rejections)
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
 	if c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.Server.ShutdownTimeout); err != nil {
 		return err
@@ -221,6 +222,8 @@ func (c *coordinator) requestOptions() entry.Options {
 		MaxHeldBytes: int64(c.cfg.Limits.MaxHeldBytes),
 		MaxTenants:   c.cfg.Cache.MaxSize,
 		TenantLimits: coord.TenantLimits(c.cfg.Limits.Tenant),
+		Rejections:   &c.rejections,
+		Warn:         c.log.Warn,
 		Audit:        c.audit,
 		Observe:      c.requests.observe,
 	}

@@ -11,21 +11,17 @@ import (
 
 // measureServer adds client connections to the metrics.
 func measureServer(page *metrics.Set, s *api.Server) {
-	page.Counter("coordinator_connections_rejected_total", "Client connections closed because max_connections were open.",
-		func() uint64 { return uint64(s.RejectedConnections()) })
 	page.Gauge("coordinator_connections", "Open client connections.", func() float64 { return float64(s.Connections()) })
 }
 
 // measureRedis adds the connections of Redis clients to the metrics.
 func measureRedis(page *metrics.Set, s *redis.Server) {
-	page.Counter("coordinator_redis_connections_rejected_total", "Connections of Redis clients closed because max_connections were open.",
-		func() uint64 { return uint64(s.RejectedConnections()) })
 	page.Gauge("coordinator_redis_connections", "Open connections of Redis clients.", func() float64 { return float64(s.Connections()) })
 }
 
-// measureHTTP adds the requests of HTTP clients that no RPC counts.
+// measureHTTP adds the connections of HTTP clients to the metrics.
 func measureHTTP(page *metrics.Set, s *http.Server) {
-	page.Counter("coordinator_http_requests_rejected_total", "HTTP requests rejected because too many bytes of others were in memory.", s.Rejected)
+	page.Gauge("coordinator_http_connections", "Open connections of HTTP clients.", func() float64 { return float64(s.Connections()) })
 }
 
 // measureLimits adds the admission of client requests to the metrics.

@@ -9,6 +9,8 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 const (
@@ -22,7 +24,9 @@ const (
 func (p *process) serveOps(l net.Listener, o opsOptions) {
 	o.Live, o.Ready = p.health.ServeLive, p.health.ServeReady
 	o.ErrorLog = p.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
-	o.MaxConnections = min(maxOperators, p.descriptors.operators)
+	o.Connections = admission.New(admission.Options{
+		Places: min(maxOperators, p.descriptors.operators), Protocol: rejections.Ops, Rejections: &p.rejections, Warn: p.log.Warn,
+	})
 	server := newOpsServer(o)
 	p.serve(func() error { return server.Serve(l) })
 	p.onCloseWithin(opsShutdownTimeout, "ops server", server.Shutdown)

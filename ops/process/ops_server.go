@@ -1,7 +1,6 @@
 package process
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,9 +10,11 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
@@ -35,15 +36,16 @@ type opsOptions struct {
 	Console        http.Handler // at / and under /console/; nil: a page with links at /
 	OnShutdown     func()       // called at the beginning of Shutdown, to end streams; may be nil
 	ErrorLog       *log.Logger  // nil: errors of the server are not logged
-	// MaxConnections is how many connections may be open at once. A further one takes
-	// the place of an idle one. 0 means 256.
-	MaxConnections int
+	// Connections is the pool of the server. Only connections with a request in flight have a place.
+	// Nil means one with maxOperators places.
+	Connections *admission.Pool
 }
 
 // opsServer is the HTTP server for operators: health, metrics, profiles and the
 // console. Serve and Shutdown are called once.
 type opsServer struct {
-	http *http.Server
+	http        *http.Server
+	connections *admission.Pool
 }
 
 // newOpsServer returns a server that is not listening yet.
@@ -51,20 +53,38 @@ func newOpsServer(o opsOptions) *opsServer {
 	if o.ErrorLog == nil {
 		o.ErrorLog = log.New(io.Discard, "", 0)
 	}
+	if o.Connections == nil {
+		o.Connections = admission.New(admission.Options{Places: maxOperators})
+	}
 	server := &http.Server{
-		Handler:           newOpsMux(o),
+		Handler:           admitOperators(o, newOpsMux(o)),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      10 * time.Second, // profiles extend it by their duration
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          o.ErrorLog,
-		ConnState:         newConnectionLimit(cmp.Or(o.MaxConnections, 256)).changed,
+		ConnContext:       admission.Context,
 	}
 	if o.OnShutdown != nil {
 		server.RegisterOnShutdown(o.OnShutdown)
 	}
-	return &opsServer{server}
+	return &opsServer{server, o.Connections}
+}
+
+// admitOperators keeps a connection open while its request is in flight. Health checks and metrics
+// are served even if there is no place for that.
+func admitOperators(o opsOptions, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn := admission.From(r.Context())
+		defer conn.Yield()
+		if err := conn.Claim(conn.Host()); err != nil && r.URL.Path != o.MetricsPath && !strings.HasPrefix(r.URL.Path, "/health/") {
+			w.Header().Set("Connection", "close")
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // opsPolicy returns whom the ops port serves. If other machines can connect, probes and scrapers
@@ -132,7 +152,7 @@ var indexPage = template.Must(template.New("index").Parse(`<!doctype html>
 
 // Serve accepts connections on l until Shutdown, and then returns nil.
 func (s *opsServer) Serve(l net.Listener) error {
-	err := s.http.Serve(l)
+	err := s.http.Serve(s.connections.Listener(l))
 	if err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve HTTP on %s: %w", l.Addr(), err)
 	}

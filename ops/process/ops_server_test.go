@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
 // startOps runs a server until the test ends, and returns its base URL.
@@ -158,7 +159,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 		close(entered)
 		<-release
 	}
-	s := newOpsServer(opsOptions{Live: alive, Ready: slow, MaxConnections: limit})
+	s := newOpsServer(opsOptions{Live: alive, Ready: slow, Connections: admission.New(admission.Options{Places: limit})})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	fresh := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}

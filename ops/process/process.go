@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // process is what every kind of process has in common. It knows what must be
@@ -17,6 +18,7 @@ import (
 type process struct {
 	log         hclog.Logger
 	health      *health.Health
+	rejections  rejections.Counter // of all listeners
 	descriptors descriptors
 
 	open   []resource     // in the order of opening

@@ -210,7 +210,7 @@ func TestIdleConnections(t *testing.T) {
 		}
 		defer conn.Close()
 	}
-	eventually(t, "some are refused", func() bool { return v.server.RejectedConnections() > 0 })
+	eventually(t, "some are refused", func() bool { return v.server.connections.Rejected() > 0 })
 	v.isServed("beyond the limit")
 }
 

@@ -51,6 +51,9 @@ type pipeline struct {
 func (s *service) Pipeline(stream grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error {
 	err := newPipeline(s, stream).run()
 	if ended := (*rejection)(nil); errors.As(err, &ended) {
+		if ended.why.Code != entry.Unavailable { // a shutdown ends every stream
+			s.gate.Rejections().Add(rejections.GRPC, rejections.Reason(ended.why.Reason))
+		}
 		return fail(stream.Context(), ended.why)
 	}
 	return err
@@ -81,7 +84,10 @@ func (p *pipeline) run() (err error) {
 	}
 	age := time.NewTimer(p.service.opts.MaxPipelineAge)
 	defer age.Stop()
-	received := make(chan error, 1)
+	received := make(chan error, 2)
+	if m := meterOf(p.stream.Context()); m != nil {
+		m.OnRejection(func() { received <- p.reject(entry.ErrNoMemory) })
+	}
 	go func() { received <- p.receive() }()
 	err = p.flow.Serve(p.stream.Context(), stream.Endings{
 		Received: received, Stopping: gate.Draining(), Stopped: p.reject(coord.ErrShuttingDown), Expired: age.C,

@@ -22,15 +22,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
-)
-
-// Servers that accept more than manyConnections give each a small read buffer,
-// because most connections are idle.
-const (
-	manyConnections = 2000
-	smallReadBuffer = 4 << 10
 )
 
 // stopGrace is how long health and reflection streams may continue after the last
@@ -50,8 +43,8 @@ type Options struct {
 	// be nil.
 	Spans stats.Handler
 
-	// MaxConnections is how many connections may be open at once [1000]. Further
-	// ones are closed immediately.
+	// MaxConnections is how many connections may be open at once [1000]; see
+	// package admission.
 	MaxConnections int
 	// MaxConcurrentStreams is how many RPCs one connection may have in flight [1024].
 	MaxConcurrentStreams int
@@ -142,12 +135,17 @@ func New(opts Options) (*Server, error) {
 	}
 	s := &Server{
 		service: &service{opts: opts, gate: opts.Gate, pipelined: sync.Pool{New: func() any { return new(pipelined) }}},
-		health:  health.NewServer(), connections: stream.NewConnections(opts.MaxConnections),
+		health:  health.NewServer(),
+	}
+	s.connections = &stream.Connections{
+		Pool: opts.Gate.NewPool(rejections.GRPC, opts.MaxConnections, 0), Tokens: opts.Gate.NeedsTokens(), Wrap: s.service.newConnection,
 	}
 	s.serving, s.end = context.WithCancel(context.Background())
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
 		grpc.MaxConcurrentStreams(uint32(opts.MaxConcurrentStreams)),
-		grpc.ForceServerCodecV2(codec.Holding(opts.Gate.Limiter().Hold)),
+		grpc.ReadBufferSize(0), // connections have their own
+		grpc.InTapHandle(s.service.admit),
+		grpc.StatsHandler(messageSizes{}),
 		grpc.StreamInterceptor(s.interceptStream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle:     opts.MaxConnectionIdle,
@@ -159,9 +157,6 @@ func New(opts Options) (*Server, error) {
 	)
 	if opts.Spans != nil {
 		settings = append(settings, grpc.StatsHandler(opts.Spans))
-	}
-	if opts.MaxConnections > manyConnections {
-		settings = append(settings, grpc.ReadBufferSize(smallReadBuffer))
 	}
 	s.grpc = grpc.NewServer(settings...)
 	if err := errors.Join(s.register(coordinatorpb.CoordinatorService_ServiceDesc),
@@ -221,11 +216,7 @@ func (s *Server) Serve(lis net.Listener) error {
 }
 
 // Connections returns the number of open connections.
-func (s *Server) Connections() int { return int(s.connections.Open()) }
-
-// RejectedConnections returns how many connections were closed because of
-// MaxConnections.
-func (s *Server) RejectedConnections() int64 { return s.connections.Rejected() }
+func (s *Server) Connections() int { return s.connections.Open() }
 
 // Stop stops the server gracefully: health reports NOT_SERVING, the gate drains,
 // and then connections are closed. If ctx ends first, the requests in flight are

@@ -665,8 +665,8 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 		t.Errorf("the third connection read %q, %v; want it closed", n, err)
 	}
 	third.Close()
-	if server.RejectedConnections() != 1 {
-		t.Errorf("%d connections were refused, want 1", server.RejectedConnections())
+	if server.connections.Rejected() != 1 {
+		t.Errorf("%d connections were refused, want 1", server.connections.Rejected())
 	}
 	first.Close()
 	eventually(t, "the closed connection is not counted", func() bool { return server.Connections() == 1 })

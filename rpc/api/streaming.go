@@ -50,7 +50,7 @@ func (r *streamingRequest) Context() context.Context { return r.ctx }
 
 // RecvMsg receives the request.
 func (r *streamingRequest) RecvMsg(message any) error {
-	return receive(&r.Call, r.ServerStream.RecvMsg, message)
+	return receive(r.Context(), &r.Call, r.ServerStream.RecvMsg, message)
 }
 
 // SendMsg sends a response. It fails if the caller's token has expired.

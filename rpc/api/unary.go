@@ -22,6 +22,9 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 				return err
 			}
 			response, err = handle(srv, ctx, r.receive, nil)
+			if err == nil && m.ReadOnly() && !hasRoom(ctx, response) {
+				return entry.ErrNoMemory
+			}
 			return err
 		})
 		if failure != nil {
@@ -38,14 +41,14 @@ type unaryRequest struct {
 	decode func(any) error // gRPC's own
 }
 
-func (r *unaryRequest) receive(message any) error { return receive(&r.Call, r.decode, message) }
+func (r *unaryRequest) receive(message any) error { return receive(r.ctx, &r.Call, r.decode, message) }
 
 // receive receives the request of a call into message. It fails if the request is
 // malformed, or if its sender may not make it.
-func receive(c *entry.Call, decode func(any) error, message any) error {
+func receive(ctx context.Context, c *entry.Call, decode func(any) error, message any) error {
 	request := codec.Tolerant{Message: message, Check: checkOf(message)}
-	if err := decode(&request); err != nil {
-		return broken(err)
+	if err := decodeWithinLimit(ctx, decode, &request); err != nil {
+		return err
 	}
 	if request.Fault != nil {
 		return fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault)
@@ -54,5 +57,10 @@ func receive(c *entry.Call, decode func(any) error, message any) error {
 	return c.Allow()
 }
 
-// broken returns an error of gRPC itself.
-func broken(err error) error { return &entry.Broken{Code: entry.Code(status.Code(err)), Err: err} }
+// broken returns an error of gRPC itself, and nil for nil.
+func broken(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &entry.Broken{Code: entry.Code(status.Code(err)), Err: err}
+}

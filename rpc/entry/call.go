@@ -175,7 +175,7 @@ func (g *Gate) report(c *Call) {
 		c.Took = time.Since(c.Began)
 	}
 	if reason := c.rejection(); reason != "" {
-		g.rejections.Add(c.Source.Protocol(), reason)
+		g.opts.Rejections.Add(c.Source.Protocol(), reason)
 	}
 	if g.opts.Observe != nil {
 		g.opts.Observe(c)

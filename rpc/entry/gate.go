@@ -54,6 +54,10 @@ type Options struct {
 	// failed to, and when one was forbidden. The conditions of Observe apply.
 	// May be nil.
 	Audit func(*Admin)
+	// Rejections counts what is rejected [a new counter].
+	Rejections *rejections.Counter
+	// Warn logs rejected connections, with pairs of names and values. May be nil.
+	Warn func(message string, pairs ...any)
 }
 
 func (o Options) withDefaults() (Options, error) {
@@ -65,6 +69,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.WriteTimeout == 0 {
 		o.WriteTimeout = 10 * time.Second
+	}
+	if o.Rejections == nil {
+		o.Rejections = new(rejections.Counter)
 	}
 	var faults []error
 	if o.Engine == nil && o.Starting == nil {
@@ -95,8 +102,6 @@ type Gate struct {
 	traffic   traffic
 	audit     audit
 	transfers transfers
-
-	rejections rejections.Counter
 }
 
 // New returns a Gate.
@@ -137,7 +142,7 @@ func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
 
 // Rejections returns the counts of rejections. The gate adds those of Serve and of Operations.
 // A protocol adds what it rejects before that.
-func (g *Gate) Rejections() *rejections.Counter { return &g.rejections }
+func (g *Gate) Rejections() *rejections.Counter { return g.opts.Rejections }
 
 // MaxTimeout returns the longest time that a single request may take.
 func (g *Gate) MaxTimeout() time.Duration { return max(g.opts.ReadTimeout, g.opts.WriteTimeout) }

@@ -88,6 +88,9 @@ func MethodNamed(name string) *Method {
 // checks of their own.
 func (m *Method) PerOperation() bool { return m.access == accessEachTenant }
 
+// ReadOnly reports whether requests for m change nothing.
+func (m *Method) ReadOnly() bool { return m.readOnly }
+
 // changesKeys reports whether a failed request for m has an outcome to report.
 func (m *Method) changesKeys() bool {
 	return m.Operation == OperationWrite || m.Operation == OperationDelete

@@ -141,11 +141,12 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 			r.Value, o.Omitted = nil, true
 		}
 	}
-	if !limiter.HasRoom(len(r.Value)) {
-		r, err = coord.ReadResult{}, errNoRoomForResponse
+	account := limiter.AccountOf(o.pass)
+	if !account.HasRoom(len(r.Value)) {
+		r, err = coord.ReadResult{}, ErrNoMemory
 	}
 	o.held = len(r.Value)
-	limiter.Hold(o.held)
+	account.Hold(o.held)
 	o.Read = r
 	o.end(err)
 }
@@ -167,7 +168,7 @@ func (o *Operation) end(err error) {
 // Release drops the operation when its response was sent, or never will be.
 func (o *Operation) Release() {
 	if o.held > 0 {
-		o.gate.limiter.Hold(-o.held)
+		o.gate.limiter.AccountOf(o.pass).Hold(-o.held)
 	}
 	*o = Operation{}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 const (
@@ -63,6 +64,12 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	defer cancel(nil)
 	defer context.AfterFunc(g.traffic.serving, func() { cancel(coord.ErrShuttingDown) })()
 	err := g.engine.Watch(ctx, r, func(u coord.WatchUpdate) error {
+		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u)
+		if bytes > limit.Large && !account.HasRoom(bytes) {
+			return ErrNoMemory // the client continues later
+		}
+		account.Hold(bytes)
+		defer account.Hold(-bytes)
 		return within(watchSendTimeout, func() error { return send(watchUpdate(&u, req.IncludeValues)) })
 	})
 	if cause := context.Cause(ctx); errors.Is(cause, coord.ErrShuttingDown) {
@@ -88,6 +95,14 @@ func within(timeout time.Duration, send func() error) error {
 	case <-slow.C:
 		return fmt.Errorf("%w: the client has not received an update within %v", coord.ErrOverloaded, timeout)
 	}
+}
+
+// sizeOf returns the bytes of the keys and values in an update.
+func sizeOf(u *coord.WatchUpdate) (bytes int) {
+	for i := range u.Keys {
+		bytes += len(u.Keys[i].Key) + len(u.Keys[i].Version.Value)
+	}
+	return bytes
 }
 
 func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {

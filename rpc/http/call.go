@@ -57,6 +57,9 @@ func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about
 		if err := call.Allow(); err != nil {
 			return err
 		}
+		if a.tenant != "" {
+			chargeTo(ctx, s.gate.Limiter().Account(call.Tenant))
+		}
 		return handle(ctx, &call)
 	})
 	if failed != nil {

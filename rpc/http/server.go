@@ -12,10 +12,10 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
-	"golang.org/x/net/netutil"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
@@ -33,7 +33,7 @@ type Options struct {
 	Exposed bool
 	// Live and Ready serve health checks.
 	Live, Ready http.HandlerFunc
-	// MaxConnections is how many connections may be open at once [1000]. Others wait.
+	// MaxConnections is how many connections may be open at once [1000]; see package admission.
 	MaxConnections int
 	// EventTimeout is how long a client may take to receive an event of a watch [1 minute]. Then
 	// it loses its connection.
@@ -51,9 +51,9 @@ const (
 
 // Server serves the HTTP API. Its methods are safe for concurrent use.
 type Server struct {
-	opts    Options
-	limiter *bodyLimiter
-	http    http.Server
+	opts        Options
+	connections *admission.Pool
+	http        http.Server
 }
 
 // service has a handler for each route.
@@ -99,12 +99,12 @@ func New(opts Options) (*Server, error) {
 	if opts.Live != nil {
 		health(api, opts.Live, opts.Ready)
 	}
-	limiter := &bodyLimiter{memory: opts.Gate.Limiter(), next: mux}
-	return &Server{opts: opts, limiter: limiter, http: http.Server{
-		Handler: protect(&opts, limiter), ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
+	connections := opts.Gate.NewPool(rejections.HTTP, opts.MaxConnections, entry.AuthenticationTimeout)
+	return &Server{opts: opts, connections: connections, http: http.Server{
+		Handler: protect(&opts, admitter{opts.Gate, mux}), ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: log.New(io.Discard, "", 0), // faults of clients
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
-			return context.WithValue(ctx, peerKey{}, conn.RemoteAddr().String())
+			return context.WithValue(admission.Context(ctx, conn), peerKey{}, conn.RemoteAddr().String())
 		},
 	}}, nil
 }
@@ -121,12 +121,12 @@ func protect(opts *Options, next http.Handler) http.Handler {
 	return guard.Protect(next)
 }
 
-// Rejected returns how many requests were rejected because too many bytes of others were in memory.
-func (s *Server) Rejected() uint64 { return s.limiter.rejected.Load() }
+// Connections returns the number of open connections.
+func (s *Server) Connections() int { return s.connections.Open() }
 
 // Serve accepts connections until Stop is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	limited := netutil.LimitListener(l, s.opts.MaxConnections)
+	limited := s.connections.Listener(l)
 	if s.opts.Secure != nil {
 		limited = &secured{limited, s.opts.Secure}
 	}

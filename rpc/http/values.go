@@ -184,7 +184,8 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 			return nil
 		}
 		out.Body.Keys = out.Body.Keys[:0]
-		bytes := 0
+		account, bytes := s.gate.Limiter().Account(in.Tenant), 0
+		defer func() { account.Hold(-bytes) }()
 		for _, key := range keys {
 			found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.Tenant, Key: key})
 			if errors.Is(err, coord.ErrKeyNotFound) {
@@ -193,6 +194,7 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 			if err != nil {
 				return err
 			}
+			account.Hold(len(found.Value))
 			if bytes += len(found.Value); bytes > maxListed {
 				return errPageTooLarge
 			}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/limit"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
 type watchInput struct {
@@ -60,7 +60,7 @@ func (s *service) watches(api huma.API) {
 }
 
 func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) {
-	stream := &eventStream{w: w, control: http.NewResponseController(w), memory: s.gate.Limiter(), timeout: s.eventTimeout, draining: s.gate.Draining()}
+	stream := &eventStream{w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Draining()}
 	defer stream.hurry()()
 	listing := in.LastEventID == "" // the existing keys are being sent
 	err := s.serveCall(r.Context(), &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant}, func(ctx context.Context, call *entry.Call) error {
@@ -69,6 +69,11 @@ func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) 
 				call.Took = stream.began.Sub(call.Began)
 			}
 		}()
+		conn := admission.From(ctx)
+		if err := conn.BeginStream(); err != nil {
+			return err
+		}
+		defer conn.EndStream()
 		return s.gate.Watch(ctx, &entry.WatchRequest{
 			Tenant: in.Tenant, Prefix: in.Prefix, Token: in.LastEventID, IncludeValues: in.IncludeValues, FromNow: in.FromNow,
 		}, func(u *entry.WatchUpdate) error {
@@ -102,7 +107,6 @@ func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) 
 type eventStream struct {
 	w        http.ResponseWriter
 	control  *http.ResponseController
-	memory   memory
 	timeout  time.Duration // for a client to receive an event
 	draining <-chan struct{}
 
@@ -122,9 +126,6 @@ func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 	event, err := encode(u, idle)
 	if err != nil {
 		return err
-	}
-	if len(event) > limit.Large && !s.memory.HasRoom(len(event)) {
-		return coord.ErrOverloaded // the client continues later
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

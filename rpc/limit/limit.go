@@ -44,9 +44,8 @@ type Options struct {
 	// queue for too much of their timeout, the limiter accepts fewer.
 	MaxInFlight int
 	// MaxBytes limits the bytes of the values that are held for operations [512
-	// MiB]. Half of it is for values that clients write, and half for values that
-	// wait to be sent. Clients that do not read their responses therefore do not
-	// prevent others from writing.
+	// MiB]. Half of it is for values that are being written, and half for what
+	// waits for clients; see Account.
 	MaxBytes int64
 	// Tenant are the limits of tenants that have no limits of their own. A field
 	// of 0 means no limit.
@@ -81,7 +80,7 @@ type Limiter struct {
 
 	inFlight atomic.Int64
 	bytes    atomic.Int64 // of values that clients write
-	waiting  atomic.Int64 // of values that wait to be sent
+	waiting  atomic.Int64 // of all accounts
 	busy     atomic.Int64 // tenants with operations in flight
 	window   window
 
@@ -125,6 +124,8 @@ func (l *Limiter) InForce(own coord.TenantLimits) coord.TenantLimits {
 // tenant is the state of one tenant.
 type tenant struct {
 	inFlight atomic.Int64
+	writing  atomic.Int64 // bytes of the values that it writes
+	waiting  atomic.Int64 // bytes of its Account
 	used     atomic.Int64 // the time of the last operation
 	rated    atomic.Bool  // BytesPerSecond limits the tenant
 	free     atomic.Int64 // until this time the tenant is known to have no limits
@@ -185,6 +186,7 @@ func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass,
 	}
 	if bytes > 0 {
 		l.bytes.Add(int64(bytes))
+		t.writing.Add(int64(bytes))
 	}
 	t.used.Store(now)
 	return Pass{tenant: t, bytes: int64(bytes), began: now, due: int64(deadline.Sub(l.origin))}, nil
@@ -210,6 +212,7 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 	now := l.now()
 	if p.bytes > 0 {
 		l.bytes.Add(-p.bytes)
+		t.writing.Add(-p.bytes)
 	}
 	if found > 0 && t.rated.Load() {
 		t.mu.Lock()
@@ -246,28 +249,6 @@ func (p *Pass) used(now int64, failure error) int64 {
 	return -1
 }
 
-// Large is the size in bytes above which a value may use only half of the space
-// for values that wait to be sent. The rest is for smaller ones.
-const Large = 64 << 10
-
-// HasRoom reports whether a value of this size may wait to be sent. If no other
-// value is waiting, it always may.
-func (l *Limiter) HasRoom(bytes int) bool {
-	if bytes == 0 {
-		return true
-	}
-	most := l.opts.MaxBytes / 2
-	if bytes > Large {
-		most /= 2
-	}
-	waiting := l.waiting.Load()
-	return waiting <= 0 || waiting+int64(bytes) <= most
-}
-
-// Hold counts the bytes of a value that waits to be sent. A negative number counts
-// them out again.
-func (l *Limiter) Hold(bytes int) { l.waiting.Add(int64(bytes)) }
-
 // tenant returns the state of a tenant.
 func (l *Limiter) tenant(id string, now int64) *tenant {
 	if t, ok := l.tenants.Load(id); ok {
@@ -302,7 +283,7 @@ func (l *Limiter) evictIdle(now int64) {
 	}
 	l.tenants.Range(func(id, value any) bool {
 		t := value.(*tenant)
-		if t.inFlight.Load() == 0 && now-t.used.Load() > int64(idle) && l.tenants.CompareAndDelete(id, value) {
+		if t.inFlight.Load() == 0 && t.waiting.Load() == 0 && now-t.used.Load() > int64(idle) && l.tenants.CompareAndDelete(id, value) {
 			l.count.Add(-1)
 		}
 		return true

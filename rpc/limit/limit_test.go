@@ -198,11 +198,12 @@ func TestBytesAreBounded(t *testing.T) {
 	l.Leave(large, 0, nil)
 
 	// Answers that wait to be sent do not prevent clients from writing.
-	if !l.HasRoom(1000) {
+	account := l.Account("a")
+	if !account.HasRoom(1000) {
 		t.Error("there is no room for a single large answer")
 	}
-	l.Hold(1000)
-	if l.HasRoom(1) {
+	account.Hold(1000)
+	if account.HasRoom(1) {
 		t.Error("there is room for an answer beside it")
 	}
 	if p, r := enter(t, l, "a", 40); r != nil {
@@ -210,15 +211,29 @@ func TestBytesAreBounded(t *testing.T) {
 	} else {
 		l.Leave(p, 0, nil)
 	}
-	l.Hold(-1000)
+	account.Hold(-1000)
 	if l.Bytes() != 0 {
 		t.Errorf("%d bytes are left", l.Bytes())
 	}
-	// Large answers leave room for small ones.
-	l = New(Options{MaxBytes: 16 * Large})
-	l.Hold(4 * Large)
-	if l.HasRoom(Large+1) || !l.HasRoom(Large) {
-		t.Error("large answers take the room of small ones")
+}
+
+// Each tenant that takes all it can leaves room for the next one, and for its own small values.
+func TestAccountsLeaveRoom(t *testing.T) {
+	const value = 1 << 20
+	l := New(Options{MaxBytes: 2 * 64 * value})
+	fill := func(tenant string, size int) (taken int) {
+		for a := l.Account(tenant); a.HasRoom(size); taken += size {
+			a.Hold(size)
+		}
+		return taken
+	}
+	for i, want := range []int{32 * value, 16 * value, 8 * value} {
+		if got := fill(fmt.Sprint("tenant-", i), value); got != want {
+			t.Errorf("tenant %d got %d bytes, want %d", i, got, want)
+		}
+	}
+	if fill("tenant-2", Large) == 0 || !l.Account("other").HasRoom(value) {
+		t.Error("no room for small values, or they have taken the room of another tenant")
 	}
 }
 

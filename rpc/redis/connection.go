@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
@@ -26,14 +27,15 @@ const (
 
 // connection is the connection of one client.
 type connection struct {
-	server *Server
-	conn   net.Conn
-	ctx    context.Context // of its operations; it ends with the connection
-	memory resp.Memory
-	socket *duplex
-	in     *resp.Reader
-	id     int64
-	name   string
+	server   *Server
+	conn     net.Conn
+	ctx      context.Context // of its operations; it ends with the connection
+	admitted *admission.Conn // conn without TLS
+	memory   *memory
+	socket   *duplex
+	in       *resp.Reader
+	id       int64
+	name     string
 
 	resp3  bool
 	tenant string
@@ -71,7 +73,7 @@ func (c *connection) serve() {
 		case !more && len(args) > 0:
 			c.take(args)
 		}
-		if more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes {
+		if more || c.ending || len(c.batch) >= maxBatch || c.bytes >= maxBatchBytes || c.denied != nil {
 			c.flush()
 		}
 		if more && !c.ending {
@@ -85,7 +87,11 @@ func (c *connection) receive() {
 	within := c.in.Pending()
 	if err := c.in.Fill(); err != nil {
 		if errors.Is(err, resp.ErrNoMemory) {
-			c.abort("ERR "+err.Error(), rejections.Overloaded)
+			if c.denied != nil {
+				c.abort("NOAUTH Authentication required.", rejections.Unauthenticated)
+			} else {
+				c.abort("ERR "+err.Error(), rejections.Overloaded)
+			}
 			c.flush()
 		}
 		c.ending = true
@@ -95,7 +101,7 @@ func (c *connection) receive() {
 		c.closed = c.server.opts.Gate.Closed()
 	}
 	if c.denied == nil {
-		c.denied = c.caller.StillValid()
+		c.deny(c.caller.StillValid())
 	}
 }
 
@@ -186,7 +192,7 @@ func (c *connection) parse(cmd *handler, args [][]byte, overhead int) (t command
 		c.count(rejections.Unauthenticated)
 		return command.Rejected("NOAUTH Authentication required."), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
-		return command.Replied(rejection(c.fail(errNoMemory, cmd.ReadOnly))), false
+		return command.Replied(rejection(c.fail(entry.ErrNoMemory, cmd.ReadOnly))), false
 	}
 	t = cmd.parse(c, args)
 	switch usesKeys := len(t.Steps) > 0 || t.Serial != nil; {

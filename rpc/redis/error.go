@@ -9,7 +9,6 @@ import (
 )
 
 var (
-	errNoMemory   = fmt.Errorf("%w: too many bytes of commands and replies are in memory", coord.ErrOverloaded)
 	errNoDatabase = fmt.Errorf("%w: the last SELECT has failed, want SELECT 0 before commands on keys", coord.ErrInvalidRequest)
 	errNoTenant   = fmt.Errorf("%w: the last AUTH has failed, want one that succeeds before commands on keys", coord.ErrInvalidRequest)
 )

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -20,23 +22,23 @@ type Options struct {
 	Version string      // of the software, for INFO
 	// Secure adds TLS to an accepted connection. If it is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
-	// MaxConnections is how many connections may be open at once [1000].
+	// MaxConnections is how many connections may be open at once [1000]; see package admission.
 	MaxConnections int
 }
 
 // Server serves Redis clients. Its methods are safe for concurrent use.
 type Server struct {
-	opts       Options
-	commands   map[string]*handler
-	operations sync.Pool // of *entry.Operation
-	writers    sync.Pool // of *bufio.Writer
+	opts        Options
+	connections *admission.Pool
+	commands    map[string]*handler
+	operations  sync.Pool // of *entry.Operation
+	writers     sync.Pool // of *bufio.Writer
 
-	mu       sync.Mutex
-	open     map[*connection]struct{}
-	stopped  bool
-	running  sync.WaitGroup
-	rejected atomic.Int64
-	lastID   atomic.Int64
+	mu      sync.Mutex
+	open    map[*connection]struct{}
+	stopped bool
+	running sync.WaitGroup
+	lastID  atomic.Int64
 }
 
 // New returns a server. Serve starts it.
@@ -49,8 +51,9 @@ func New(opts Options) (*Server, error) {
 	}
 	return &Server{
 		opts: opts, commands: handlers(), open: map[*connection]struct{}{},
-		operations: sync.Pool{New: func() any { return new(entry.Operation) }},
-		writers:    sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 16<<10) }},
+		connections: opts.Gate.NewPool(rejections.Redis, opts.MaxConnections, entry.AuthenticationTimeout),
+		operations:  sync.Pool{New: func() any { return new(entry.Operation) }},
+		writers:     sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 16<<10) }},
 	}, nil
 }
 
@@ -77,34 +80,24 @@ func (s *Server) Serve(l net.Listener) error {
 		case err != nil: // the listener reports it; there may be too many open files
 			time.Sleep(acceptPause)
 		default:
-			s.accept(conn)
+			s.accept(s.connections.Add(conn))
 		}
 	}
 }
 
-func (s *Server) accept(conn net.Conn) {
-	c := &connection{server: s, conn: conn, id: s.lastID.Add(1), tenant: defaultTenant}
+func (s *Server) accept(conn *admission.Conn) {
+	c := &connection{server: s, conn: conn, admitted: conn, memory: new(memory), id: s.lastID.Add(1), tenant: defaultTenant}
 	if s.opts.Secure != nil {
 		c.conn = s.opts.Secure(conn)
 	}
-	c.memory = s.opts.Gate.Limiter()
 	s.mu.Lock()
-	full := len(s.open) >= s.opts.MaxConnections
-	if !full && !s.stopped {
-		s.open[c] = struct{}{}
-		s.running.Add(1)
-	}
-	stopped := s.stopped
-	s.mu.Unlock()
-	if full || stopped {
-		if full {
-			s.rejected.Add(1)
-			_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
-			_, _ = conn.Write([]byte("-ERR max number of clients reached\r\n"))
-		}
-		_ = conn.Close()
+	defer s.mu.Unlock()
+	if s.stopped {
+		_ = conn.Close() // nothing was written
 		return
 	}
+	s.open[c] = struct{}{}
+	s.running.Add(1)
 	go s.run(c)
 }
 
@@ -121,7 +114,10 @@ func (s *Server) run(c *connection) {
 	var cancel context.CancelFunc
 	c.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()
-	c.caller, c.denied = s.opts.Gate.Authenticate(noToken)
+	if c.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.claim(c.caller, c.tenant) {
+		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // the pool ends the wait for a silent client
+		return
+	}
 	c.serve()
 }
 
@@ -164,11 +160,4 @@ func (s *Server) Stop(ctx context.Context) error {
 }
 
 // Connections returns the number of open connections.
-func (s *Server) Connections() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.open)
-}
-
-// RejectedConnections returns how many connections were closed because of MaxConnections.
-func (s *Server) RejectedConnections() int64 { return s.rejected.Load() }
+func (s *Server) Connections() int { return s.connections.Open() }

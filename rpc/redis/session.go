@@ -49,7 +49,9 @@ func parseQuit(c *connection, _ [][]byte) command.Task {
 func parseReset(c *connection, _ [][]byte) command.Task {
 	c.discard()
 	c.resp3, c.name, c.tenant, c.noDatabase, c.noTenant = false, "", defaultTenant, false, false
-	c.caller, c.denied = c.server.opts.Gate.Authenticate(noToken)
+	caller, err := c.server.opts.Gate.Authenticate(noToken)
+	c.caller = caller
+	c.deny(err)
 	return command.Replied(resp.Status("RESET"))
 }
 
@@ -97,6 +99,9 @@ func (c *connection) authenticate(user, password string) (rejection string) {
 	if err := c.server.opts.Gate.SignIn(c.ctx, caller, tenant); err != nil {
 		c.fail(err, true)
 		return "WRONGPASS " + err.Error()
+	}
+	if !c.claim(caller, tenant) {
+		return tooManyClients
 	}
 	c.tenant, c.caller, c.denied, c.noTenant = tenant, caller, nil, false
 	return ""

@@ -37,7 +37,7 @@ func (c *connection) grow(bytes int) *entry.Failure {
 	case x.bytes+bytes > maxTransactionBytes:
 		err = errTransactionSize
 	case x.bytes+bytes > limit.Large && !c.memory.HasRoom(bytes):
-		err = errNoMemory
+		err = entry.ErrNoMemory
 	default:
 		x.bytes += bytes
 		c.memory.Hold(bytes)

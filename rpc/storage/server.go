@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -102,7 +103,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 	s := &Server{
 		opts:        opts,
 		health:      health.NewServer(),
-		connections: stream.NewConnections(opts.MaxConnections),
+		connections: &stream.Connections{Pool: admission.New(admission.Options{Places: opts.MaxConnections})},
 		tasks:       sync.Pool{New: func() any { return new(task) }},
 		scans:       make(chan struct{}, opts.MaxScans),
 	}
@@ -135,7 +136,7 @@ func (s *Server) Connections() int { return s.connections.Open() }
 
 // RejectedConnections returns the number of connections that were closed because
 // of MaxConnections.
-func (s *Server) RejectedConnections() int64 { return s.connections.Rejected() }
+func (s *Server) RejectedConnections() int64 { return int64(s.connections.Rejected()) }
 
 // Messages counts the batches of operations that were received.
 func (s *Server) Messages() *Messages { return &s.messages }

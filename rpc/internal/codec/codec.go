@@ -62,7 +62,6 @@ func (e *Encoded) Encode(m Message) error {
 // (reflection, health) like gRPC's own codec.
 type Codec struct {
 	standard encoding.CodecV2
-	hold     func(bytes int) // see Holding; may be nil
 }
 
 // New returns a codec.
@@ -77,13 +76,13 @@ func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 	case *Encoded:
 		data := m.data
 		m.data = nil
-		return c.held(data), nil
+		return data, nil
 	case Message:
 		buffer, err := marshal(m)
 		if err != nil {
 			return nil, err
 		}
-		return c.held(mem.BufferSlice{buffer}), nil
+		return mem.BufferSlice{buffer}, nil
 	}
 	return c.standard.Marshal(v)
 }

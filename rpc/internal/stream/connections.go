@@ -1,34 +1,32 @@
 package stream
 
 import (
+	"errors"
 	"net"
 	"sync"
-	"sync/atomic"
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
-// Connections counts the open connections of a server and closes those beyond
-// a limit as they arrive. All methods are safe for concurrent use.
+// Connections puts the connections of a gRPC server into a pool. The server must use both Limit
+// and Secure. It is safe for concurrent use.
 type Connections struct {
-	max      int64
-	open     atomic.Int64
-	rejected atomic.Int64
+	*admission.Pool
+	// Tokens is set if the server claims a place when a connection has sent a valid token. Otherwise
+	// each connection claims one when it arrives, and is closed if there is none.
+	Tokens bool
+	// Wrap replaces a connection after its TLS handshake. It may be nil.
+	Wrap func(secured net.Conn, admitted *admission.Conn) net.Conn
+
+	// The listener cannot return the pool's connections, because gRPC sets TCP_USER_TIMEOUT only for
+	// a *net.TCPConn.
+	accepted sync.Map // net.Conn -> *admission.Conn, until the handshake begins
 }
 
-// NewConnections allows max connections at a time.
-func NewConnections(max int) *Connections { return &Connections{max: int64(max)} }
-
-// Open returns the number of open connections.
-func (c *Connections) Open() int { return int(c.open.Load()) }
-
-// Rejected returns the number of connections that were closed because of the limit.
-func (c *Connections) Rejected() int64 { return c.rejected.Load() }
-
-// Limit returns a listener that closes a connection beyond the limit before it accepts
-// the next one, so that a burst cannot take all file descriptors. Its server must use
-// the credentials of Secure.
+// Limit returns a listener that adds its connections to the pool.
 func (c *Connections) Limit(l net.Listener) net.Listener { return &limitedListener{l, c} }
 
 type limitedListener struct {
@@ -39,54 +37,50 @@ type limitedListener struct {
 func (l *limitedListener) Accept() (net.Conn, error) {
 	for c := l.connections; ; {
 		conn, err := l.Listener.Accept()
-		if err != nil || c.open.Add(1) <= c.max {
-			return conn, err
+		if err != nil {
+			return nil, err
 		}
-		c.open.Add(-1)
-		c.rejected.Add(1)
-		_ = conn.Close() // nothing was written
+		admitted := c.Add(conn)
+		if c.Tokens || admitted.Claim("") == nil {
+			c.accepted.Store(conn, admitted)
+			return conn, nil
+		}
+		_ = admitted.Close() // nothing was written
 	}
 }
 
-// Secure returns server credentials that notice when a connection from Limit ends.
-// Without tls, connections are plaintext.
-//
-// The listener cannot notice it: gRPC sets TCP_USER_TIMEOUT only if the listener
-// returns a *net.TCPConn.
+// Secure returns the server's credentials. Without tls, connections are plaintext.
 func (c *Connections) Secure(tls credentials.TransportCredentials) credentials.TransportCredentials {
 	if tls == nil {
 		tls = insecure.NewCredentials()
 	}
-	return &countingCredentials{tls, c}
+	return &pooledCredentials{tls, c}
 }
 
-type countingCredentials struct {
+type pooledCredentials struct {
 	credentials.TransportCredentials
 	connections *Connections
 }
 
-// ServerHandshake stops counting a connection whose handshake fails; gRPC then closes it.
-func (c *countingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := c.TransportCredentials.ServerHandshake(raw)
+// ServerHandshake continues with the pool's connection.
+func (c *pooledCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	found, ok := c.connections.accepted.LoadAndDelete(raw)
+	if !ok {
+		return nil, nil, errors.New("the connection is not from the listener of Limit")
+	}
+	admitted := found.(*admission.Conn)
+	conn, info, err := c.TransportCredentials.ServerHandshake(admitted)
 	if err != nil {
-		c.connections.open.Add(-1)
+		_ = admitted.Close() // err is the reason
 		return nil, nil, err
 	}
-	return &countedConn{Conn: conn, open: &c.connections.open}, info, nil
+	if c.connections.Wrap != nil {
+		conn = c.connections.Wrap(conn, admitted)
+	}
+	return conn, info, nil
 }
 
-// Clone copies the credentials; both count the same connections.
-func (c *countingCredentials) Clone() credentials.TransportCredentials {
-	return &countingCredentials{c.TransportCredentials.Clone(), c.connections}
-}
-
-type countedConn struct {
-	net.Conn
-	open *atomic.Int64
-	once sync.Once
-}
-
-func (c *countedConn) Close() error {
-	c.once.Do(func() { c.open.Add(-1) })
-	return c.Conn.Close()
+// Clone copies the credentials; both use the same pool.
+func (c *pooledCredentials) Clone() credentials.TransportCredentials {
+	return &pooledCredentials{c.TransportCredentials.Clone(), c.connections}
 }

@@ -28,7 +28,7 @@ func (l *oneConnection) Accept() (net.Conn, error) {
 func TestTCPUserTimeoutIsSet(t *testing.T) {
 	const want = 7 * time.Second
 	lis := &oneConnection{listen(t), make(chan net.Conn, 1)}
-	address := startHealth(t, lis, NewConnections(10), grpc.KeepaliveParams(keepalive.ServerParameters{Timeout: want}))
+	address := startHealth(t, lis, newConnections(10), grpc.KeepaliveParams(keepalive.ServerParameters{Timeout: want}))
 	if _, err := askHealth(t, address); err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
+
+func newConnections(places int) *Connections {
+	return &Connections{Pool: admission.New(admission.Options{Places: places})}
+}
 
 func listen(t *testing.T) net.Listener {
 	t.Helper()
@@ -52,7 +58,7 @@ func askHealth(t *testing.T, address string) (*grpc.ClientConn, error) {
 }
 
 func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
-	connections := NewConnections(1)
+	connections := newConnections(1)
 	address := startHealth(t, listen(t), connections)
 	first, err := askHealth(t, address)
 	if err != nil {
@@ -77,7 +83,7 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 
 // A connection that fails its handshake is not counted any more.
 func TestFailedHandshakesAreNotCounted(t *testing.T) {
-	connections := NewConnections(1)
+	connections := newConnections(1)
 	address := startHealth(t, listen(t), connections)
 	for range 3 {
 		conn, err := net.Dial("tcp", address)

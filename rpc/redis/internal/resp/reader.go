@@ -18,7 +18,7 @@ const (
 
 const (
 	idleBuffer  = 1 << 10  // for a connection that waits for commands
-	largeBuffer = 64 << 10 // from this size on, buffers count as memory of clients
+	largeBuffer = 32 << 10 // from this size on, buffers count as memory; a token fits into a smaller one
 )
 
 // Memory limits the bytes that all clients together may occupy.
@@ -44,7 +44,7 @@ type Reader struct {
 }
 
 // span is where an argument is, counted from the start of the command.
-type span struct{ from, to int }
+type span struct{ from, to int32 }
 
 var errTooLarge = errors.New("the command is too large")
 
@@ -102,12 +102,12 @@ func (r *Reader) Next() (args [][]byte, more bool, err error) {
 		if r.buf[end] != '\r' || r.buf[end+1] != '\n' {
 			return nil, true, errors.New("a bulk string is longer than stated")
 		}
-		r.spans = append(r.spans, span{r.at - r.start, end - r.start})
+		r.spans = append(r.spans, span{int32(r.at - r.start), int32(end - r.start)})
 		r.at = end + 2
 	}
 	r.args = r.args[:0]
 	for _, s := range r.spans {
-		r.args = append(r.args, r.buf[r.start+s.from:r.start+s.to:r.start+s.to])
+		r.args = append(r.args, r.buf[r.start:][s.from:s.to:s.to])
 	}
 	r.start = r.at
 	return r.args, false, nil
@@ -179,6 +179,10 @@ func (r *Reader) move(size int) error {
 	copy(next, r.buf[r.start:])
 	r.hold(-cap(r.buf))
 	r.hold(cap(next))
+	r.args = nil // they refer to the old buffer
+	if r.missing == 0 {
+		r.spans = nil
+	}
 	r.at, r.start, r.buf, r.detached = r.at-r.start, 0, next, false
 	return nil
 }

@@ -1,0 +1,22 @@
+package metrics
+
+import "github.com/pairdb/coordinator/rpc/entry/rejections"
+
+// Rejections adds what a coordinator has rejected.
+func (p *Page) Rejections(c *rejections.Counter) {
+	const rejected, unknown = "coordinator_rejections_total", "coordinator_redis_unknown_commands_total"
+	p.add(family{rejected, "counter", "Rejected requests and connections by protocol and reason.", func(w *writer) {
+		for _, n := range c.Counts() {
+			w.count(rejected, label("protocol", string(n.Protocol))+","+label("reason", string(n.Reason)), n.N)
+		}
+	}})
+	p.add(family{unknown, "counter", "Redis commands that do not exist here, by name. The number of names is limited.", func(w *writer) {
+		for _, n := range c.UnknownCommands() {
+			w.count(unknown, label("command", n.Name), n.N)
+		}
+	}})
+	// An alert needs a series that exists before the first rejection.
+	p.Counter("coordinator_connections_rejected_total", "Client connections of all protocols that were rejected or closed because of max_connections.", func() uint64 {
+		return c.Of(rejections.GRPC, rejections.ConnectionLimit) + c.Of(rejections.Redis, rejections.ConnectionLimit) + c.Of(rejections.HTTP, rejections.ConnectionLimit)
+	})
+}

@@ -1,0 +1,192 @@
+// Package admission decides which connections a listener keeps, in the same way for all protocols.
+//
+// A connection begins as a stranger. It takes one of the listener's places when the protocol
+// knows its holder, which is the tenant of its token. Strangers never prevent that: they use free
+// places and a few spare ones, and are closed to make room for newer strangers. One holder may
+// take all places. It then loses one for each connection of a holder that has fewer, until both
+// have equally many.
+//
+// For example, with 100 places that tenant A has taken, tenant B still gets up to 50.
+package admission
+
+import (
+	"container/list"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+)
+
+// Errors of Conn. Both wrap coord.ErrOverloaded.
+var (
+	ErrConnections = fmt.Errorf("%w: too many connections are open", coord.ErrOverloaded)
+	ErrStreams     = fmt.Errorf("%w: too many connections are used by watches", coord.ErrOverloaded)
+)
+
+const (
+	// minStay is how long a stranger stays at least, so that a flood of connections cannot push a
+	// client out before its token has arrived.
+	minStay = 100 * time.Millisecond
+	// logEvery is the least time between two warnings of a pool.
+	logEvery = 10 * time.Second
+)
+
+// Options configure a Pool.
+type Options struct {
+	Places int // for connections with a holder; at least 1
+	// Timeout is how long a connection may be a stranger. 0 means until its place is needed.
+	Timeout time.Duration
+
+	Protocol   rejections.Protocol
+	Rejections *rejections.Counter // may be nil
+	// Warn logs a message with pairs of names and values. It may be nil.
+	Warn func(message string, pairs ...any)
+}
+
+// Pool is the connections of one listener. It is safe for concurrent use.
+type Pool struct {
+	opts    Options
+	warning rate.Sometimes
+
+	mu        sync.Mutex
+	holders   groups // by holder
+	strangers groups // by the client's host
+	streams   int
+}
+
+// New returns an empty pool.
+func New(opts Options) *Pool {
+	if opts.Rejections == nil {
+		opts.Rejections = new(rejections.Counter)
+	}
+	return &Pool{opts: opts, warning: rate.Sometimes{Interval: logEvery}}
+}
+
+// Open returns the number of open connections, including strangers.
+func (p *Pool) Open() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.holders.size + p.strangers.size
+}
+
+// Rejected returns how many connections were rejected or closed because of the limit.
+func (p *Pool) Rejected() uint64 {
+	return p.opts.Rejections.Of(p.opts.Protocol, rejections.ConnectionLimit)
+}
+
+// capacity is the number of places, including the spare ones for strangers.
+func (p *Pool) capacity() int { return p.opts.Places + max(p.opts.Places/8, 4) }
+
+// Add adds a connection as a stranger. If there is no room, it closes the oldest stranger of the
+// host that has the most, and may wait a moment for that. It is called before the next connection
+// is accepted, so that a burst cannot take all file descriptors.
+func (p *Pool) Add(conn net.Conn) *Conn {
+	c := &Conn{Conn: conn, pool: p, host: hostOf(conn.RemoteAddr())}
+	p.mu.Lock()
+	for p.holders.size+p.strangers.size >= p.capacity() {
+		oldest := p.strangers.largest().Front().Value.(*Conn)
+		wait := minStay - time.Since(oldest.since)
+		if wait <= 0 {
+			oldest.leave()
+		}
+		p.mu.Unlock()
+		if wait <= 0 {
+			oldest.evict(rejections.ConnectionLimit)
+		} else {
+			time.Sleep(min(wait, minStay/10)) // strangers may leave sooner
+		}
+		p.mu.Lock()
+	}
+	c.becomeStranger()
+	p.mu.Unlock()
+	return c
+}
+
+func hostOf(addr net.Addr) string {
+	host, _, _ := net.SplitHostPort(addr.String()) // all other kinds of addresses are one host
+	return host
+}
+
+// Listener returns a listener that adds its connections to the pool. They are of type *Conn.
+func (p *Pool) Listener(l net.Listener) net.Listener { return &listener{l, p} }
+
+type listener struct {
+	net.Listener
+	pool *Pool
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return l.pool.Add(conn), nil
+}
+
+// report counts and logs a rejection.
+func (p *Pool) report(c *Conn, reason rejections.Reason) {
+	p.opts.Rejections.Add(p.opts.Protocol, reason)
+	if p.opts.Warn != nil {
+		p.warning.Do(func() {
+			p.opts.Warn("connections are rejected", "protocol", string(p.opts.Protocol), "reason", string(reason),
+				"peer", c.RemoteAddr().String(), "max_connections", p.opts.Places)
+		})
+	}
+}
+
+// group is the connections of one holder or host, the oldest first.
+type group struct {
+	list.List
+	name    string
+	streams int
+}
+
+// groups has no empty group.
+type groups struct {
+	named map[string]*group
+	size  int // connections
+}
+
+func (g *groups) add(name string, c *Conn) {
+	if g.named == nil {
+		g.named = map[string]*group{}
+	}
+	if c.group = g.named[name]; c.group == nil {
+		c.group = &group{name: name}
+		g.named[name] = c.group
+	}
+	c.element = c.group.PushBack(c)
+	g.size++
+}
+
+func (g *groups) remove(c *Conn) {
+	if c.group.Remove(c.element); c.group.Len() == 0 {
+		delete(g.named, c.group.name)
+	}
+	c.group, c.element = nil, nil
+	g.size--
+}
+
+func (g *groups) sizeOf(name string) int {
+	if found := g.named[name]; found != nil {
+		return found.Len()
+	}
+	return 0
+}
+
+// largest returns the group with the most connections; among equals, the one with the oldest.
+func (g *groups) largest() (largest *group) {
+	for _, next := range g.named {
+		if largest == nil || next.Len() > largest.Len() || next.Len() == largest.Len() && next.since().Before(largest.since()) {
+			largest = next
+		}
+	}
+	return largest
+}
+
+func (g *group) since() time.Time { return g.Front().Value.(*Conn).since }

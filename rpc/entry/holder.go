@@ -1,0 +1,38 @@
+package entry
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// ErrNoMemory rejects a request whose sender holds its share of the memory.
+var ErrNoMemory error = &limit.Rejection{Kind: coord.ErrOverloaded, After: overloadRetry,
+	Text: coord.ErrOverloaded.Error() + ": too many bytes of requests and unread responses are in memory"}
+
+// AuthenticationTimeout is how long a connection may take to send a valid token.
+const AuthenticationTimeout = 10 * time.Second
+
+// Holder returns the name under which the caller's connections and memory are counted: its tenant,
+// or the subject of a token for several. Callers without a token have one name.
+func (c *Caller) Holder() string {
+	if c == nil {
+		return ":" // no tenant's id contains it
+	}
+	return cmp.Or(c.principal.OnlyTenant(), ":"+c.principal.Subject)
+}
+
+// NeedsTokens reports whether requests need a token.
+func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
+
+// Account returns the memory of a caller's connections.
+func (g *Gate) Account(c *Caller) limit.Account { return g.limiter.Account(c.Holder()) }
+
+// NewPool returns the pool for the connections of a listener; see admission.Options.
+func (g *Gate) NewPool(p rejections.Protocol, places int, timeout time.Duration) *admission.Pool {
+	return admission.New(admission.Options{Places: places, Timeout: timeout, Protocol: p, Rejections: g.Rejections(), Warn: g.opts.Warn})
+}

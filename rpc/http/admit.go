@@ -1,0 +1,139 @@
+package http
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// discardTimeout is how long a client may go on sending the body of a rejected request. Many
+// clients read the response only afterwards.
+const discardTimeout = 5 * time.Second
+
+// admitter checks the token of a request before its body is read, claims a place for its
+// connection, and counts its memory. A request without a valid token is the last of its connection.
+type admitter struct {
+	gate *entry.Gate
+	next http.Handler
+}
+
+func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	caller, err := a.gate.Authenticate((&Request{Authorization: r.Header.Get("Authorization")}).token())
+	switch {
+	case err != nil && r.ContentLength != 0:
+		a.gate.Rejections().Add(rejections.HTTP, rejections.Unauthenticated)
+		reject(w, r, entry.Explain(err, ""))
+		return
+	case err != nil, r.URL.Path == livePath, r.URL.Path == readyPath: // the route knows whether it needs a token
+		w.Header().Set("Connection", "close")
+		a.next.ServeHTTP(w, r)
+		return
+	}
+	if err := admission.From(r.Context()).Claim(caller.Holder()); err != nil {
+		reject(w, r, unavailable(err))
+		return
+	}
+	x := &exchange{ResponseWriter: w, body: r.Body, sender: a.gate.Account(caller)}
+	x.tenant = x.sender
+	counted := r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
+	counted.Body = x
+	defer x.release()
+	if a.next.ServeHTTP(x, counted); x.full {
+		x.release()
+		a.gate.Rejections().Add(rejections.HTTP, rejections.Overloaded)
+		reject(w, r, unavailable(entry.ErrNoMemory))
+	}
+}
+
+// unavailable returns the failure of a request for which the server has no room.
+func unavailable(err error) *entry.Failure {
+	return &entry.Failure{Code: entry.Unavailable, Message: err.Error(), RetryAfter: time.Second}
+}
+
+// reject responds to a request that no handler has acted on, and ends its connection.
+func reject(w http.ResponseWriter, r *http.Request, why *entry.Failure) {
+	f := rejection(why, "").of(r)
+	var body bytes.Buffer
+	_ = json.NewEncoder(&body).Encode(f) // it has only strings
+	maps.Copy(w.Header(), f.headers)
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
+	w.Header().Set("Connection", "close")
+	w.WriteHeader(f.status)
+	// The following calls fail only if the client has gone.
+	control := http.NewResponseController(w)
+	_, _ = body.WriteTo(w)
+	_ = control.Flush()
+	_ = control.SetReadDeadline(time.Now().Add(discardTimeout))
+	_, _ = io.CopyN(io.Discard, r.Body, maxBody)
+}
+
+// exchange is the body of a request and its response. It counts the bytes that have arrived until
+// the handler returns, and a large response until the client has received it.
+type exchange struct {
+	http.ResponseWriter
+	body     io.ReadCloser
+	sender   limit.Account // for the body
+	tenant   limit.Account // for the response
+	received int
+	full     bool // there was no room for the body; the handler's response is dropped
+}
+
+type exchangeKey struct{}
+
+// chargeTo counts the response to a request as memory of a tenant.
+func chargeTo(ctx context.Context, tenant limit.Account) {
+	if x, ok := ctx.Value(exchangeKey{}).(*exchange); ok {
+		x.tenant = tenant
+	}
+}
+
+func (x *exchange) Read(p []byte) (int, error) {
+	n, err := x.body.Read(p)
+	if x.received+n > limit.Large && !x.sender.MayGrow(x.received, n) {
+		x.full = true
+		return 0, entry.ErrNoMemory
+	}
+	x.received += n
+	x.sender.Hold(n)
+	return n, err
+}
+
+// Close leaves the body to the server, which would otherwise wait for the rest of it here.
+func (x *exchange) Close() error { return nil }
+
+func (x *exchange) release() {
+	x.sender.Hold(-x.received)
+	x.received = 0
+}
+
+func (x *exchange) WriteHeader(status int) {
+	if !x.full {
+		x.ResponseWriter.WriteHeader(status)
+	}
+}
+
+func (x *exchange) Write(b []byte) (int, error) {
+	if x.full {
+		return len(b), nil
+	}
+	if len(b) > limit.Large {
+		tenant := x.tenant
+		tenant.Hold(len(b))
+		defer tenant.Hold(-len(b))
+	}
+	return x.ResponseWriter.Write(b)
+}
+
+// Unwrap lets the library set deadlines.
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
