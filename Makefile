@@ -133,9 +133,10 @@ mutants: ## the same for the simulator, with more checks; keeps the seeds that f
 overload: ## ten times the possible load, and a noisy tenant; needs an idle machine
 	$(TEST) -tags overload -run TestOverloadAndFairness -v -timeout 0 ./ops/process
 
-hostile: ## hostile clients, at full size
-	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders|TestResponsesThatNobodyReads' -v ./rpc/api \
-		-hostile.connections=10000 -hostile.resets=500000 -hostile.streams=1000
+hostile: build ## hostile clients, at full size: a minute against each protocol
+	$(PROCESS) -tags ci ./ops/test/hostile -count=1 -v -hostile.for=1m
+	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders' -v ./rpc/api \
+		-hostile.connections=10000 -hostile.resets=500000 -hostile.readers=100
 
 scale: build ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes
 	$(PROCESS) -tags soak ./ops/test/topology -parallel 1 -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \

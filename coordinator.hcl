@@ -38,7 +38,8 @@ server {
   # 0.0.0.0, requires TLS and authentication.
   listen = "127.0.0.1:50051"
 
-  # Maximum number of client connections, 1 to 1000000. Others are closed. At most
+  # Maximum number of client connections of each protocol, 1 to 1000000. Others are
+  # rejected, or take the place of one of the tenant that has the most. At most
   # half of the files that the process may open (ulimit -n) are used for them.
   max_connections = 1000
 
@@ -318,8 +319,8 @@ limits {
   max_in_flight = 10000
 
   # Maximum size of all values in memory, in bytes, 1048576 (1 MiB) to
-  # 1125899906842624. One half is for received values, the other half for values that
-  # wait to be sent.
+  # 1125899906842624. One half is for values that are being written, the other half for
+  # requests that are arriving and responses that wait to be sent. No tenant gets all of it.
   max_held_bytes = 536870912
 
   # Default limits of each tenant; 0 means no limit. The command coordinator tenant

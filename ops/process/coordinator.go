@@ -91,7 +91,7 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 		return err
 	}
 	c.console = console.New(console.Options{
-		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent,
+		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent, Rejections: &c.rejections,
 		Stores: products(c.cfg), TenantLimits: coord.TenantLimits(c.cfg.Limits.Tenant), TraceMessage: api.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev, Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
 	})

@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,6 +25,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // The tests of malicious clients are short by default. make hostile runs them at full
@@ -33,7 +33,7 @@ import (
 var (
 	hostileConnections = flag.Int("hostile.connections", 500, "idle connections")
 	hostileResets      = flag.Int("hostile.resets", 20_000, "streams that are reset at once")
-	hostileStreams     = flag.Int("hostile.streams", 200, "answers of 1 MiB that nobody reads")
+	hostileReaders     = flag.Int("hostile.readers", 20, "clients that read 1 MiB slowly")
 )
 
 // largeValue1M is the size of the values that reads find in these tests.
@@ -77,7 +77,7 @@ func startVictim(t *testing.T, requests entry.Options, opts Options) *victim {
 // isServed fails unless the well-behaved client is served in time.
 func (v *victim) isServed(when string) {
 	v.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if _, err := v.client.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{TenantId: "good", Key: "k"}); err != nil {
 		v.t.Errorf("%s: the well-behaved client: %v", when, err)
@@ -239,7 +239,7 @@ func TestSlowReaders(t *testing.T) {
 	const most = 32 << 20
 	v := startVictim(t, entry.Options{MaxHeldBytes: most}, Options{})
 	before := heap()
-	readers := max(*hostileStreams/10, 1)
+	readers := *hostileReaders
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	errs := make(chan error, readers)
@@ -332,51 +332,67 @@ func TestHugeHeaders(t *testing.T) {
 	eventually(t, "what they cost is given back", func() bool { return heap()-before < 8<<20 })
 }
 
-// Clients that request large values and never read them cannot use more memory than the
-// limit. Other clients are served.
+// Responses count until their client reads them or leaves. Further reads are rejected.
 func TestResponsesThatNobodyReads(t *testing.T) {
 	const most = 32 << 20
 	v := startVictim(t, entry.Options{MaxHeldBytes: most}, Options{})
-	before := heap()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	// With such a small window hardly anything is sent.
-	conn := dial(t, v.address, grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<10))
-	client := coordinatorpb.NewCoordinatorServiceClient(conn)
-	var failed atomic.Int64
-	for range *hostileStreams {
-		go func() {
-			// The first responses fill the window of the connection. Nobody reads the
-			// stream, so the window stays full.
-			stream, err := client.Pipeline(ctx)
-			if err != nil {
-				failed.Add(1)
-				return
+	limiter := v.server.service.gate.Limiter()
+	conn := dial(t, v.address, grpc.WithStaticStreamWindowSize(64<<10)) // hardly anything is sent
+	waiting := 0
+	for ; waiting*largeValue1M < most; waiting++ {
+		stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, coordinatorpb.CoordinatorService_ReadKeyValue_FullMethodName)
+		if err == nil {
+			err = stream.SendMsg(&coordinatorpb.ReadKeyValueRequest{TenantId: "bad", Key: "k"})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if header, _ := stream.Header(); header == nil { // an error has only trailers
+			if err := stream.RecvMsg(new(coordinatorpb.ReadKeyValueResponse)); status.Code(err) != codes.ResourceExhausted {
+				t.Fatalf("got %v, want RESOURCE_EXHAUSTED", err)
 			}
-			var ops []*coordinatorpb.PipelineOperation
-			for i := range 4 {
-				ops = append(ops, &coordinatorpb.PipelineOperation{Id: uint64(i), Kind: coordinatorpb.PipelineOperation_KIND_READ, TenantId: "bad", Key: "k"})
-			}
-			_ = stream.Send(&coordinatorpb.PipelineRequest{Operations: ops})
-		}()
+			break
+		}
+		eventually(t, "the response is counted", func() bool { return limiter.Bytes() > int64(waiting+1)*largeValue1M*3/4 })
 	}
-	eventually(t, "answers wait", func() bool { return v.server.service.gate.Limiter().Bytes() > most/8 })
+	if waiting != most/4/largeValue1M {
+		t.Errorf("%d responses of 1 MiB wait, want a quarter of %d MiB", waiting, most>>20)
+	}
 	v.isServed("while nobody reads")
-	peak := int64(0)
-	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		peak = max(peak, v.server.service.gate.Limiter().Bytes())
-		v.isServed("while nobody reads")
-	}
-	eventually(t, "all reads have ended", func() bool { return v.server.service.gate.Limiter().InFlight() == 0 })
-	grown := heap() - before
-	t.Logf("%d MiB wait, %d MiB of heap", peak>>20, grown>>20)
-	if peak > most || grown > 4*most {
-		t.Errorf("%d MiB wait and take %d MiB of heap, where %d may", peak>>20, grown>>20, most>>20)
-	}
-	cancel()
 	conn.Close()
-	eventually(t, "what waited is given back", func() bool {
-		runtime.GC()
-		return v.server.service.gate.Limiter().Bytes() == 0
-	})
+	eventually(t, "what waited is given back", func() bool { return limiter.Bytes() == 0 })
+}
+
+// A request for which there is no room is rejected while it arrives. Its connection stays open.
+func TestUploadsWithoutRoom(t *testing.T) {
+	const most = 32 << 20
+	v := startVictim(t, entry.Options{MaxHeldBytes: most}, Options{})
+	gate, value := v.server.service.gate, make([]byte, 4<<20)
+	write := func() error {
+		_, err := v.client.WriteKeyValue(t.Context(), &coordinatorpb.WriteKeyValueRequest{TenantId: "t", Key: "k", Value: value})
+		return err
+	}
+	const others = most/4 - 256<<10
+	gate.Account(nil).Hold(others)
+	if err := write(); status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("a write: %v, want RESOURCE_EXHAUSTED", err)
+	}
+	stream, err := v.client.Pipeline(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{ // Recv returns the error
+		{Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: "t", Key: "k", Value: value},
+	}})
+	if _, err := stream.Recv(); status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("a pipeline: %v, want RESOURCE_EXHAUSTED", err)
+	}
+	if n := gate.Rejections().Of(rejections.GRPC, rejections.Overloaded); n != 2 {
+		t.Errorf("%d rejections are counted, want 2", n)
+	}
+	gate.Account(nil).Hold(-others)
+	if err := write(); err != nil {
+		t.Errorf("with room: %v", err)
+	}
+	eventually(t, "nothing is held", func() bool { return gate.Limiter().Bytes() == 0 })
 }

@@ -26,9 +26,6 @@ func (c *Caller) Holder() string {
 	return cmp.Or(c.principal.OnlyTenant(), ":"+c.principal.Subject)
 }
 
-// NeedsTokens reports whether requests need a token.
-func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
-
 // Account returns the memory of a caller's connections.
 func (g *Gate) Account(c *Caller) limit.Account { return g.limiter.Account(c.Holder()) }
 

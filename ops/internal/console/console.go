@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 const (
@@ -54,6 +55,8 @@ type Options struct {
 	Metrics  *metrics.Set
 	Health   *health.Health
 	Requests *Requests // recent slow and failed requests; nil: none are shown
+	// Rejections counts what the coordinator has rejected. If it is nil, nothing is shown.
+	Rejections *rejections.Counter
 	// Stores names the products behind the dependencies in Health, such as "Redis"
 	// for "idempotency".
 	Stores map[string]string

@@ -23,6 +23,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // aTrace is the trace of a hedged read.
@@ -549,5 +550,19 @@ func TestTracedRead(t *testing.T) {
 	response.Body.Close()
 	if response.StatusCode != http.StatusBadRequest {
 		t.Errorf("an unknown level: %s", response.Status)
+	}
+}
+
+func TestStreamReportsRejections(t *testing.T) {
+	t.Parallel()
+	o := options()
+	o.Rejections = new(rejections.Counter)
+	o.Rejections.Add(rejections.HTTP, rejections.ConnectionLimit)
+	o.Rejections.AddUnknownCommand("HSET", true)
+	o.Rejections.AddUnknownCommand("HSET", true)
+	base, _ := serve(t, o, threeNodes())
+	want := []shownRejection{{"redis", "UNKNOWN_COMMAND", "hset", 2}, {"http", "CONNECTION_LIMIT", "", 1}}
+	if got := follow(t, base, "")().Rejections; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

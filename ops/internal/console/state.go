@@ -26,6 +26,7 @@ type state struct {
 	Tenants       []shownTenant      `json:"tenants"`
 	Migration     *shownMigration    `json:"migration"`
 	Repairs       shownRepairs       `json:"repairs"`
+	Rejections    []shownRejection   `json:"rejections"`
 	Points        []point            `json:"points,omitempty"`   // new ones, oldest first
 	Events        []event            `json:"events,omitempty"`   // new ones, oldest first
 	Requests      []requestGroup     `json:"requests,omitempty"` // all, if there are new ones
@@ -150,6 +151,9 @@ func describeState(s span, known catalogue, o *Options) state {
 		AtMillis: to.at.UnixMilli(), Findings: to.findings, Version: o.Version,
 		Reads: s.latencies(reads), Writes: s.latencies(writes), Failed: s.rate(s.from.counted.Failed, to.counted.Failed),
 		Repairs: shownRepairs{to.counted.Conflicts, to.counted.Repairs, to.counters.HintsReplayed, to.counters.HintsGivenUp},
+	}
+	if o.Rejections != nil {
+		e.Rejections = describeRejections(o.Rejections)
 	}
 	for _, d := range f.Dependencies {
 		e.Stores = append(e.Stores, shownStore{f.store(d), d.State == "up", d.LatencyMillis})

@@ -34,6 +34,7 @@ function show(s) {
   once(showNodes, s.nodes || []);
   once(showCoordinators, (s.coordinators || []).map((c) => [c.id + (c.id === s.node_id ? ' (this one)' : ''), c.version, duration((s.at - c.started_at) / 1000), c.grpc, c.ops]));
   once(showTenants, s.tenants || []);
+  once(showRejections, s.rejections || []);
   for (const e of document.querySelectorAll('[data-total]')) e.textContent = number(s.repairs[e.dataset.total]);
   if (s.requests) {
     requests = s.requests;
@@ -107,6 +108,13 @@ function showTenants(tenants) {
     [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''], t.replication_factor ? limits(t.limits) : '–'])));
   if (!tenants.length) table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));
   if (tenants.length > rest) table.tBodies[0].append(line(table, `and ${tenants.length - rest} more`, 'dim'));
+}
+
+function showRejections(rejections) {
+  const table = $('rejections');
+  table.tBodies[0].replaceChildren(...rejections.slice(0, rest).map((r) => row(table, [r.reason, r.protocol, r.command || '–', number(r.count)])));
+  if (!rejections.length) table.tBodies[0].append(line(table, 'none', 'dim'));
+  if (rejections.length > rest) table.tBodies[0].append(line(table, `and ${rejections.length - rest} more in the metrics`, 'dim'));
 }
 
 function showRequests() {
