@@ -17,6 +17,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
 // pages returns the metrics of a coordinator and of a storage node after
@@ -38,6 +39,9 @@ func pages() string {
 	s.Pool("metadata", func() metrics.Pool { return metrics.Pool{} })
 	s.Pool("idempotency", func() metrics.Pool { return metrics.Pool{} })
 	s.Migrations(func() []metrics.Migration { return []metrics.Migration{{ID: "m"}} })
+	rejected := new(rejections.Counter)
+	rejected.AddUnknownCommand("hset", true)
+	s.Rejections(rejected)
 	for _, name := range processMetrics {
 		s.Gauge(name, "Shown.", func() float64 { return 0 })
 	}
@@ -62,7 +66,7 @@ func sampleNames() map[string]bool {
 
 // processMetrics are metrics that package process registers.
 var processMetrics = []string{
-	"coordinator_connections", "coordinator_connections_rejected_total", "coordinator_idempotency_queued", "storage_connections",
+	"coordinator_connections", "coordinator_idempotency_queued", "storage_connections",
 	"coordinator_idempotency_losses_total",
 }
 

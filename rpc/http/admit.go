@@ -48,10 +48,13 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	counted := r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	counted.Body = x
 	defer x.release()
-	if a.next.ServeHTTP(x, counted); x.full {
+	switch a.next.ServeHTTP(x, counted); {
+	case x.full:
 		x.release()
 		a.gate.Rejections().Add(rejections.HTTP, rejections.Overloaded)
 		reject(w, r, unavailable(entry.ErrNoMemory))
+	case x.status >= http.StatusBadRequest && !x.gated:
+		a.gate.Rejections().Add(rejections.HTTP, rejections.InvalidRequest)
 	}
 }
 
@@ -86,16 +89,19 @@ type exchange struct {
 	sender   limit.Account // for the body
 	tenant   limit.Account // for the response
 	received int
+	status   int
+	gated    bool // the request has reached the gate, which counts its rejection
 	full     bool // there was no room for the body; the handler's response is dropped
 }
 
 type exchangeKey struct{}
 
-// chargeTo counts the response to a request as memory of a tenant.
-func chargeTo(ctx context.Context, tenant limit.Account) {
+// exchangeOf returns the exchange of a request. One without a valid token has none that counts.
+func exchangeOf(ctx context.Context) *exchange {
 	if x, ok := ctx.Value(exchangeKey{}).(*exchange); ok {
-		x.tenant = tenant
+		return x
 	}
+	return new(exchange)
 }
 
 func (x *exchange) Read(p []byte) (int, error) {
@@ -118,7 +124,7 @@ func (x *exchange) release() {
 }
 
 func (x *exchange) WriteHeader(status int) {
-	if !x.full {
+	if x.status = status; !x.full {
 		x.ResponseWriter.WriteHeader(status)
 	}
 }

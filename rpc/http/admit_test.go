@@ -104,3 +104,14 @@ func TestBodiesCountWhenTheyArrive(t *testing.T) {
 		t.Errorf("a small request: %d %s", status, body)
 	}
 }
+
+func TestInvalidRequestsAreCountedOnce(t *testing.T) {
+	s := serveLimited(t, 10)
+	requests := []string{"GET /nowhere", putKey + "?unknown=1", putKey + "?consistency=most"}
+	for _, request := range requests {
+		s.send(request, 0, 0)()
+	}
+	if got := s.gate.Rejections().Counts(); len(got) != 1 || got[0].Reason != rejections.InvalidRequest || got[0].N != uint64(len(requests)) {
+		t.Errorf("got %v, want %d invalid requests", got, len(requests))
+	}
+}

@@ -53,12 +53,14 @@ func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about
 		Method: entry.MethodNamed(rpc), Source: source{ctx, r.RequestID},
 		Tenant: shorten(a.tenant, coord.MaxTenantBytes), Key: shorten(a.key, coord.MaxKeyBytes), Target: shorten(a.target, coord.MaxIDBytes),
 	}
+	x := exchangeOf(ctx)
+	x.gated = true
 	failed := s.gate.Serve(ctx, &call, r.token(), func(ctx context.Context) error {
 		if err := call.Allow(); err != nil {
 			return err
 		}
 		if a.tenant != "" {
-			chargeTo(ctx, s.gate.Limiter().Account(call.Tenant))
+			x.tenant = s.gate.Limiter().Account(call.Tenant)
 		}
 		return handle(ctx, &call)
 	})

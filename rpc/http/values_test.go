@@ -2,6 +2,7 @@ package http
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
 // keeping is an engine that keeps the values of writes, as one does for a slow replica.
@@ -34,10 +36,12 @@ func TestValuesDoNotChangeAfterTheResponse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	conn, _ := net.Pipe()
+	ctx := admission.Context(t.Context(), server.connections.Add(conn))
 	values := strings.Fields("a b c d e f g h")
 	for _, value := range values {
 		w := httptest.NewRecorder()
-		server.http.Handler.(admitter).next.ServeHTTP(w, httptest.NewRequest(http.MethodPut, "http://localhost/v1/tenants/shop/keys/k", strings.NewReader(value)))
+		server.http.Handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPut, "http://localhost/v1/tenants/shop/keys/k", strings.NewReader(value)))
 		if w.Code != http.StatusNoContent {
 			t.Fatal(w.Code, w.Body)
 		}
