@@ -361,3 +361,19 @@ func BenchmarkEnterLeave(b *testing.B) {
 		})
 	}
 }
+
+func TestQuietTenantPassesAWindowThatHasShrunk(t *testing.T) {
+	l := New(Options{})
+	for range 2 * minAllowed {
+		if _, r := enter(t, l, "noisy", 0); r != nil {
+			t.Fatal(r)
+		}
+	}
+	l.window.allowed.Store(minAllowed)
+	if _, r := enter(t, l, "noisy", 0); r == nil {
+		t.Error("the noisy tenant was admitted")
+	}
+	if _, r := enter(t, l, "quiet", 0); r != nil {
+		t.Errorf("the quiet tenant: %v", r)
+	}
+}

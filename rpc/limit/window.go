@@ -100,7 +100,9 @@ const reserve = 8
 func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	allowed := l.window.allowed.Load()
 	inFlight := l.inFlight.Load()
-	if inFlight >= allowed {
+	// After the window has shrunk, one tenant's operations may fill it for a long time. Tenants
+	// with far less than an equal share do not wait for that.
+	if inFlight >= allowed && (inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
 		return errTooMuch
 	}
 	if inFlight >= allowed-max(allowed/reserve, 1) {

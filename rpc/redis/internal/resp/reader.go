@@ -175,10 +175,10 @@ func (r *Reader) move(size int) error {
 	if size >= largeBuffer && !r.memory.HasRoom(size) {
 		return ErrNoMemory
 	}
+	r.hold(size) // first, because others go on while a large buffer is allocated
 	next := make([]byte, len(r.buf)-r.start, size)
 	copy(next, r.buf[r.start:])
 	r.hold(-cap(r.buf))
-	r.hold(cap(next))
 	r.args = nil // they refer to the old buffer
 	if r.missing == 0 {
 		r.spans = nil
