@@ -48,10 +48,15 @@ const (
 // A ballot far ahead of the clock must not move all keys into the future. The replica
 // stores it as the low-water mark of the key's range instead.
 //
+// Promises also tell whether a change may have been proposed that the replica has not
+// received (see Call.Undecided). That is known for each key while its promise is in memory,
+// then for its range, and after a restart only for all keys together.
+//
 // The methods are safe for concurrent use.
 type Promises struct {
 	wall      func() time.Time
 	maxOffset time.Duration
+	started   int64 // what was stored at the start
 
 	// rest is the highest timestamp that was promised for a key without a promise
 	// of its own: before the start, or long ago.
@@ -62,12 +67,17 @@ type Promises struct {
 	stored        int64
 	recent, older map[Position]promise
 	turned        time.Duration
+	undecided     map[uint16]int64 // by range: the highest among the promises that were forgotten
 }
 
 type promise struct {
 	ballot    Ballot
 	busyUntil time.Duration
 	marked    bool // the low-water mark of its range covers it
+	// undecided is the highest timestamp that was promised for a change and not released. A release
+	// of ballot sets it back to before.
+	undecided, before int64
+	superseded        bool // the replica holds at least undecided, or is syncing such a version
 }
 
 // Cover is what a replica must store before it responds, so that a promise survives a restart.
@@ -80,7 +90,7 @@ type Cover struct {
 // it has stored, or 0. Wall is its wall clock. A ballot that is more than maxOffset ahead of
 // it is far ahead.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
-	p := &Promises{wall: wall, maxOffset: maxOffset, stored: stored, recent: map[Position]promise{}}
+	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[Position]promise{}, undecided: map[uint16]int64{}}
 	if mutant.Planted != mutant.PromiseInMemory {
 		p.rest.Store(stored)
 	}
@@ -108,14 +118,26 @@ func (p *Promises) general() Ballot {
 	return Ballot{}
 }
 
-// LowWaterMark returns Call.LowWaterMark for a key whose range has a low-water mark. A
-// promise far ahead of the clock is left out unless the range is, too: the other replicas
-// may be a quorum without it.
-func (p *Promises) LowWaterMark(key *Position, mark int64) int64 {
-	if promised := p.Of(key).Timestamp; promised > mark && (!p.farAhead(promised) || p.farAhead(mark)) {
-		return promised
+// Report returns Call.LowWaterMark and Call.Undecided for a key. Held is the version that the
+// replica holds, and mark the low-water mark of the key's range. A promise far ahead of the
+// clock is left out of the low-water mark unless the range is, too: the other replicas may be
+// a quorum without it.
+func (p *Promises) Report(key *Position, held *Head, mark int64) (lowWaterMark, undecided int64) {
+	// The mark contains the promises of the range's former replicas.
+	promised, undecided := p.rest.Load(), max(mark, p.started)
+	if p.size.Load() > 0 {
+		p.mu.RLock()
+		known := p.find(key)
+		promised, undecided = known.ballot.Timestamp, max(undecided, known.undecided, p.undecided[RangeOf(key.Token)])
+		p.mu.RUnlock()
 	}
-	return mark
+	if undecided <= held.Timestamp {
+		undecided = 0
+	}
+	if promised > mark && (!p.farAhead(promised) || p.farAhead(mark)) {
+		return promised, undecided
+	}
+	return mark, undecided
 }
 
 func (p *Promises) farAhead(timestamp int64) bool {
@@ -138,7 +160,8 @@ func (p *Promises) find(key *Position) promise {
 // low-water mark for the key. A ballot far ahead of the clock needs IntentPropose, unless it is just
 // above these. Other ballots, even of the same writer, are rejected as busy for the
 // time of hold: a proposal that is preempted may end in doubt. Now is the replica's own clock.
-func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, mark int64, now, hold time.Duration) (Cover, error) {
+// Repeats is Call.Repeats.
+func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, repeats bool, held *Head, mark int64, now, hold time.Duration) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.find(key)
@@ -160,7 +183,17 @@ func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, held *Head, m
 			return Cover{}, err
 		}
 	}
-	return p.keep(key, promise{ballot: b, busyUntil: now + hold}, now), nil
+	made := promise{ballot: b, busyUntil: now + hold, undecided: known.undecided, before: known.undecided, superseded: known.superseded}
+	if !repeats {
+		if order == 0 {
+			made.before = known.before
+		}
+		if made.before <= held.Timestamp {
+			made.before = 0
+		}
+		made.undecided, made.superseded = b.Timestamp, false
+	}
+	return p.keep(key, made, now), nil
 }
 
 // Accept records that Admit has let a version pass. A conditional version promises its ballot
@@ -169,25 +202,32 @@ func (p *Promises) Accept(key *Position, h *Head, stored bool, now time.Duration
 	if !h.conditional() {
 		return Cover{}
 	}
-	if !stored {
-		p.Release(key, h.Ballot())
-		return Cover{}
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if h.Ballot().Compare(p.find(key).ballot) < 0 { // a repair
+	if !stored {
+		p.amend(key, h.Ballot(), func(known *promise) { known.busyUntil, known.superseded = 0, true })
 		return Cover{}
 	}
-	return p.keep(key, promise{ballot: h.Ballot()}, now)
+	known := p.find(key)
+	if h.Ballot().Compare(known.ballot) < 0 { // a repair
+		return Cover{}
+	}
+	// Reads do not see the version until it is synced, so its ballot stays undecided for them.
+	return p.keep(key, promise{ballot: h.Ballot(), undecided: known.undecided, before: known.undecided, superseded: true}, now)
 }
 
-// Release lets others prepare a key, because nothing will be stored under a ballot.
+// Release lets others prepare a key, because nothing will be proposed under a ballot.
 func (p *Promises) Release(key *Position, b Ballot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.amend(key, b, func(known *promise) { known.busyUntil, known.undecided = 0, known.before })
+}
+
+// amend changes the promise for a key if that has a certain ballot. mu is held.
+func (p *Promises) amend(key *Position, b Ballot, change func(*promise)) {
 	for _, m := range []map[Position]promise{p.recent, p.older} {
 		if known, ok := m[*key]; ok && known.ballot == b {
-			known.busyUntil = 0
+			change(&known)
 			m[*key] = known
 		}
 	}
@@ -203,9 +243,16 @@ func (p *Promises) keep(key *Position, made promise, now time.Duration) (cover C
 		cover.Stored = p.stored
 	}
 	if now-p.turned > promiseMemory || len(p.recent) >= maxPromises {
-		for _, old := range p.older {
+		for position, old := range p.older {
 			if !old.marked {
 				p.rest.Store(max(p.rest.Load(), old.ballot.Timestamp))
+			}
+			if old.undecided == 0 || old.superseded {
+				continue
+			}
+			if _, renewed := p.recent[position]; !renewed && position != *key {
+				at := RangeOf(position.Token)
+				p.undecided[at] = max(p.undecided[at], old.undecided)
 			}
 		}
 		p.older, p.recent, p.turned = p.recent, map[Position]promise{}, now

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/pairdb/coordinator/ring"
 )
 
 func TestPromises(t *testing.T) {
@@ -13,7 +15,7 @@ func TestPromises(t *testing.T) {
 	key, other := &Position{1, "t", "k"}, &Position{2, "t", "other"}
 	prepare := func(p *Promises, k *Position, b Ballot, held *Head, mark int64, now time.Duration) *PreemptedError {
 		t.Helper()
-		_, err := p.Prepare(k, b, IntentWrite, held, mark, now, 10*time.Millisecond)
+		_, err := p.Prepare(k, b, IntentWrite, false, held, mark, now, 10*time.Millisecond)
 		preempted := (*PreemptedError)(nil)
 		if err != nil && !errors.As(err, &preempted) {
 			t.Fatal(err)
@@ -39,21 +41,21 @@ func TestPromises(t *testing.T) {
 	if err := prepare(p, key, at(8, "b"), held, at(8, "").Timestamp, 5*time.Millisecond); err == nil {
 		t.Error("a ballot at the low-water mark is accepted")
 	}
-	if _, err := p.Prepare(key, at(3600*second, "b"), IntentWrite, held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRejected) || errors.As(err, new(*PreemptedError)) {
+	if _, err := p.Prepare(key, at(3600*second, "b"), IntentWrite, false, held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRejected) || errors.As(err, new(*PreemptedError)) {
 		t.Errorf("a ballot an hour ahead: %v", err)
 	}
 
 	stored := p.Stored()
-	if cover, err := p.Prepare(key, at(6, "a"), IntentWrite, new(Head), 0, 0, 0); stored <= at(6, "").Timestamp || cover != (Cover{}) || err != nil {
+	if cover, err := p.Prepare(key, at(6, "a"), IntentWrite, false, new(Head), 0, 0, 0); stored <= at(6, "").Timestamp || cover != (Cover{}) || err != nil {
 		t.Errorf("the stored number is %d, then %+v, %v", stored, cover, err)
 	}
 	promised := p.Of(key).Timestamp
 	wall = wall.Add(-10 * time.Minute)
-	if alone, behind := p.LowWaterMark(key, 0), p.LowWaterMark(key, promised-1); alone != 0 || behind != promised {
+	if alone, behind := lowWaterMark(p, key, 0), lowWaterMark(p, key, promised-1); alone != 0 || behind != promised {
 		t.Errorf("after the clock was corrected the low-water mark is %d, and %d in a range that is ahead", alone, behind)
 	}
 	wall = wall.Add(10 * time.Minute)
-	if mark := p.LowWaterMark(key, 0); mark != promised {
+	if mark := lowWaterMark(p, key, 0); mark != promised {
 		t.Errorf("the low-water mark is %d", mark)
 	}
 	restarted := NewPromises(stored, clock, time.Minute)
@@ -77,7 +79,7 @@ func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
 	p := NewPromises(0, func() time.Time { return wall }, time.Minute)
 	far := Ballot{wall.Add(time.Hour).UnixNano(), Writer{"c1", 1}}
 	for i, key := range []string{"a", "b", "c", "d"} {
-		cover, err := p.Prepare(&Position{Key: key}, far, IntentPropose, new(Head), 0, time.Duration(i)*time.Minute, 0)
+		cover, err := p.Prepare(&Position{Key: key}, far, IntentPropose, false, new(Head), 0, time.Duration(i)*time.Minute, 0)
 		if err != nil || cover != (Cover{LowWaterMark: far.Timestamp}) {
 			t.Fatalf("%s: %+v, %v", key, cover, err)
 		}
@@ -94,5 +96,54 @@ func TestMarkRejectsProposals(t *testing.T) {
 		if store, err := Admit(new(Head), wall.Add(ahead).UnixNano(), Ballot{}, &proposal, IntentPropose, wall, time.Minute); store != want {
 			t.Errorf("a low-water mark %v ahead: stored %t, %v", ahead, store, err)
 		}
+	}
+}
+
+func lowWaterMark(p *Promises, key *Position, mark int64) int64 {
+	mark, _ = p.Report(key, new(Head), mark)
+	return mark
+}
+
+func TestUndecidedBallotsOutlastTheirPromises(t *testing.T) {
+	p := NewPromises(0, func() time.Time { return time.Unix(1000, 0) }, time.Minute)
+	keys := map[string]*Position{}
+	prepare := func(name string, timestamp int64, repeats bool, now time.Duration) Ballot {
+		t.Helper()
+		if keys[name] == nil { // each in a range of its own
+			keys[name] = &Position{Token: ring.Token(len(keys)) << (64 - RangeBits), Key: name}
+		}
+		b := Ballot{timestamp, Writer{ID: "a"}}
+		if _, err := p.Prepare(keys[name], b, IntentWrite, repeats, new(Head), 0, now, 0); err != nil {
+			t.Fatal(err)
+		}
+		return b
+	}
+	check := func(when string, want map[string]int64) {
+		t.Helper()
+		for name, key := range keys {
+			if _, got := p.Report(key, &Head{Timestamp: 1}, 0); got != want[name] {
+				t.Errorf("%s: key %q is undecided up to %d, want %d", when, name, got, want[name])
+			}
+		}
+	}
+	prepare("abandoned", 10, false, 0)
+	later := prepare("abandoned", 11, false, 0)
+	p.Release(keys["abandoned"], later)
+	released := prepare("released", 20, false, 0)
+	p.Release(keys["released"], released)
+	prepare("read", 30, true, 0)
+	b := prepare("accepted", 40, false, 0)
+	p.Accept(keys["accepted"], &Head{Timestamp: b.Timestamp, Writer: b.Writer, History: new(Head).Changed(b, 0)}, true, 0)
+	check("in memory", map[string]int64{"abandoned": 10, "accepted": 40})
+
+	for i := range 2 {
+		prepare("other", int64(50+i), true, time.Duration(i+1)*2*promiseMemory)
+	}
+	check("forgotten", map[string]int64{"abandoned": 10})
+
+	stored := p.Stored()
+	p = NewPromises(stored, p.wall, time.Minute)
+	if _, got := p.Report(keys["abandoned"], &Head{Timestamp: 1}, 0); got != stored {
+		t.Errorf("after a restart: undecided up to %d, want %d", got, stored)
 	}
 }

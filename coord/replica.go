@@ -25,8 +25,8 @@ const (
 	// it.
 	CallDrop
 	// CallPrepare promises to reject every ballot below that of Version, and
-	// returns the version that the replica holds, with its value if that is
-	// short. It fails with a *PreemptedError if the ballot is too low. It includes
+	// returns the version that the replica holds, with its value if that has at most
+	// ShortValueBytes. It fails with a *PreemptedError if the ballot is too low. It includes
 	// the effects of all earlier calls for the key.
 	CallPrepare
 	// CallRelease gives up the ballot of Version. It is a courtesy to others, and
@@ -68,6 +68,7 @@ type Call struct {
 	Deadline time.Time     // after this the replica may drop the call, and its response is ignored
 	Version  Version       // for CallApply, and without value for CallDrop; the replica must not change its slices. For CallPrepare and CallRelease, its timestamp and writer are the ballot
 	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy
+	Repeats  bool          // for CallPrepare: the ballot proposes no change, at most the version that it finds
 	Owned    bool          // the replica may keep the slices of Version; otherwise it must copy them
 	// NodeClock is the node's own clock, as received before the version was
 	// decided on, and Incarnation is the node's incarnation at that time. The node
@@ -96,6 +97,10 @@ type Call struct {
 	// expired versions that were dropped from the range around the key, and the
 	// ballot that is promised for the key.
 	LowWaterMark int64
+	// Undecided is set in the same responses, unless it would not be above Held. It is at least the
+	// timestamp of every earlier ballot that the replica has promised for a change of the key,
+	// and that was not released. Such a change may be in flight, or on other replicas.
+	Undecided int64
 	// Err is why there is no response. It wraps ErrReplicaRejected if the call
 	// has had no effect and will have none, and ErrReplicaUnavailable if there
 	// may be a response later. It wraps both if the call may be sent again.

@@ -4,8 +4,8 @@ import "time"
 
 // State is the value of a key that an UpdateFunc finds.
 type State struct {
-	Exists  bool // there is a value, which has not expired
-	Value   []byte
+	Exists  bool     // there is a value, which has not expired
+	Value   []byte   // nil without a value, or if it was not fetched (see UpdateRequest.NeedsValue)
 	Expires int64    // in nanoseconds since 1970; 0: never
 	Change  ChangeID // also known if the key was deleted or has expired
 	// Age is how long a replica has held the value, by its own clock (see Heartbeat.Clock).
@@ -38,6 +38,10 @@ func (o Observation) Holds(found *State) bool {
 	return o.exists == found.Exists && o.change == found.Change
 }
 
+// ShortValueBytes is the size up to which a value comes with a promise (see CallPrepare), so
+// that every UpdateFunc gets it.
+const ShortValueBytes = 4 << 10
+
 // MutationKind is what a conditional operation does to a key.
 type MutationKind uint8
 
@@ -67,8 +71,8 @@ type UpdateRequest struct {
 	Update UpdateFunc
 	// Lease is set if Key is the name of a lease, not a key.
 	Lease bool
-	// NeedsValue is set if Update depends on State.Value. Otherwise the value may
-	// be missing.
+	// NeedsValue is set if Update depends on State.Value. Otherwise a value of more
+	// than ShortValueBytes may be missing.
 	NeedsValue bool
 	// Level is Quorum or All. Other levels mean Quorum.
 	Level Level

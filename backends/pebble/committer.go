@@ -45,14 +45,12 @@ type change struct {
 
 // response is what a call receives once the batch is durable.
 type response struct {
-	change int    // an apply or drop: index of its change
-	found  *entry // a prepare: what the node holds after all earlier calls
-	value  []byte // of found
-	valued bool
+	change    int    // an apply or drop: index of its change
+	found     *entry // a prepare: what the node holds after all earlier calls
+	value     []byte // of found
+	valued    bool
+	undecided int64 // see coord.Call.Undecided
 }
-
-// preparedValueBytes is the size up to which a prepare returns the value.
-const preparedValueBytes = 1 << 10
 
 // commitStats are counters of the committer.
 type commitStats struct {
@@ -214,19 +212,20 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 // contain what the batch writes, and the number that covers the promise.
 func (c *committer) prepare(call *coord.Call, key *coord.Position, found response, lowWater int64) error {
 	n := c.node
-	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, &found.found.head, lowWater, c.now.clock, call.Hold)
+	_, found.undecided = n.promises.Report(key, &found.found.head, lowWater)
+	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, call.Repeats, &found.found.head, lowWater, c.now.clock, call.Hold)
 	if err != nil {
 		return err
 	}
 	c.cover(key, cover)
-	if !found.valued && found.found.size <= preparedValueBytes {
+	if !found.valued && found.found.size <= coord.ShortValueBytes {
 		_, value, err := n.load(key, &c.key, true)
 		if err != nil {
 			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}
 		found.value, found.valued = value, true
 	}
-	found.valued = found.valued && found.found.size <= preparedValueBytes
+	found.valued = found.valued && found.found.size <= coord.ShortValueBytes
 	c.waiting = append(c.waiting, call)
 	c.responses = append(c.responses, found)
 	return nil
@@ -344,7 +343,7 @@ func (c *committer) commit() {
 		case err == nil && a.found == nil:
 			call.Held = coord.Version{Head: c.changes[a.change].after.head}
 		case err == nil:
-			call.Held, call.Valued = coord.Version{Head: a.found.head}, a.valued
+			call.Held, call.Valued, call.Undecided = coord.Version{Head: a.found.head}, a.valued, a.undecided
 			if a.valued {
 				call.Held.Value = bytes.Clone(a.value)
 			}

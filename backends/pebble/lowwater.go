@@ -19,11 +19,6 @@ type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
 
 func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
 
-// lowWaterMarkOf returns coord.Call.LowWaterMark for a key.
-func (n *Node) lowWaterMarkOf(key *coord.Position) int64 {
-	return n.promises.LowWaterMark(key, n.lowWaterMarks.of(key.Token))
-}
-
 // raise makes a low-water mark at least timestamp, in memory and in a batch. Only the committer
 // calls it.
 func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *batch) {

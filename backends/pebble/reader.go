@@ -92,7 +92,9 @@ func (n *Node) finishRead(call *coord.Call, version coord.Version, err error) {
 		err = n.epoch.check(call.Epoch)
 	}
 	if err == nil {
-		call.Held, call.LowWaterMark = version, n.lowWaterMarkOf(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key})
+		key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
+		call.Held = version
+		call.LowWaterMark, call.Undecided = n.promises.Report(&key, &call.Held.Head, n.lowWaterMarks.of(key.Token))
 	}
 	call.Finish(err)
 }

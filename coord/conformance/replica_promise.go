@@ -23,6 +23,7 @@ var promiseCases = []struct {
 	{"a new version of a key must be above its promise", markIncludesPromise},
 	{"other ballots wait until the holder releases its own", busyUntilReleased},
 	{"a proposal that a plain write has overtaken ends the wait, too", overtakenProposal},
+	{"a ballot is undecided until it is stored or released", undecidedBallots},
 	{"promises survive reopening", promisesSurvive},
 	{"a repair does not lower a promise from before a reopening", repairKeepsPromise},
 	{"a promise far ahead survives reopening, and leaves other ranges alone", promiseFarAhead},
@@ -74,7 +75,7 @@ func prepareReturns(c *replicaCase) {
 	at := now()
 	for _, cached := range []bool{true, false} {
 		at += int64(5 * time.Second) // above what the node has promised for all keys before it was reopened
-		for _, size := range []int{0, 5, 1 << 10, 1<<10 + 1, 100 << 10} {
+		for _, size := range []int{0, 5, coord.ShortValueBytes, coord.ShortValueBytes + 1, 100 << 10} {
 			key := fmt.Sprintf("%d-%t", size, cached)
 			v := version(at, "c1", strings.Repeat("x", size))
 			c.apply("t", key, v)
@@ -86,7 +87,7 @@ func prepareReturns(c *replicaCase) {
 			if call.Err != nil {
 				c.t.Fatal(call.Err)
 			}
-			if short := size <= 1<<10; !sameHead(call.Held.Head, v.Head) || call.Valued != short || call.Valued && string(call.Held.Value) != string(v.Value) {
+			if short := size <= coord.ShortValueBytes; !sameHead(call.Held.Head, v.Head) || call.Valued != short || call.Valued && string(call.Held.Value) != string(v.Value) {
 				c.t.Errorf("%d bytes: got %s, %d bytes, valued %t", size, &call.Held.Head, len(call.Held.Value), call.Valued)
 			}
 		}
@@ -321,4 +322,30 @@ func historyKept(c *replicaCase) {
 			c.r = c.suite.Reopen(c.t, c.r)
 		}
 	}
+}
+
+func undecidedBallots(c *replicaCase) {
+	c.open()
+	at := now()
+	held := version(at, "c1", "value")
+	c.apply("t", "k", held)
+	check := func(when string, want int64) {
+		c.t.Helper()
+		at++
+		for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead, coord.CallPrepare} {
+			call := c.do(&coord.Call{Kind: kind, Keyspace: "t", Key: "k", Version: version(at, "c2", ""), Repeats: true})
+			if call.Err != nil || call.Undecided != want {
+				c.t.Errorf("%s %s: undecided up to %d, want %d, error %v", kind, when, call.Undecided, want, call.Err)
+			}
+		}
+		at++
+	}
+	check("at first", 0)
+	c.promised("k", at, "c1")
+	c.do(&coord.Call{Kind: coord.CallRelease, Keyspace: "t", Key: "k", Version: version(at, "c1", "")})
+	check("after a release", 0)
+	c.promised("k", at, "c1")
+	check("after a promise", at)
+	c.send(coord.IntentPropose, "k", changed(held, at, "c1", "next"))
+	check("after a proposal", 0)
 }

@@ -2,12 +2,16 @@ package engine_test
 
 import (
 	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // observe reads a key, and returns a function that reports whether the observation
@@ -26,7 +30,9 @@ func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool
 	return func() bool {
 		t.Helper()
 		r, err := e.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
-			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, seen.Holds(&found) }})
+			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+				return coord.Mutation{}, seen.Holds(&found)
+			}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -118,6 +124,120 @@ func TestObservationsOutlastMaintenance(t *testing.T) {
 		}
 		if hidden() {
 			t.Error("a change is missed because its tombstone was collected")
+		}
+	})
+}
+
+// prepareCounter counts the prepares that reach a replica.
+type prepareCounter struct {
+	coord.Replica
+	prepares *atomic.Int64
+}
+
+func (r prepareCounter) Do(call *coord.Call) {
+	if call.Kind == coord.CallPrepare {
+		r.prepares.Add(1)
+	}
+	r.Replica.Do(call)
+}
+
+func countPrepares(c *cluster.Cluster) *atomic.Int64 {
+	prepares := new(atomic.Int64)
+	for _, n := range c.Nodes() {
+		n.Intercept(prepareCounter{n.Store(), prepares})
+	}
+	return prepares
+}
+
+func wantAbsent(t *testing.T, e *engine.Coordinator, key string, level coord.Level) {
+	t.Helper()
+	if value, err := get(t, e, key, level); !errors.Is(err, coord.ErrKeyNotFound) {
+		t.Errorf("read %s at %s: %q, %v, want it absent", key, level, value, err)
+	}
+}
+
+func TestExpiredValuesNeedNoPaxos(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		putFor(t, e, "k", time.Minute)
+		// The nodes promise later ballots, for this key and another, and forget them.
+		observe(t, e, "k")()
+		for range 5 {
+			changeIf(t, e, "other", "v")
+			time.Sleep(15 * time.Second)
+		}
+		prepares := countPrepares(c)
+		wantAbsent(t, e, "k", coord.All)
+		if n := prepares.Load(); n != 0 {
+			t.Errorf("the read has sent %d prepares", n)
+		}
+	})
+}
+
+type finishedCalls chan *coord.Call
+
+func (f finishedCalls) Done(call *coord.Call) { f <- call }
+
+func TestAbandonedExtensionNeverReturns(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		tenant, err := e.Tenant(t.Context(), cluster.Tenant)
+		if err != nil {
+			t.Fatal(err)
+		}
+		putFor(t, e, "k", time.Second)
+
+		// A coordinator gets all promises, sends its proposal to one node, and dies.
+		holder := c.Nodes()[2]
+		held := holder.Head("k")
+		next := coord.Version{Head: coord.Head{Timestamp: held.Timestamp + 1, Writer: coord.Writer{ID: "dead", Incarnation: 1}}, Value: []byte("v")}
+		next.History = held.Changed(next.Ballot(), 0)
+		send := func(n *cluster.Node, kind coord.CallKind) {
+			done := make(finishedCalls, 1)
+			n.Store().Do(&coord.Call{Kind: kind, Intent: coord.IntentPropose, Keyspace: tenant.Keyspace, Key: "k", Token: ring.KeyToken(tenant.ID, "k"),
+				Version: next, Deadline: time.Now().Add(time.Second), Caller: done})
+			if call := <-done; call.Err != nil {
+				t.Fatal(call.Err)
+			}
+		}
+		for _, n := range c.Nodes() {
+			send(n, coord.CallPrepare)
+		}
+		send(holder, coord.CallApply)
+		holder.Crash()
+
+		time.Sleep(2 * time.Second)
+		var readers sync.WaitGroup
+		for range 200 {
+			readers.Go(func() { wantAbsent(t, e, "k", coord.Quorum) })
+		}
+		readers.Wait()
+		holder.Start()
+		time.Sleep(5 * time.Second)
+		wantAbsent(t, e, "k", coord.All)
+
+		prepares := countPrepares(c)
+		wantAbsent(t, e, "k", coord.All)
+		if n := prepares.Load(); n != 0 {
+			t.Errorf("a read of the settled value has sent %d prepares", n)
+		}
+	})
+}
+
+func TestOnlyLongValuesAreMissingInUpdates(t *testing.T) {
+	run(t, func(t *testing.T) {
+		e := start(newCluster(t, 3), nil)
+		for _, size := range []int{0, 1, coord.ShortValueBytes, coord.ShortValueBytes + 1} {
+			key := fmt.Sprint(size)
+			put(t, e, key, string(make([]byte, size)), coord.All)
+			r, err := e.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
+				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, found.Value }})
+			value, _ := r.Response.([]byte)
+			if short := size <= coord.ShortValueBytes; err != nil || short != (value != nil) || short && len(value) != size {
+				t.Errorf("%d bytes: the function gets %d, nil: %t, error %v", size, len(value), value == nil, err)
+			}
 		}
 	})
 }

@@ -74,6 +74,9 @@ const (
 	LateComers
 	OneName
 	LeaseByWall
+	ExpiryUnsettledByRead
+	ExpiryUnsettledByUpdate
+	ExpiryDuringRound
 	LoserStays
 	SameToken
 	OlderDiskVotes

@@ -288,7 +288,7 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		return false, fmt.Errorf("%w: no version to %s", coord.ErrReplicaRejected, c.Kind)
 	}
 	c.Incarnation, c.NodeClock = op.NodeIncarnation, time.Duration(op.NodeClock)
-	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
+	c.Hold, c.Repeats = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold), op.Repeats
 	if c.Kind == coord.CallApply || op.Intent != storagepb.Intent_INTENT_UNSPECIFIED {
 		if op.Intent < storagepb.Intent_INTENT_WRITE || op.Intent > storagepb.Intent_INTENT_PROPOSE {
 			return false, fmt.Errorf("%w: intent %d is unknown", coord.ErrReplicaRejected, op.Intent)
@@ -313,7 +313,7 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	m.Id = t.id
 	m.Held = nil
 	m.Code, m.Text = codeOf(t.err)
-	m.Epoch, m.Floor, m.Valued, m.Age, m.Above, m.Busy = 0, 0, false, 0, 0, false
+	m.Epoch, m.Floor, m.Valued, m.Age, m.Undecided, m.Above, m.Busy = 0, 0, false, 0, 0, 0, false
 	if t.err != nil {
 		m.Epoch = epochOf(t.err)
 		if preempted := preemptionOf(t.err); preempted != nil {
@@ -321,7 +321,7 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 		}
 		return
 	}
-	m.Floor, m.Valued, m.Age = t.call.LowWaterMark, t.call.Valued, int64(t.call.Age)
+	m.Floor, m.Valued, m.Age, m.Undecided = t.call.LowWaterMark, t.call.Valued, int64(t.call.Age), t.call.Undecided
 	held := &t.call.Held
 	switch {
 	case !held.Exists():

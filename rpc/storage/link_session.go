@@ -270,7 +270,7 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 		return false
 	}
 	err := errorOf(r)
-	call.Held, call.LowWaterMark, call.Valued, call.Age = coord.Version{}, r.Floor, r.Valued, time.Duration(r.Age)
+	call.Held, call.LowWaterMark, call.Valued, call.Age, call.Undecided = coord.Version{}, r.Floor, r.Valued, time.Duration(r.Age), r.Undecided
 	if err == nil && r.Held != nil {
 		var fault error
 		if aliased, fault = readVersion(&call.Held, r.Held, shared); fault != nil {

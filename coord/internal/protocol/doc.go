@@ -29,6 +29,25 @@
 // because of a promise continues as a proposer, so all three are linearizable
 // together.
 //
+// # Expiry
+//
+// A value expires without a write. An update that found it live may still be
+// extending it, or may have left its proposal on a minority, where a later
+// operation adopts it. The invariant: once an operation has responded that a
+// value has expired, no update that found it live earlier takes effect.
+//
+// A majority has promised the ballot of such an update, so every quorum contains a
+// replica that reports it as undecided. The operation then runs a round of Paxos,
+// which commits either the extension or the expired value under a higher ballot:
+//
+//	A   B   C
+//	1   1   2   an update extends version 1 as 2; A and B have only promised 2
+//	3   3   3   a read asks A and B, finds 1 expired, and proposes it again as 3
+//
+// Without an undecided ballot, a read responds after one round trip. The ballots of
+// reads are never undecided, or the reads of one key would keep each other busy.
+// An update whose clock is behind may still find the value live later.
+//
 // # Idempotency keys
 //
 // The invariant: no replica receives a version before the request's idempotency

@@ -64,6 +64,7 @@ type Effects struct {
 	version   *coord.Version
 	committed bool
 	hold      time.Duration // how long a replica keeps a prepared key for this operation
+	repeats   bool          // see coord.Call.Repeats
 }
 
 // Sends returns the calls to make. The slice is valid until Reset.
@@ -79,7 +80,7 @@ func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) 
 	if s.kind != coord.CallApply && s.kind != coord.CallPrepare && s.kind != coord.CallRelease {
 		return false
 	}
-	call.Version, call.Hold = *m.outgoing(s.Phase), fx.hold
+	call.Version, call.Hold, call.Repeats = *m.outgoing(s.Phase), fx.hold, fx.repeats
 	return true
 }
 
@@ -101,7 +102,7 @@ func (fx *Effects) Hints(plan *ReplicaPlan) iter.Seq2[int, coord.Hint] {
 
 // Reset clears the effects for the next event.
 func (fx *Effects) Reset() {
-	fx.n, fx.Store, fx.Respond, fx.missed, fx.version, fx.hold = 0, NoStep, false, 0, nil, 0
+	fx.n, fx.Store, fx.Respond, fx.missed, fx.version, fx.hold, fx.repeats = 0, NoStep, false, 0, nil, 0, false
 }
 
 func (fx *Effects) call(kind coord.CallKind, intent coord.Intent, phase Phase, target int) {

@@ -48,6 +48,8 @@ type proposer struct {
 	found     coord.Version          // the highest of these
 	valued    bool                   // the value of found is known
 	age       time.Duration          // how long a replica has held found
+	undecided int64                  // the highest that replicas have returned, see coord.Call.Undecided
+	began     time.Time              // the round, by the wall clock
 	fetches   quorumCall
 	proposals quorumCall
 	version   coord.Version // proposed in this round
@@ -61,6 +63,9 @@ type proposer struct {
 	// restores is set if the chosen version comes from a backup. It keeps its clock, and
 	// with it its place among the changes of the key (see coord.Head.Origin).
 	restores bool
+	repeats  bool // the chooser never changes the key
+	// judged is when a read judges expiry. The clock may have been set back since.
+	judged time.Time
 
 	// attempts are the changes that were sent and whose effect is unknown.
 	attempts []coord.Head
@@ -142,6 +147,7 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 			return
 		}
 		c.meet(i, held, a.Valued, a.Age)
+		c.undecided = max(c.undecided, a.Undecided)
 		c.prepares.tally.ack(i)
 		c.waiting = c.waiting.With(i)
 		if c.prepares.tally.verdict() == won {

@@ -25,6 +25,7 @@ func (c *proposer) round(now Instant, fx *Effects) {
 	c.stage, c.hedged = proposerPreparing, false
 	c.heads, c.found, c.valued, c.age, c.version = [MaxTargets]coord.Head{}, coord.Version{}, true, 0, coord.Version{}
 	c.proposals, c.waiting, c.stale = quorumCall{}, 0, false
+	c.began, c.undecided = c.hlc.wall(), 0
 	c.prepares.open(c.Targets, c.at(coord.Quorum))
 	c.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
 	c.resumeAt = now.Add(c.roundTrip)
@@ -47,7 +48,7 @@ func (c *proposer) prepare(now Instant, fx *Effects) {
 
 func (c *proposer) ask(i int, fx *Effects) {
 	fx.call(coord.CallPrepare, c.intent, PhasePrepare, i)
-	fx.hold = holdTrips * c.roundTrip
+	fx.hold, fx.repeats = holdTrips*c.roundTrip, c.repeats
 }
 
 // meet records what replica i holds.
@@ -132,7 +133,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	// A lost attempt could still take effect, until a higher ballot is committed.
 	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RejectionKeepsProposal
-	if settled && c.committed() {
+	if settled && c.committed() && !c.mayReturn() {
 		c.finish()
 		c.release(fx)
 		return

@@ -46,6 +46,7 @@ type Read struct {
 	value  bool                   // the value of best is known, or best is absent, a tombstone or stripped
 	// passedOver is set if a higher version than best was reported too late to be considered.
 	passedOver bool
+	undecided  int64 // the highest that replicas have returned, see coord.Call.Undecided
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
@@ -207,6 +208,9 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	}
 	switch p {
 	case phaseRead:
+		if err == nil {
+			r.undecided = max(r.undecided, a.Undecided)
+		}
 		r.readReply(i, held, err, now, fx)
 	case phaseFetch:
 		r.fetchReply(i, held, err, now, fx)
@@ -323,6 +327,10 @@ func (r *Read) settle(now Instant, fx *Effects) {
 	if r.level == coord.One {
 		r.respond(fx)
 		r.askRest(fx)
+		return
+	}
+	if r.mayReturn() {
+		r.compete(0, now, fx)
 		return
 	}
 	if mutant.Planted == mutant.RespondBeforeWriteBack || mutant.Planted == mutant.NoWriteBack {

@@ -140,7 +140,7 @@ func (r *Read) contend(now Instant, fx *Effects) bool {
 func (r *Read) compete(above int64, now Instant, fx *Effects) {
 	r.stage = readContending
 	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r, deadline: r.deadline, roundTrip: r.hedgeAfter,
-		above: max(above, r.best.Timestamp), restores: r.restores()}
+		above: max(above, r.best.Timestamp), restores: r.restores(), repeats: !r.restores(), judged: r.wall}
 	if r.value {
 		r.proposer.seen = r.best
 	}

@@ -124,7 +124,10 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	wall := e.proposer.hlc.wall()
 	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Age: e.proposer.age}
 	if state.Exists {
-		state.Value, state.Expires = found.Value, found.Expires
+		state.Expires = found.Expires
+		if e.proposer.valued {
+			state.Value = notNil(found.Value)
+		}
 	}
 	if mutant.Planted == mutant.LeaseByWall {
 		state.Age = wall.Sub(time.Unix(0, state.Change.Timestamp))
@@ -141,7 +144,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 			changed, last = true, id.Part
 			state = coord.State{Exists: update.Kind == coord.MutationSet, Change: id}
 			if state.Exists {
-				state.Value, state.Expires = update.Value, update.Expires
+				state.Value, state.Expires = notNil(update.Value), update.Expires
 			}
 			if mutant.Planted != mutant.OneName {
 				id.Part++
@@ -155,6 +158,14 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	next.History = found.Changed(ballot, last)
 	next.Value, next.Expires, next.Tombstone = state.Value, state.Expires, !state.Exists
 	return next, true
+}
+
+// notNil keeps an empty value from passing for one that was not fetched.
+func notNil(value []byte) []byte {
+	if value == nil {
+		return []byte{}
+	}
+	return value
 }
 
 // settle ends the operation if its conditional part has ended. Replicas that have missed the

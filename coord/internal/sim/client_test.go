@@ -339,7 +339,7 @@ func (c *simClient) prepareWrite(r *simRequest) {
 		r.value = append(strconv.AppendInt(append(r.value, '#'), int64(r.id), 10), "="+r.key.name...)
 	}
 	if s.swarm.ttls > 0 && r.kind == requestPut && s.chance(s.swarm.ttls) {
-		r.ttl = s.spread(10*time.Millisecond, 2*s.swarm.hintLifetime)
+		r.ttl = s.ttl()
 	}
 	if !s.chance(s.swarm.idempotent) {
 		return

@@ -193,6 +193,7 @@ func (s *sim) run() {
 		s.converge()
 	}
 	if s.violation == nil {
+		s.checkExpiries()
 		s.checkHistories()
 	}
 }

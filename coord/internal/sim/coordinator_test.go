@@ -318,7 +318,7 @@ func (a *simAttempt) send(send protocol.Send) {
 	call := s.newCall(&simCall{
 		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process, n: n, key: a.key,
 		epoch: a.replicaPlan().Epoch, heartbeat: a.heartbeat[send.Target],
-		kind: content.Kind, intent: content.Intent, hold: content.Hold, phase: send.Phase, target: send.Target,
+		kind: content.Kind, intent: content.Intent, hold: content.Hold, repeats: content.Repeats, phase: send.Phase, target: send.Target,
 		learn: content.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
 	})
 	if a.slots == simSlots-1 {
@@ -385,7 +385,7 @@ func (c *simCoordinator) finish(call *simCall) {
 		if call.phase == protocol.PhasePrepare {
 			a.heartbeat[call.target] = a.peers[call.target].NodeClock()
 		}
-		a.machine.Reply(call.phase, int(call.target), protocol.Response{Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.lowWaterMark, Err: call.err, Sent: call.version.Ballot()}, s.now, &a.fx)
+		a.machine.Reply(call.phase, int(call.target), protocol.Response{Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.lowWaterMark, Undecided: call.undecided, Err: call.err, Sent: call.version.Ballot()}, s.now, &a.fx)
 	}
 	s.freeCall(call)
 	a.dispatch()

@@ -75,6 +75,9 @@ var plantedBugs = []plantedBug{
 	{mutant.LoserStays, "a read leaves a version that has lost", "preemptedWrites"},
 	{mutant.SameToken, "two holders of a lease get the same fencing token", "expiringLeases"},
 	{mutant.LeaseByWall, "a lease ends by the coordinator's clock", "leases"},
+	{mutant.ExpiryUnsettledByRead, "a read reports an expiry while an update may be extending the value", "expiries"},
+	{mutant.ExpiryUnsettledByUpdate, "an update reports an expiry while another may be extending the value", "expiries"},
+	{mutant.ExpiryDuringRound, "an update reports an expiry that came after its promises", "expiries"},
 	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
 	{mutant.StaleFactor, "a tenant's replication factor is taken from an outdated cache", "changes"},
 }
@@ -86,6 +89,7 @@ var directions = map[string]func(*swarm, dice){
 	"brokenClocks":          brokenClocks,
 	"changes":               changes,
 	"collections":           collections,
+	"expiries":              expiries,
 	"laggards":              laggards,
 	"lateAssignments":       lateAssignments,
 	"updates":               updates,
@@ -151,6 +155,18 @@ func updatesWithExpiry(w *swarm, d dice) {
 	updates(w, d)
 	w.ttls = 0.7
 	w.hintLifetime = 200 * time.Millisecond
+}
+
+// expiries lets values expire while updates extend them and others read them. All clocks agree.
+func expiries(w *swarm, d dice) {
+	if d.chance(0.7) { // otherwise the ring may change
+		updates(w, d)
+	}
+	w.updates, w.ttls, w.longestTTL, w.reads = 0.9, 1, 40*time.Millisecond, d.pick(0, 0.5)
+	w.skew, w.wrong, w.drift = 0, 0, 0
+	for _, k := range []faultKind{faultNodeClock, faultCoordinatorClock} {
+		w.on[k], w.every[k] = false, 0
+	}
 }
 
 // preemptedWrites leaves plain writes on a minority, after updates that changed nothing have preempted

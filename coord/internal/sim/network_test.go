@@ -37,6 +37,7 @@ type simCall struct {
 
 	kind         coord.CallKind
 	hold         time.Duration
+	repeats      bool
 	valued       bool
 	age          time.Duration
 	settled      bool // the replica has decided on it
@@ -53,6 +54,7 @@ type simCall struct {
 	held         coord.Version
 	reported     cluster.NodeClock // by n, with the response
 	lowWaterMark int64
+	undecided    int64
 	err          error
 }
 

@@ -347,6 +347,7 @@ func (s *sim) checkRead(a *simAttempt) {
 	if a.level == coord.One {
 		return
 	}
+	a.op.learn(best.Change(), err == nil)
 	if !best.Exists() && k.collected != nil {
 		a.record = k.collected // it saw that nothing is left of it
 		if k.wasCollected(&a.committed) {

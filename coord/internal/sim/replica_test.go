@@ -125,7 +125,8 @@ func (n *simReplica) arrive(call *simCall) {
 	switch {
 	case call.kind == coord.CallRead || call.kind == coord.CallHead:
 		if call.err = n.knows(call.epoch); call.err == nil {
-			call.held, call.lowWaterMark = *held, n.promises.LowWaterMark(&call.key.position, n.lowWaterMark(call.key))
+			call.held = *held
+			call.lowWaterMark, call.undecided = n.promises.Report(&call.key.position, &held.Head, n.lowWaterMark(call.key))
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}
@@ -178,7 +179,8 @@ func (n *simReplica) prepare(call *simCall) {
 	held := &n.data[k.index].version
 	var cover coord.Cover
 	if call.err == nil {
-		cover, call.err = n.promises.Prepare(&k.position, call.version.Ballot(), call.intent, &held.Head, n.lowWaterMark(k), n.elapsed(), call.hold)
+		_, call.undecided = n.promises.Report(&k.position, &held.Head, n.lowWaterMark(k))
+		cover, call.err = n.promises.Prepare(&k.position, call.version.Ballot(), call.intent, call.repeats, &held.Head, n.lowWaterMark(k), n.elapsed(), call.hold)
 	}
 	if s.traced(k) {
 		s.note(k, "%s is asked to promise %s: holds %s, %v", n.id, s.when(call.version.Timestamp), s.name(&held.Head), call.err)

@@ -99,7 +99,8 @@ type swarm struct {
 	messageLifetime time.Duration
 	hintLifetime    time.Duration
 	recordLifetime  time.Duration
-	ttls            float64 // share of writes that expire
+	ttls            float64       // share of writes that expire
+	longestTTL      time.Duration // 0: twice hintLifetime
 }
 
 // dice is the only source of randomness in a run.

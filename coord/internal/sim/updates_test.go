@@ -18,12 +18,17 @@ type simChange struct {
 	record  *record     // the first version that contained it
 	request *simRequest // nil for a deletion of nothing, which only settles a ballot
 	saw     *simChange  // an update: whose value its function was given; nil: none
+
+	foundLive int64 // an update that was given a live value: the tick at which its function ran
+	effective bool  // a client has seen it, or a change that is based on it
+	expired   int64 // the latest tick at which a request began that found it expired
 }
 
 // updateResponse is the response of a simulated update.
 type updateResponse struct {
 	found   coord.State
 	changed bool
+	ran     int64 // the tick at which the function ran
 	lease   coord.LeaseResponse
 }
 
@@ -48,7 +53,7 @@ func (r *simRequest) update(found coord.State, now time.Time) (coord.Mutation, a
 	if rejects {
 		return coord.Mutation{}, updateResponse{found: found}
 	}
-	return mutation, updateResponse{found: found, changed: true}
+	return mutation, updateResponse{found: found, changed: true, ran: r.s.tick}
 }
 
 // encodeResponse and decodeResponse convert the response of a simulated update, without the value.
@@ -88,7 +93,7 @@ func (c *simClient) prepareUpdate(r *simRequest) {
 	if r.kind != requestRemove {
 		r.value = append(strconv.AppendInt(append(r.value, '#'), int64(r.id), 10), "="+r.key.name...)
 		if s.swarm.ttls > 0 && s.chance(s.swarm.ttls) {
-			r.ttl = s.spread(10*time.Millisecond, 2*s.swarm.hintLifetime)
+			r.ttl = s.ttl()
 		}
 	}
 	if s.chance(s.swarm.idempotent) {
@@ -238,6 +243,8 @@ func (r *simRequest) updateEnded(result coord.UpdateResult, err error) {
 			s.violate(k, "P8", "request #%d is told that it made the change %s, which is not its own", r.id, result.Change)
 		}
 	}
+	r.learn(seen.found.Change, seen.found.Exists)
+	r.learn(result.Change, true)
 	if k.leased {
 		r.checkLease(&seen, result.Change)
 	}
@@ -269,7 +276,11 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 				if request.forbidden {
 					s.violate(k, "outcome", "attempt %d proposes the change of request #%d, which is not applied", a.serial, request.id)
 				}
-				k.changes[result.Change] = &simChange{record: r, request: request, saw: k.origin(seen.found.Change)}
+				change := &simChange{record: r, request: request, saw: k.origin(seen.found.Change)}
+				if seen.found.Exists && !s.healed {
+					change.foundLive = seen.ran
+				}
+				k.changes[result.Change] = change
 			}
 		}
 	}

@@ -131,7 +131,7 @@ func (l *link) Do(call *coord.Call) {
 			return &sent, sent.Err
 		})
 		if got != nil {
-			call.Held, call.Valued, call.Age, call.LowWaterMark = got.Held, got.Valued, got.Age, got.LowWaterMark
+			call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided = got.Held, got.Valued, got.Age, got.LowWaterMark, got.Undecided
 		}
 		call.Finish(err)
 	})

@@ -525,6 +525,7 @@ type Operation struct {
 	// one rejects the operation: its disk is an older copy.
 	Generation    uint64 `protobuf:"varint,16,opt,name=generation,proto3" json:"generation,omitempty"`
 	HoldUs        uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node rejects other ballots as busy
+	Repeats       bool   `protobuf:"varint,18,opt,name=repeats,proto3" json:"repeats,omitempty"`             // of a prepare: the ballot proposes no change, at most the version that it finds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -678,18 +679,28 @@ func (x *Operation) GetHoldUs() uint32 {
 	return 0
 }
 
+func (x *Operation) GetRepeats() bool {
+	if x != nil {
+		return x.Repeats
+	}
+	return false
+}
+
 type Reply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the operation
-	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=pairdb.storage.v1.Code" json:"code,omitempty"`
-	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`      // describes the error, if there is one
-	Held          *Version               `protobuf:"bytes,4,opt,name=held,proto3" json:"held,omitempty"`      // what the node holds now; absent if it holds nothing for the key
-	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`   // with STALE_RING: that of the node
-	Floor         int64                  `protobuf:"fixed64,6,opt,name=floor,proto3" json:"floor,omitempty"`  // of a head, read or prepare: the low-water mark; the timestamp of a new version must be above it
-	Valued        bool                   `protobuf:"varint,7,opt,name=valued,proto3" json:"valued,omitempty"` // of a prepare: held has its value
-	Age           int64                  `protobuf:"varint,8,opt,name=age,proto3" json:"age,omitempty"`       // of a prepare: nanoseconds for which the node has held the change, by its own clock
-	Above         int64                  `protobuf:"fixed64,9,opt,name=above,proto3" json:"above,omitempty"`  // with OUTBID: the next ballot must be above this timestamp
-	Busy          bool                   `protobuf:"varint,10,opt,name=busy,proto3" json:"busy,omitempty"`    // with OUTBID: the node waits for the proposal of another operation
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Id     uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the operation
+	Code   Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=pairdb.storage.v1.Code" json:"code,omitempty"`
+	Text   string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`      // describes the error, if there is one
+	Held   *Version               `protobuf:"bytes,4,opt,name=held,proto3" json:"held,omitempty"`      // what the node holds now; absent if it holds nothing for the key
+	Epoch  uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`   // with STALE_RING: that of the node
+	Floor  int64                  `protobuf:"fixed64,6,opt,name=floor,proto3" json:"floor,omitempty"`  // of a head, read or prepare: the low-water mark; the timestamp of a new version must be above it
+	Valued bool                   `protobuf:"varint,7,opt,name=valued,proto3" json:"valued,omitempty"` // of a prepare: held has its value
+	Age    int64                  `protobuf:"varint,8,opt,name=age,proto3" json:"age,omitempty"`       // of a prepare: nanoseconds for which the node has held the change, by its own clock
+	Above  int64                  `protobuf:"fixed64,9,opt,name=above,proto3" json:"above,omitempty"`  // with OUTBID: the next ballot must be above this timestamp
+	Busy   bool                   `protobuf:"varint,10,opt,name=busy,proto3" json:"busy,omitempty"`    // with OUTBID: the node waits for the proposal of another operation
+	// Of a head, read or prepare: a change of the key may have been proposed with a timestamp
+	// up to this one. Absent unless it is above that of held.
+	Undecided     int64 `protobuf:"fixed64,11,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -792,6 +803,13 @@ func (x *Reply) GetBusy() bool {
 		return x.Busy
 	}
 	return false
+}
+
+func (x *Reply) GetUndecided() int64 {
+	if x != nil {
+		return x.Undecided
+	}
+	return 0
 }
 
 type Version struct {
@@ -3056,7 +3074,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0fhighest_version\x18\x02 \x01(\rR\x0ehighestVersion\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\rR\aversion\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
-	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xab\x04\n" +
+	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xc5\x04\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -3081,7 +3099,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x10 \x01(\x04R\n" +
 	"generation\x12\x17\n" +
-	"\ahold_us\x18\x11 \x01(\rR\x06holdUs\"\x88\x02\n" +
+	"\ahold_us\x18\x11 \x01(\rR\x06holdUs\x12\x18\n" +
+	"\arepeats\x18\x12 \x01(\bR\arepeats\"\xa6\x02\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12\x12\n" +
@@ -3093,7 +3112,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x03age\x18\b \x01(\x03R\x03age\x12\x14\n" +
 	"\x05above\x18\t \x01(\x10R\x05above\x12\x12\n" +
 	"\x04busy\x18\n" +
-	" \x01(\bR\x04busy\"\xac\x02\n" +
+	" \x01(\bR\x04busy\x12\x1c\n" +
+	"\tundecided\x18\v \x01(\x10R\tundecided\"\xac\x02\n" +
 	"\aVersion\x12\x1c\n" +
 	"\ttimestamp\x18\x01 \x01(\x10R\ttimestamp\x12\x1b\n" +
 	"\twriter_id\x18\x02 \x01(\tR\bwriterId\x12-\n" +

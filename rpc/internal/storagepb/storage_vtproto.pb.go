@@ -313,6 +313,18 @@ func (m *Operation) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Repeats {
+		i--
+		if m.Repeats {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x90
+	}
 	if m.HoldUs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.HoldUs))
 		i--
@@ -453,6 +465,12 @@ func (m *Reply) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Undecided != 0 {
+		i -= 8
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Undecided))
+		i--
+		dAtA[i] = 0x59
 	}
 	if m.Busy {
 		i--
@@ -2884,6 +2902,9 @@ func (m *Operation) SizeVT() (n int) {
 	if m.HoldUs != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.HoldUs))
 	}
+	if m.Repeats {
+		n += 3
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -2925,6 +2946,9 @@ func (m *Reply) SizeVT() (n int) {
 	}
 	if m.Busy {
 		n += 2
+	}
+	if m.Undecided != 0 {
+		n += 9
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4734,6 +4758,26 @@ func (m *Operation) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 18:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Repeats", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Repeats = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -4993,6 +5037,16 @@ func (m *Reply) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.Busy = bool(v != 0)
+		case 11:
+			if wireType != 1 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Undecided", wireType)
+			}
+			m.Undecided = 0
+			if (iNdEx + 8) > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Undecided = int64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			iNdEx += 8
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
