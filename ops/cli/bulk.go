@@ -133,9 +133,9 @@ given. If an import was interrupted, run the command again to continue it.`,
 			return nil
 		}},
 			&cli.BoolFlag{Name: "partial", Destination: &source.Partial, Usage: "read only this file or server, even if it has only a part of the data"},
-			sourceFileFlag("source-ca", &source.CA, "PEM `FILE`: use TLS for Redis and trust these certificate authorities"),
-			sourceFileFlag("source-cert", &source.Cert, "PEM `FILE`: client certificate for Redis; needs -source-key"),
-			sourceFileFlag("source-key", &source.Key, "PEM `FILE`: private key of -source-cert")),
+			&cli.StringFlag{Name: "source-ca", Destination: &source.CA, Usage: "PEM `FILE`: use TLS for Redis and trust these certificate authorities"},
+			&cli.StringFlag{Name: "source-cert", Destination: &source.Cert, Usage: "PEM `FILE`: client certificate for Redis; needs -source-key"},
+			&cli.StringFlag{Name: "source-key", Destination: &source.Key, Usage: "PEM `FILE`: private key of -source-cert"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
 			opts.Tenant, opts.Consistency = in.tenant, in.consistency
 			if (source.Cert == "") != (source.Key == "") {
@@ -145,16 +145,6 @@ given. If an import was interrupted, run the command again to continue it.`,
 			return in.imported(bulk.ImportRedis(ctx, conn, source, opts, in.reporter()))
 		}),
 	}
-}
-
-// sourceFileFlag rejects an empty path, which would silently disable TLS.
-func sourceFileFlag(name string, path *string, usage string) cli.Flag {
-	return &cli.StringFlag{Name: name, Destination: path, Usage: usage, Validator: func(path string) error {
-		if path == "" {
-			return errors.New("must not be empty")
-		}
-		return nil
-	}}
 }
 
 func (in *invocation) importPairDBCommand() *cli.Command {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"regexp"
 	"runtime"
 	"slices"
@@ -56,12 +57,13 @@ type invocation struct {
 	connection
 	ctx     context.Context // ends when the user interrupts the command
 	command *cli.Command
+	words   []string // as they were given
 	args    []string
 }
 
 // Run runs a command line and returns the exit code. It ends early when ctx does.
 func Run(ctx context.Context, args []string, env Env) int {
-	in := &invocation{Env: env, ctx: ctx}
+	in := &invocation{Env: env, ctx: ctx, words: args}
 	return in.report(ctx, in.root().Run(ctx, append([]string{"coordinator"}, markArguments(args)...)))
 }
 
@@ -157,6 +159,9 @@ func (in *invocation) accept(_ context.Context, c *cli.Command) error {
 	if c.Name == "help" {
 		return in.acceptNames(c.Lineage()[1])
 	}
+	if err := in.rejectEmptyFlags(c); err != nil {
+		return err
+	}
 	if len(c.Commands) > 1 {
 		if len(in.args) == 0 && c.Root() != c {
 			return wrongUsage("%s needs a command", c.Name)
@@ -171,6 +176,56 @@ func (in *invocation) accept(_ context.Context, c *cli.Command) error {
 		return wrongUsage("%s takes the arguments %s, got %d", c.Name, c.ArgsUsage, n)
 	}
 	return in.check()
+}
+
+// rejectEmptyFlags rejects a flag, or its environment variable, that is given with an empty
+// value. That usually comes from a variable which a script has failed to set, and would
+// remove a safeguard or select a default.
+func (in *invocation) rejectEmptyFlags(c *cli.Command) error {
+	words := in.words
+	if end := slices.Index(words, "--"); end >= 0 {
+		words = words[:end]
+	}
+	for _, f := range c.Flags {
+		name := f.Names()[0]
+		if mayBeEmpty(c.Name, name) {
+			continue
+		}
+		// The library takes -name= for true if the flag is a switch.
+		empty := slices.ContainsFunc(f.Names(), func(n string) bool {
+			return slices.Contains(words, "-"+n+"=") || slices.Contains(words, "--"+n+"=")
+		})
+		switch value := f.Get().(type) {
+		case string:
+			empty = empty || f.IsSet() && value == ""
+		case []string:
+			empty = empty || slices.Contains(value, "")
+		}
+		if empty {
+			return wrongUsage("-%s is empty; give it a value, or leave it out", name)
+		}
+		if documented, ok := f.(cli.DocGenerationFlag); ok && !f.IsSet() {
+			for _, variable := range documented.GetEnvVars() {
+				if _, set := os.LookupEnv(variable); set {
+					return wrongUsage("$%s is empty; give it a value, or unset it", variable)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// mayBeEmpty reports whether the empty value of a command's flag has a harmless meaning.
+func mayBeEmpty(command, flag string) bool {
+	switch flag {
+	case "prefix": // all keys, for commands that only read
+		return slices.Contains([]string{"keys", "watch", "dump", "list"}, command)
+	case "zone": // none; Kubernetes passes that for a machine without one
+		return command == "coordinator" || command == "storage"
+	case "ops-listen", "trace-endpoint": // off
+		return command == "storage"
+	}
+	return false
 }
 
 // acceptNames checks that the arguments name a command.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/urfave/cli/v3"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -174,7 +176,7 @@ func run(t *testing.T, addr, stdin string, args ...string) outcome {
 	t.Helper()
 	var out, stderr bytes.Buffer
 	env := Env{Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &stderr, Version: "1.2.3", Commit: "abc"}
-	t.Setenv("COORDINATOR_ADDR", addr)
+	t.Setenv("COORDINATOR_ADDR", cmp.Or(addr, defaultAddr))
 	t.Setenv("COORDINATOR_TOKEN", "from-env")
 	code := Run(t.Context(), args, env)
 	return outcome{code, out.String(), stderr.String()}
@@ -375,6 +377,60 @@ func TestWrongUsage(t *testing.T) {
 		o := run(t, "127.0.0.1:1", "", strings.Fields(test.line)...)
 		if o.code != ExitUsage || o.out != "" || !strings.HasPrefix(o.stderr, test.want) {
 			t.Errorf("%q: %+v, want exit 2 and %s", test.line, o, test.want)
+		}
+	}
+}
+
+// TestEmptyFlagsAreRejected gives every flag of every command an empty value, in each way.
+func TestEmptyFlagsAreRejected(t *testing.T) {
+	harmless := []string{"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "watch prefix", "dump prefix", "lease list prefix"}
+	// The command lines are parsed and checked, but do nothing.
+	parse := func(args ...string) error {
+		in := &invocation{Env: Env{Stdout: io.Discard, Stderr: io.Discard}, ctx: t.Context(), words: args}
+		root := in.root()
+		_ = root.Walk(func(c *cli.Command) error {
+			c.Action = func(context.Context, *cli.Command) error { return nil }
+			return nil
+		})
+		return root.Run(t.Context(), append([]string{"coordinator"}, args...))
+	}
+	flags := 0
+	var visit func(path []string, c *cli.Command)
+	visit = func(path []string, c *cli.Command) {
+		least, _ := argumentCount(c.ArgsUsage)
+		for _, f := range c.Flags {
+			flags++
+			name := f.Names()[0]
+			check := func(mention string, given ...string) {
+				t.Helper()
+				args := slices.Concat(path, given, slices.Repeat([]string{"x"}, least))
+				err := parse(args...)
+				rejected := errors.As(err, new(*usageError)) && strings.Contains(err.Error(), mention)
+				if allowed := slices.Contains(harmless, strings.Join(append(slices.Clone(path), name), " ")); allowed && err != nil || !allowed && !rejected {
+					t.Errorf("%q, %s is empty: %v", args, mention, err)
+				}
+			}
+			check("-"+name, "-"+name+"=")
+			documented := f.(cli.DocGenerationFlag)
+			if documented.TakesValue() {
+				check("-"+name, "-"+name, "")
+			}
+			for _, variable := range documented.GetEnvVars() {
+				t.Setenv(variable, "")
+				check(variable)
+				os.Unsetenv(variable)
+			}
+		}
+		for _, next := range c.Commands {
+			visit(append(slices.Clone(path), next.Name), next)
+		}
+	}
+	if visit(nil, new(invocation).root()); flags < 100 {
+		t.Errorf("only %d flags were found", flags)
+	}
+	for _, args := range []string{"put k v -ttl 0", "incr k -ttl 0s"} {
+		if err := parse(strings.Fields(args)...); !errors.As(err, new(*usageError)) {
+			t.Errorf("%s: %v", args, err)
 		}
 	}
 }

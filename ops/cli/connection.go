@@ -31,8 +31,8 @@ type connection struct {
 	trace          bool // of put, get and delete
 }
 
-// variable is an environment variable as the default of a flag. An empty one counts as
-// absent.
+// variable is an environment variable as the default of a flag. An empty one sets
+// nothing, and rejectEmptyFlags reports it.
 type variable string
 
 func (v variable) Lookup() (string, bool) { s := os.Getenv(string(v)); return s, s != "" }

@@ -41,9 +41,9 @@ func (in *invocation) putCommand() *cli.Command {
 }
 
 func ttlFlag(ttl *time.Duration, usage string) cli.Flag {
-	return &cli.DurationFlag{Name: "ttl", Destination: ttl, HideDefault: true, Usage: usage + ", in whole seconds, such as 90s or 24h; 0: never", Validator: func(d time.Duration) error {
-		if d < 0 || d%time.Second != 0 {
-			return errors.New("want a whole number of seconds")
+	return &cli.DurationFlag{Name: "ttl", Destination: ttl, HideDefault: true, Usage: usage + ", in whole seconds, such as 90s or 24h; default: never", Validator: func(d time.Duration) error {
+		if d <= 0 || d%time.Second != 0 {
+			return errors.New("want a whole number of seconds, at least 1s")
 		}
 		return nil
 	}}
@@ -53,7 +53,7 @@ func versionFlag(version *string) cli.Flag {
 	return &cli.StringFlag{Name: "if-version", Destination: version, Usage: "only if the value has this `VERSION`, as get -json prints it"}
 }
 
-// ifVersion returns the condition that a value has a version, nil if that is empty.
+// ifVersion returns the condition that a value has a version, nil if the flag is not given.
 func ifVersion(version string) *pb.Condition {
 	if version == "" {
 		return nil

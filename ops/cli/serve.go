@@ -92,7 +92,7 @@ func (in *invocation) storageCommand() *cli.Command {
 			&cli.StringFlag{Name: "tls-key", Destination: &s.TLS.KeyFile, Sources: fromEnv("STORAGE_TLS_KEY"), Usage: "PEM `FILE`: private key of -tls-cert"},
 			&cli.StringFlag{Name: "tls-client-ca", Destination: &s.TLS.ClientCAFile, Sources: fromEnv("STORAGE_TLS_CLIENT_CA"), Usage: "PEM `FILE`: require client certificates signed by these authorities"},
 			&cli.StringFlag{Name: "tls-client-names", Destination: &names, Value: certs.CoordinatorName, Sources: fromEnv("STORAGE_TLS_CLIENT_NAMES"),
-				Usage: "comma-separated DNS `NAMES`; a client certificate must be valid for one of them; empty: any name"},
+				Usage: "comma-separated DNS `NAMES`; a client certificate must be valid for one of them; *: any name"},
 			&cli.StringFlag{Name: "trace-endpoint", Destination: &traces, Usage: "`HOST:PORT` of an OpenTelemetry collector (OTLP over gRPC) for spans of traced operations; http://HOST:PORT means no TLS; $OTEL_EXPORTER_OTLP_HEADERS sets headers; empty: no traces"},
 			&cli.StringFlag{Name: "trace-ca", Destination: &traceCA, Usage: "PEM `FILE`: certificate authorities for -trace-endpoint; default: the system's"},
 		}, joinFlags(&s.Join)...),
@@ -103,7 +103,7 @@ func (in *invocation) storageCommand() *cli.Command {
 			if s.AllowedHosts, err = config.ParseAllowedHosts(hosts); err != nil {
 				return wrongUsage("-allowed-hosts: %w", err)
 			}
-			if s.TLS.ClientCAFile != "" && names != "" {
+			if s.TLS.ClientCAFile != "" && names != "*" {
 				s.TLS.ClientNames = strings.Split(names, ",")
 			}
 			if err := s.Check(); err != nil {

@@ -51,12 +51,11 @@ func TestProcessesStart(t *testing.T) {
 	}
 }
 
-// The environment sets defaults of flags. An empty variable is like an absent one.
+// The environment sets defaults of flags.
 func TestStorageReadsTheEnvironment(t *testing.T) {
 	t.Setenv("STORAGE_TLS_CERT", "c")
 	t.Setenv("STORAGE_TLS_KEY", "k")
 	t.Setenv("STORAGE_TLS_CLIENT_CA", "a")
-	t.Setenv("STORAGE_TLS_CLIENT_NAMES", "")
 	var got config.StorageProcess
 	if code := Run(t.Context(), strings.Fields("storage -id a -listen :1 -data d -tls-key other"), Env{
 		Storage: func(_ context.Context, s config.StorageProcess) error { got = s; return nil },

@@ -1,15 +1,21 @@
 package api
 
 import (
+	"context"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // updating returns an engine that keeps keys and leases in memory and counts changes.
@@ -197,5 +203,72 @@ func TestContentionAsksForARetry(t *testing.T) {
 	f.want(t, codes.Aborted, "CONTENTION", "not_applied")
 	if f.retryIn <= 0 {
 		t.Error("no RetryInfo")
+	}
+}
+
+// newer gives a message a field that no version knows.
+func newer[M proto.Message](m M) M {
+	m.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 999, protowire.VarintType), 1))
+	return m
+}
+
+func TestChangesWithUnknownFieldsAreRejected(t *testing.T) {
+	_, conn := start(t, entry.Options{Engine: &script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+		return coord.ReadResult{}, nil
+	}}})
+	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
+	rejected := func(what string, err error) {
+		t.Helper()
+		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "field 999") {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	service := coordinatorpb.File_coordinatorpb_coordinator_proto.Services().Get(0)
+	for i := range service.Methods().Len() {
+		m := service.Methods().Get(i)
+		if m.IsStreamingClient() || entry.MethodNamed(string(m.Name())).ReadOnly() {
+			continue
+		}
+		kind, err := protoregistry.GlobalTypes.FindMessageByName(m.Input().FullName())
+		if err != nil {
+			t.Fatal(err)
+		}
+		rejected(string(m.Name()), conn.Invoke(ctx, "/"+string(service.FullName())+"/"+string(m.Name()), newer(kind.New().Interface()), kind.New().Interface()))
+	}
+	_, err := client.BatchWrite(ctx, &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}, {Key: "l", Condition: newer(ifAbsent())}}})
+	rejected("a condition in a batch", err)
+	if _, err := client.ReadKeyValue(ctx, newer(&coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})); err != nil {
+		t.Errorf("read: %v", err)
+	}
+}
+
+func TestPipelinedFieldsAreNotIgnored(t *testing.T) {
+	_, conn := start(t, entry.Options{Engine: &script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+		return coord.ReadResult{}, nil
+	}}})
+	p := openPipe(t, testContext(t), conn)
+	type operation = coordinatorpb.PipelineOperation
+	const write, remove, read, increment = 1, 2, 3, 4
+	for name, op := range map[string]*operation{
+		"an unknown field":           newer(&operation{Kind: write}),
+		"an unknown condition field": {Kind: remove, Condition: newer(ifVersion("1-1"))},
+		"an empty condition":         {Kind: write, Condition: &coordinatorpb.Condition{}},
+		"an empty version":           {Kind: remove, Condition: ifVersion("")},
+		"an unknown kind":            {Kind: 99},
+		"a write with a bound":       {Kind: write, Max: new(int64(0))},
+		"a delete with a value":      {Kind: remove, Value: []byte("v")},
+		"a delete with a TTL":        {Kind: remove, TtlSeconds: 1},
+		"an increment with a value":  {Kind: increment, Value: []byte("1")},
+		"a read with a condition":    {Kind: read, Condition: ifAbsent()},
+	} {
+		op.TenantId, op.Key = "t", "k"
+		p.send(op)
+		if a := p.next(); a.Status.GetReason() != "INVALID_REQUEST" {
+			t.Errorf("%s: %v", name, a)
+		}
+	}
+	p.send(newer(&operation{Kind: read, TenantId: "t", Key: "k"}))
+	if a := p.next(); a.Status != nil {
+		t.Errorf("a read with an unknown field: %v", a)
 	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -139,7 +140,7 @@ func (p *pipeline) receive() error {
 			o := p.service.pipelined.Get().(*pipelined)
 			o.pipeline, o.id, o.expected = p, op.Id, expectedBytes(op, mean)
 			o.Caller, o.Source, o.Began = p.caller, o, now
-			o.start(op, &in, rejected)
+			o.start(op, &in, cmp.Or(rejected, checkOperation(op, message)))
 		}
 		message.ResetVT()
 		in.Free()

@@ -54,7 +54,10 @@ func receive(ctx context.Context, c *entry.Call, decode func(any) error, message
 		return fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault)
 	}
 	describe(c, message)
-	return c.Allow()
+	if err := c.Allow(); err != nil || c.Method.ReadOnly() {
+		return err
+	}
+	return checkKnown(message)
 }
 
 // broken returns an error of gRPC itself, and nil for nil.

@@ -61,10 +61,13 @@ func (c *Client) release(done *call) {
 
 func (c *call) mutates() bool { return c.kind != coordinatorpb.PipelineOperation_KIND_READ }
 
-// check returns an error if the coordinator would certainly reject the operation
-// because of its size. Such an operation is not sent: a message that is too large for
+// check returns an error if the coordinator would certainly reject the operation.
+// Such an operation is not sent: a message that is too large for
 // gRPC would end the stream, and leave the operation in doubt.
 func (c *call) check() *Error {
+	if c.ttl < 0 { // it might be rounded up to 0, which means never
+		return invalid(true, fmt.Sprintf("TTL is %v, want at least 0", c.ttl))
+	}
 	for _, field := range [...]struct {
 		name       string
 		size, most int

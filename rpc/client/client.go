@@ -139,7 +139,9 @@ type WriteRequest struct {
 	// write fails with ErrConditionNotMet, and Error.Current is the current value.
 	IfAbsent  bool
 	IfPresent bool
-	IfVersion string // a version that a read or write has returned
+	// IfVersion is a version that a read or write has returned. If it is empty, it is not set.
+	// A failed read returns an empty version, so check its error, or use PutIf or DeleteIf.
+	IfVersion string
 	// Update, if set, is called with the current value and returns the new one. See
 	// Client.Update. Value, Delete and the conditions must not be set then.
 	Update func(old []byte) (new []byte, err error)

@@ -20,23 +20,35 @@ func (c *Client) Create(ctx context.Context, key string, value []byte) (version 
 
 // PutIf replaces the value of a key if it has a version that Read or a write has
 // returned. Otherwise it fails with ErrConditionNotMet. It returns the new version.
+// The empty version, which a read of an absent key returns, is ErrInvalidRequest: see Create.
 func (c *Client) PutIf(ctx context.Context, key string, value []byte, version string) (newVersion string, err error) {
+	if version == "" {
+		return "", invalid(true, emptyVersion)
+	}
 	result, err := c.Write(ctx, WriteRequest{Key: key, Value: value, IfVersion: version})
 	return result.Version, err
 }
 
 // DeleteIf deletes a key if its value has a certain version. Otherwise it fails with
-// ErrConditionNotMet.
+// ErrConditionNotMet. The empty version is ErrInvalidRequest.
 func (c *Client) DeleteIf(ctx context.Context, key, version string) error {
+	if version == "" {
+		return invalid(true, emptyVersion)
+	}
 	_, err := c.Write(ctx, WriteRequest{Key: key, Delete: true, IfVersion: version})
 	return err
 }
+
+const emptyVersion = "version is empty, want one that a read or write has returned"
 
 // Update replaces the value of a key with the result of change. If another client
 // changes the key in the meantime, Update calls change again with the newer value, so
 // no change is lost. An absent key is nil, both as the old value and as the new one.
 // An error of change ends Update and is returned. The value keeps its expiry.
 func (c *Client) Update(ctx context.Context, key string, change func(old []byte) (new []byte, err error)) error {
+	if change == nil {
+		return invalid(true, "change is nil, want a function")
+	}
 	_, err := c.Write(ctx, WriteRequest{Key: key, Update: change, KeepTTL: true})
 	return err
 }
@@ -96,6 +108,10 @@ func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 		return nil, invalid(true, "more than one of IfAbsent, IfPresent and IfVersion is set")
 	case r.Update != nil && (len(all) > 0 || r.Value != nil || r.Delete):
 		return nil, invalid(true, "both Update and a value, a delete or a condition are set")
+	case r.Delete && len(r.Value) > 0:
+		return nil, invalid(true, "both Delete and Value are set")
+	case !r.ExpiresAt.IsZero() && r.ExpiresAt.UnixMilli() <= 0: // 0 would mean never
+		return nil, invalid(true, fmt.Sprintf("ExpiresAt is %v, want a time after 1970", r.ExpiresAt))
 	case len(all) == 0:
 		return nil, nil
 	}

@@ -185,10 +185,22 @@ func TestInvalidConditions(t *testing.T) {
 	change := func(old []byte) ([]byte, error) { return old, nil }
 	for _, r := range []client.WriteRequest{
 		{IfAbsent: true, IfPresent: true}, {IfPresent: true, IfVersion: "1-1"}, {Update: change, IfAbsent: true}, {Update: change, Delete: true},
+		{Delete: true, Value: []byte("v")}, {Delete: true, TTL: time.Second}, {TTL: -time.Millisecond}, {ExpiresAt: time.Unix(0, 0)},
 	} {
 		r.Key = "k"
 		if _, err := c.Write(testContext(t), r); !errors.Is(err, client.ErrInvalidRequest) {
 			t.Errorf("%+v: %v", r, err)
 		}
+	}
+	ctx := testContext(t)
+	_, putIf := c.PutIf(ctx, "k", []byte("v"), "")
+	_, increment := c.Increment(ctx, client.IncrementRequest{Key: "k", TTL: -time.Millisecond})
+	for name, err := range map[string]error{"PutIf": putIf, "DeleteIf": c.DeleteIf(ctx, "k", ""), "Update": c.Update(ctx, "k", nil), "Increment": increment} {
+		if !errors.Is(err, client.ErrInvalidRequest) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if _, err := c.Get(ctx, "k"); !errors.Is(err, client.ErrKeyNotFound) {
+		t.Errorf("an invalid request has written the key: %v", err)
 	}
 }

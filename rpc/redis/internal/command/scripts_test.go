@@ -120,3 +120,22 @@ func TestScripts(t *testing.T) {
 		})
 	}
 }
+
+// ownedArguments is the Env of commands whose arguments stay valid.
+type ownedArguments struct{ Env }
+
+func (ownedArguments) Own(argument []byte) []byte { return argument }
+
+func TestEmptyComparisonsCompare(t *testing.T) {
+	for name, task := range map[string]Task{
+		"SET IFEQ": parseSet(ownedArguments{}, [][]byte{[]byte("SET"), []byte("k"), []byte("v"), []byte("IFEQ"), nil}),
+		"DELIFEQ":  OnKey(Step{Run: deleteIfEqual(nil, 0)}),
+	} {
+		for _, found := range []coord.State{{}, {Exists: true, Value: []byte{}}, {Exists: true, Value: []byte("other")}} {
+			next, _ := task.Steps[0].Run(&found, time.Now())
+			if changes := next.Kind != coord.MutationNone; changes != (found.Exists && len(found.Value) == 0) {
+				t.Errorf("%s with an empty value finds %+v, and changes the key: %t", name, found, changes)
+			}
+		}
+	}
+}
