@@ -54,7 +54,7 @@ func (g *Gate) checkConditional(r *KeyRequest, began time.Time) (coord.UpdateReq
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	return updateRequest(r, &write, writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt)
+	return g.updateRequest(r, &write, writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt)
 }
 
 func checkCondition(r *KeyRequest) (c condition, err error) {

@@ -19,7 +19,7 @@ type storedResponse struct {
 }
 
 // storedErrors are the kinds of errors in stored responses, by storedResponse.Rejected.
-var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds}
+var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
 
 // makeIdempotent makes a conditional operation take effect at most once. The arguments of its
 // UpdateFunc are hashed into the request's fingerprint.

@@ -47,7 +47,9 @@ func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (co
 	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
 		return coord.UpdateRequest{}, fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
 	}
-	update, err := updateRequest(r, &write, increment(*by, write.TTL), by)
+	// If the quota rejected the result, an idempotency record would make that final.
+	r.resultBytes = longestNumber
+	update, err := g.updateRequest(r, &write, increment(*by, write.TTL), by)
 	update.NeedsValue = true
 	return update, err
 }
@@ -89,10 +91,11 @@ func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 	}
 }
 
+const longestNumber = len("-9223372036854775808")
+
 // ParseNumber reads a number as increments write it: decimal, with 64 bits.
 func ParseNumber(text []byte) (n int64, ok bool) {
-	const longest = len("-9223372036854775808")
-	if len(text) > longest {
+	if len(text) > longestNumber {
 		return 0, false
 	}
 	n, err := strconv.ParseInt(string(text), 10, 64)

@@ -90,7 +90,15 @@ func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, 
 		_, response := decide(coord.State{Exists: !absent, Value: found.Value, Expires: found.Expires}, time.Now())
 		return response.(rewriting), nil
 	}
-	result, err := g.engine.Update(ctx, coord.UpdateRequest{Tenant: tenant, Key: v.Key, Update: decide, NeedsValue: true, Level: coord.Quorum})
+	result, err := g.engine.Update(ctx, coord.UpdateRequest{
+		Tenant: tenant, Key: v.Key, Update: g.withinLimits(tenant, v.Key, 0, decide), NeedsValue: true, Level: coord.Quorum,
+	})
+	if err == nil {
+		if rejected, ok := result.Response.(error); ok {
+			// Other keys of the request may have been written.
+			err = &coord.WriteError{Outcome: coord.InDoubt, Err: rejected}
+		}
+	}
 	if err != nil {
 		return rewriteSkip, err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -115,6 +116,15 @@ func (g *Gate) Import(ctx context.Context, tenant string, versions []coord.KeyVe
 		return coord.ImportResult{}, err
 	}
 	defer end()
+	stores, now := 0, time.Now()
+	for i := range versions {
+		if v := &versions[i]; v.Version.Live(now) {
+			stores += len(v.Key) + len(v.Version.Value)
+		}
+	}
+	if err := g.limiter.Store(tenant, stores); err != nil {
+		return coord.ImportResult{}, err
+	}
 	return g.engine.Import(ctx, tenant, versions)
 }
 
@@ -124,7 +134,7 @@ func (g *Gate) beginImport(ctx context.Context, tenant string, versions []coord.
 		return nil, err
 	}
 	for i := range versions {
-		if err := checkVersion(&versions[i]); err != nil {
+		if err := checkVersion(&versions[i], g.opts.MaxValue); err != nil {
 			return nil, fmt.Errorf("%w: versions[%d]: %w", coord.ErrInvalidRequest, i, err)
 		}
 	}
@@ -136,11 +146,11 @@ func (g *Gate) beginImport(ctx context.Context, tenant string, versions []coord.
 	}
 }
 
-func checkVersion(v *coord.KeyVersion) error {
+func checkVersion(v *coord.KeyVersion, maxValue int) error {
 	if err := checkKey(v.Key); err != nil {
 		return err
 	}
-	if err := checkValue(v.Version.Value, coord.MaxValueBytes); err != nil {
+	if err := checkValue(v.Version.Value, maxValue); err != nil {
 		return err
 	}
 	if v.Version.Tombstone && len(v.Version.Value) > 0 {

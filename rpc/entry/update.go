@@ -42,7 +42,7 @@ type Current struct {
 
 // maxCurrent is the size limit of Current.Value in bytes. Some clients accept only 8
 // KiB of metadata, which is where gRPC puts it.
-const maxCurrent = 4 << 10
+const maxCurrent = coord.ShortValueBytes
 
 // currentOf describes what an UpdateFunc has found.
 func currentOf(found *coord.State) *Current {
@@ -59,14 +59,43 @@ func currentOf(found *coord.State) *Current {
 
 // updateRequest returns write as a conditional operation. Arguments are the parameters of
 // update other than Value, Delete and TTLSeconds.
-func updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
+func (g *Gate) updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
 	if r.Consistency == coord.One.String() {
 		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
 	}
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: update, Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
+		Tenant: write.Tenant, Key: write.Key, Update: g.withinLimits(r.Tenant, r.Key, r.stores(), update),
+		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
 	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds)...)
+}
+
+// withinLimits applies the size limit of values and the tenant's quota to what update stores,
+// which only its result shows. If they do not permit it, the key stays as it is and the response
+// is the error. They permit every change that needs no more space. Admitted is how many bytes the
+// quota has counted for the request already.
+func (g *Gate) withinLimits(tenant, key string, admitted int, update coord.UpdateFunc) coord.UpdateFunc {
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
+		next, response := update(found, now)
+		more := len(next.Value) - len(found.Value)
+		if !found.Exists {
+			more += len(key)
+		}
+		if next.Kind != coord.MutationSet || more <= 0 {
+			return next, response
+		}
+		if len(next.Value) > g.opts.MaxValue {
+			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), g.opts.MaxValue)
+			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
+		}
+		if more > admitted {
+			if err := g.limiter.Store(tenant, more-admitted); err != nil {
+				return coord.Mutation{}, err
+			}
+			admitted = more // the function may run again
+		}
+		return next, response
+	}
 }
 
 // update executes a conditional operation. A response of the UpdateFunc that is an error
@@ -90,16 +119,18 @@ func (g *Gate) updateAdmitted(ctx context.Context, pass limit.Pass, update coord
 }
 
 // StartUpdate starts a conditional operation like StartWrite. The response of the UpdateFunc is
-// o.Response. The function does not get the value if r.Delete is set.
+// o.Response. The function does not get the value if r.Delete is set. The quota counts
+// what the function stores, whatever r.Value is.
 func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter) {
 	o.Method = WriteKey
 	if r.Delete {
 		o.Method = DeleteKey
 	}
+	r.Frees = true
 	write, err := g.checkWrite(r, o.Began)
 	var request coord.UpdateRequest
 	if err == nil {
-		request, err = updateRequest(r, &write, update)
+		request, err = g.updateRequest(r, &write, update)
 		request.NeedsValue = !r.Delete
 	}
 	g.startUpdate(ctx, o, r, request, parent, w, err)

@@ -40,6 +40,32 @@ func (q *quota) check(most, stores int64) error {
 	return &Rejection{Kind: ErrQuota, Text: fmt.Sprintf("%v: the tenant may store %d bytes and stores about %d; delete keys or raise the limit", ErrQuota, most, q.stored+q.written)}
 }
 
+// Store counts bytes that a tenant stores beyond what Enter was told, or rejects them with a
+// *Rejection. It does not wait.
+func (l *Limiter) Store(id string, bytes int) error {
+	now := l.now()
+	t := l.tenant(id, now)
+	if bytes == 0 || now < t.free.Load() {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now-t.lookedUp > int64(refresh) {
+		l.lookUp(t, id, now)
+	}
+	if t.limits.StoredBytes == coord.NoLimit {
+		return nil
+	}
+	t.used.Store(now)
+	l.measureSoon(t, now)
+	if err := t.quota.check(t.limits.StoredBytes, int64(bytes)); err != nil {
+		l.limited.Add(1)
+		return err
+	}
+	t.quota.written += int64(bytes)
+	return nil
+}
+
 // measured takes the result of a measurement. Before is what had been written when it began.
 func (q *quota) measured(stored, before int64, above bool) {
 	if above && q.known {
