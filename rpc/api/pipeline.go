@@ -230,6 +230,35 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	}
 }
 
+// checkOperation rejects an operation of a pipeline with a field that would be ignored: one
+// of another kind of operation, or an unknown one unless it is a read.
+func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.PipelineRequest) error {
+	read := op.Kind == coordinatorpb.PipelineOperation_KIND_READ
+	misplaced := ""
+	switch {
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_INCREMENT && (op.Delta != 0 || op.Min != nil || op.Max != nil || op.Initial != 0):
+		misplaced = "delta, min, max or initial"
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && len(op.Value) > 0:
+		misplaced = "value"
+	case read && (op.Condition != nil || op.KeepTtl || op.TtlSeconds != 0 || op.ExpiresAtMs != 0):
+		misplaced = "condition, keep_ttl, ttl_seconds or expires_at_ms"
+	case read:
+		return nil
+	}
+	if misplaced != "" {
+		return fmt.Errorf("%w: %s is set, which %s does not have", coord.ErrInvalidRequest, misplaced, op.Kind)
+	}
+	// Pipelines are the hot path, so only these messages are examined, not all descriptors.
+	err := checkOwnFields(op.ProtoReflect())
+	if err == nil && op.Condition != nil {
+		err = checkOwnFields(op.Condition.ProtoReflect())
+	}
+	if err == nil {
+		err = checkOwnFields(within.ProtoReflect())
+	}
+	return err
+}
+
 // copyRequest copies what outlives the message that contains op: in one allocation,
 // because there are many operations. A large value is not copied; the memory of the
 // message then stays with the value.

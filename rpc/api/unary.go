@@ -6,7 +6,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
@@ -66,4 +70,41 @@ func broken(err error) error {
 		return nil
 	}
 	return &entry.Broken{Code: entry.Code(status.Code(err)), Err: err}
+}
+
+// checkKnown rejects a request that has a field which this version does not know, at any depth.
+// It is for requests that change something, where the field may be a safeguard of a newer client.
+func checkKnown(request any) error {
+	m, ok := request.(proto.Message)
+	if !ok {
+		return nil
+	}
+	return checkKnownDeeply(m.ProtoReflect())
+}
+
+func checkKnownDeeply(m protoreflect.Message) error {
+	err := checkOwnFields(m)
+	fields := m.Descriptor().Fields()
+	for i := 0; i < fields.Len() && err == nil; i++ {
+		switch f := fields.Get(i); {
+		case f.Message() == nil || f.IsMap() || !m.Has(f):
+		case f.IsList():
+			for j, list := 0, m.Get(f).List(); j < list.Len() && err == nil; j++ {
+				err = checkKnownDeeply(list.Get(j).Message())
+			}
+		default:
+			err = checkKnownDeeply(m.Get(f).Message())
+		}
+	}
+	return err
+}
+
+func checkOwnFields(m protoreflect.Message) error {
+	unknown := m.GetUnknown()
+	if len(unknown) == 0 {
+		return nil
+	}
+	number, _, _ := protowire.ConsumeTag(unknown)
+	return fmt.Errorf("%w: field %d of %s is unknown; it may be a safeguard, so leave it out or upgrade the coordinator",
+		coord.ErrInvalidRequest, number, m.Descriptor().Name())
 }
