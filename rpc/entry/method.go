@@ -84,9 +84,6 @@ func MethodNamed(name string) *Method {
 	return nil
 }
 
-// ReadOnly reports whether the requests for m change nothing.
-func (m *Method) ReadOnly() bool { return m.readOnly }
-
 // PerOperation reports whether a stream for m carries operations with access
 // checks of their own.
 func (m *Method) PerOperation() bool { return m.access == accessEachTenant }
