@@ -22,7 +22,8 @@ func (in *invocation) healthCommand() *cli.Command {
 		Name: "health", Usage: "Check whether a process is ready",
 		Description: `Asks a coordinator or storage node over HTTP. The exit code is 0 if it is ready
 for requests, otherwise 1. Use it as the health check of a container, whose
-image contains no other program.`,
+image contains no other program. The ops server has a port of its own, so
+$COORDINATOR_ADDR does not apply.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "ops", Destination: &base, Value: defaultOps, Sources: fromEnv("COORDINATOR_OPS"), Usage: "`URL` of the ops server"},
 			&cli.BoolFlag{Name: "live", Destination: &live, Usage: "check only whether the process responds"},

@@ -1,2 +1,0 @@
-// Package procgroup signals a command together with the processes that it starts.
-package procgroup
