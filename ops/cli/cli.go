@@ -291,7 +291,7 @@ func (in *invocation) report(ctx context.Context, err error) int {
 	if errors.As(err, &own) && own.text == "" {
 		return own.code
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && own == nil {
 		in.print(remote.Problem{Message: "interrupted"})
 	} else {
 		in.print(in.explain(err))

@@ -6,31 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
-	"os/exec"
-	"os/signal"
-	"runtime"
 	"slices"
 	"strconv"
-	"syscall"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/ops/cli/internal/procgroup"
+	"github.com/pairdb/coordinator/ops/internal/supervisor"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
-)
-
-// tokenVariable is the environment variable with the fencing token of lease run.
-const tokenVariable = "PAIRDB_FENCING_TOKEN"
-
-// Exit codes of lease run for a command that does not run, as in shells.
-const (
-	exitNotExecutable = 126
-	exitNoCommand     = 127
-	exitSignal        = 128 // plus the signal that has ended it
 )
 
 // stopTime returns how long before the end of a lease its command is stopped.
@@ -78,7 +63,7 @@ func (in *invocation) releaseCommand() *cli.Command {
 	var token int64
 	return &cli.Command{
 		Name: "release", ArgsUsage: "NAME", Usage: "Release a lease before its end",
-		Flags: in.flags("tenant", &cli.Int64Flag{Name: "token", Destination: &token, HideDefault: true, Usage: "`TOKEN` that lease acquire has printed, or $" + tokenVariable}),
+		Flags: in.flags("tenant", &cli.Int64Flag{Name: "token", Destination: &token, HideDefault: true, Usage: "`TOKEN` that lease acquire has printed, or $" + supervisor.TokenVariable}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
 			if token <= 0 {
 				return wrongUsage("lease release needs -token")
@@ -124,98 +109,90 @@ func listLeases(ctx context.Context, in *invocation, prefix string) error {
 }
 
 func (in *invocation) leaseRunCommand() *cli.Command {
-	request := client.LeaseRequest{}
+	request := client.LeaseRequest{UntilRelease: true}
 	return &cli.Command{
 		Name: "run", ArgsUsage: "NAME -- COMMAND...", Usage: "Run a command while holding a lease",
-		Description: `The lease is renewed until COMMAND has ended. If it is lost, the process group
-of COMMAND gets SIGTERM, and later SIGKILL. A lease that cannot be renewed
-counts as lost 5s before its end (a third of -ttl if that is less), so that
-COMMAND ends first. Processes that have left the group (see setsid) continue.
+		Description: `The lease is renewed until COMMAND and all processes of its process group have
+ended. Signals are passed on to the group, which may take as long as it needs to
+stop. Processes that have left the group (see setsid) do not count. Ctrl-Z also
+suspends the renewals; if the lease ends meanwhile, the group is killed.
+
+If the lease is lost, the group gets SIGTERM, and later SIGKILL. A lease that
+cannot be renewed counts as lost 5s before its end (a third of -ttl if that is
+less), so that COMMAND ends first.
 
 The exit code is 4 if another holder has the lease, or if it was lost. Otherwise
-it is that of COMMAND: 127 if there is no such command, and 128 plus the signal
-if a signal has ended it.
+it is that of COMMAND, even if the release fails: 127 if there is no such
+command, and 128 plus the signal if a signal has ended it.
 
-$` + tokenVariable + ` contains the fencing token. COMMAND should send it to
+$` + supervisor.TokenVariable + ` contains the fencing token. COMMAND should send it to
 everything that the lease protects, so that tokens lower than an earlier one can
-be rejected there: if this program is paused, COMMAND continues. If this program
-is killed, COMMAND gets SIGTERM on Linux, but not the processes that it has
-started. On other systems all continue.`,
+be rejected there: if this program gets SIGSTOP, COMMAND continues. If this
+program is killed, COMMAND gets SIGTERM on Linux, but not the processes that it
+has started. On other systems all continue.`,
 		Flags: in.flags("tenant", leaseTime(&request.TTL),
-			&cli.BoolFlag{Name: "wait", Destination: &request.Wait, Usage: "wait while another holder has the lease; -timeout does not limit this"}),
+			&cli.BoolFlag{Name: "wait", Destination: &request.Wait, Usage: "wait while another holder has the lease, and during outages; -timeout does not limit this"}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
-			request.Name, request.Margin = in.args[0], stopTime(request.TTL)
+			request.Name, request.Margin, request.OnWait = in.args[0], stopTime(request.TTL), in.reportWaiting(in.args[0])
 			return runWithLease(ctx, in, request)
 		}),
 	}
 }
 
 func runWithLease(ctx context.Context, in *invocation, request client.LeaseRequest) error {
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
-	defer stop()
 	c, err := in.endpoint().Client(client.Options{Tenant: in.tenant})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	wait := request.Wait
-	request.Wait = false
-	lease, err := c.Lease(ctx, request)
-	if held := (*client.Error)(nil); wait && errors.Is(err, client.ErrLeaseHeld) && errors.As(err, &held) {
-		if !in.json {
-			fmt.Fprintf(in.Stderr, "waiting: another holder has the lease %s for up to %v, unless it renews it\n", request.Name, held.RetryDelay.Round(time.Millisecond))
-		}
-		request.Wait = true
+	job := supervisor.Job{
+		Args: in.args[1:], Stdin: in.Stdin, Stdout: in.Stdout, Stderr: in.Stderr,
+		Grace: request.Margin * 9 / 10, // SIGKILL must come before the lease ends
+	}
+	var lease *client.Lease
+	result, err := supervisor.Run(ctx, job, func() (_ supervisor.Lease, err error) {
 		lease, err = c.Lease(ctx, request)
+		return lease, err
+	})
+	if result.Lost != nil {
+		why := strings.TrimPrefix(result.Lost.Error(), client.ErrLeaseLost.Error()+": ")
+		return &exit{ExitCondition, fmt.Sprintf("the lease %s was lost, and %s was stopped: %s", request.Name, job.Args[0], why)}
 	}
-	if err != nil {
-		return err
+	if lease != nil {
+		if err := lease.Release(); err != nil {
+			in.notice("warning: the lease %s was not released, and ends within %v: %s", request.Name, request.TTL, in.explain(err).Message)
+		}
 	}
-	err = in.execute(lease, request.Margin)
-	lost := context.Cause(lease.Context()) == client.ErrLeaseLost
-	released := lease.Release()
+	result.PassInterrupt()
 	switch {
-	case lost:
-		return &exit{ExitCondition, fmt.Sprintf("the lease %s was lost, and %s was stopped", in.args[0], in.args[1])}
 	case err != nil:
 		return err
+	case result.Err != nil:
+		return &exit{result.Code, result.Err.Error()}
 	}
-	return released
+	return &exit{code: result.Code}
 }
 
-// execute runs the command of lease run until it ends or the lease does. The command may
-// take most of margin to end after SIGTERM.
-func (in *invocation) execute(lease *client.Lease, margin time.Duration) error {
-	// Linux ends the command together with the thread that has started it.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	command := exec.CommandContext(lease.Context(), in.args[1], in.args[2:]...)
-	command.Stdin, command.Stdout, command.Stderr = in.Stdin, in.Stdout, in.Stderr
-	command.Env = append(os.Environ(), tokenVariable+"="+strconv.FormatInt(lease.Token(), 10))
-	var terminal *os.File
-	if f, ok := in.Stdin.(*os.File); ok && in.terminal(f) {
-		terminal = f
+// reportWaiting returns a function that says why lease run waits, whenever that changes.
+func (in *invocation) reportWaiting(name string) func(error) {
+	var last string
+	return func(err error) {
+		p := in.explain(err)
+		if held := (*client.Error)(nil); errors.Is(err, client.ErrLeaseHeld) && errors.As(err, &held) {
+			p.Message = fmt.Sprintf("another holder has the lease %s for up to %v, unless it renews it", name, held.RetryDelay.Round(time.Millisecond))
+		}
+		if p.Reason != last {
+			last = p.Reason
+			in.notice("waiting: %s", p.Message)
+		}
 	}
-	send := procgroup.New(command, terminal)
-	command.Cancel = func() error { return send(syscall.SIGTERM) }
-	command.WaitDelay = margin * 9 / 10 // SIGKILL must come before the lease ends
-	err := command.Run()
-	if lease.Context().Err() != nil && command.Process != nil {
-		_ = send(syscall.SIGKILL) // fails if all have ended
+}
+
+// notice prints a line on standard error, unless that is reserved for JSON.
+func (in *invocation) notice(format string, args ...any) {
+	if !in.json {
+		fmt.Fprintf(in.Stderr, format+"\n", args...)
 	}
-	ended := (*exec.ExitError)(nil)
-	switch {
-	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return &exit{exitNoCommand, err.Error()}
-	case errors.Is(err, fs.ErrPermission):
-		return &exit{exitNotExecutable, err.Error()}
-	case !errors.As(err, &ended):
-		return err
-	}
-	if status, ok := ended.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		return &exit{code: exitSignal + int(status.Signal())}
-	}
-	return &exit{code: ended.ExitCode()}
 }
 
 // exit is an error with an exit code of its own. Nothing is printed if text is empty.

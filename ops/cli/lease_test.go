@@ -64,8 +64,11 @@ func TestLeaseRunStopsTheCommand(t *testing.T) {
 		}
 		return nil, held
 	}}).start(t)
-	run(t, addr, "", "lease", "run", "-ttl", "300ms", "n", "--", "sleep", "60").
-		expect(t, 4, "", "error: the lease n was lost, and sleep was stopped\n")
+	// On a busy machine, the lease may also be lost because the renewal is late.
+	if o := run(t, addr, "", "lease", "run", "-ttl", "300ms", "n", "--", "sleep", "60"); o.code != 4 ||
+		!strings.HasPrefix(o.stderr, "error: the lease n was lost, and sleep was stopped: ") {
+		t.Errorf("%+v", o)
+	}
 	run(t, addr, "", "lease", "run", "n", "--", "echo", "never").
 		expect(t, 4, "", "error: lease held: another holder has it for 1s (LEASE_HELD, outcome not_applied: it had no effect)\n")
 }

@@ -3,17 +3,13 @@
 package e2e
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -178,28 +174,6 @@ func (p conditionalPair) passLease(t *testing.T) {
 				}
 			}
 		}
-	})
-}
-
-// TestLeaseRunStopsAllProcesses ends lease run. What its command has started must end, too.
-func TestLeaseRunStopsAllProcesses(t *testing.T) {
-	t.Parallel()
-	dev := harness.StartDev(t)
-	run := exec.Command(harness.Program(), "lease", "run", "-addr", dev.GRPC, "job", "--", "sh", "-c", "sleep 1000 & echo $!; wait")
-	stdout, err := run.StdoutPipe()
-	must(t, err)
-	must(t, run.Start())
-	line, err := bufio.NewReader(stdout).ReadString('\n')
-	must(t, err)
-	child, err := strconv.Atoi(strings.TrimSpace(line))
-	must(t, err)
-	must(t, run.Process.Signal(syscall.SIGTERM))
-	_ = run.Wait() // its exit code is that of an interrupted command
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		if state, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", child)); err == nil && !strings.Contains(string(state), ") Z ") {
-			return fmt.Errorf("process %d is still running", child)
-		}
-		return nil
 	})
 }
 

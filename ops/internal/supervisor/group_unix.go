@@ -1,0 +1,217 @@
+//go:build unix
+
+package supervisor
+
+import (
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// pollInterval is how often a group without its leader is checked. No signal reports
+	// the end of a process whose parent is another one.
+	pollInterval = 50 * time.Millisecond
+	// killTimeout is how long a group may take to end after SIGKILL, which does not reach
+	// the processes of other users.
+	killTimeout = 5 * time.Second
+	// stopDelay is the time that processes get to restore the terminal after Ctrl-Z.
+	stopDelay = 100 * time.Millisecond
+)
+
+// group is the process group of a job. One goroutine uses it.
+type group struct {
+	id       int // also the process id of the command
+	lease    Lease
+	terminal *terminal
+	signals  chan os.Signal
+
+	status      *unix.WaitStatus // of the command; nil until it has ended
+	interactive bool             // the job gets the terminal whenever this process has it
+	suspended   bool             // the job was stopped together with this process
+	interrupted bool             // this process has got SIGINT
+}
+
+// supervise runs a command until its process group has ended, and fails only if it does not start.
+func supervise(command *exec.Cmd, lease Lease, grace time.Duration, signals chan os.Signal) (Result, error) {
+	// Linux signals the command when the thread that has started it ends.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	g := &group{lease: lease, terminal: openTerminal(), signals: signals}
+	defer g.terminal.close()
+	defer func() { g.terminal.reclaim(g.id) }() // a command that fails to start may have taken it, too
+
+	signal.Notify(signals, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT)
+	if !signal.Ignored(unix.SIGHUP) { // under nohup, the job inherits that it is ignored
+		signal.Notify(signals, unix.SIGHUP)
+	}
+	children := make(chan os.Signal, 1)
+	signal.Notify(children, unix.SIGCHLD)
+	defer signal.Stop(children)
+
+	if err := g.start(command); err != nil {
+		return Result{}, err
+	}
+	g.await(children, grace)
+	if g.status == nil {
+		return Result{Code: exitSignal + int(unix.SIGKILL)}, nil
+	}
+	_ = command.Wait() // fails because the command is reaped, but still finishes the copying of its output
+	return g.result(), nil
+}
+
+func (g *group) start(command *exec.Cmd) error {
+	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	bindToParent(command.SysProcAttr)
+	// In a pipeline, or after & in a script, other processes of our own group may need the
+	// terminal. Then the job gets it only when it tries to use it.
+	g.interactive = isTerminal(command.Stdin) && isTerminal(command.Stdout)
+	if g.interactive && g.terminal.ours() {
+		command.SysProcAttr.Foreground, command.SysProcAttr.Ctty = true, g.terminal.fd
+	}
+	err := command.Start()
+	if g.terminal != nil {
+		// These would stop the renewals, but not the job. It must not inherit that they are ignored.
+		signal.Ignore(unix.SIGTTIN, unix.SIGTTOU)
+	}
+	if err == nil {
+		g.id = command.Process.Pid
+	}
+	return err
+}
+
+// await handles events until the group has ended.
+func (g *group) await(children <-chan os.Signal, grace time.Duration) {
+	lost := g.lease.Context().Done()
+	var poll, kill, abandon <-chan time.Time
+	for {
+		select {
+		case s := <-g.signals:
+			g.relay(s.(syscall.Signal))
+		case <-children:
+		case <-poll:
+		case <-lost:
+			if lost = nil; g.suspended {
+				grace = 0 // it must not run again, because another holder may be running by now
+			}
+			g.signal(unix.SIGTERM)
+			kill = time.After(grace)
+		case <-kill:
+			g.signal(unix.SIGKILL)
+			abandon = time.After(killTimeout)
+		case <-abandon:
+			return
+		}
+		g.reap()
+		if g.status != nil {
+			if !groupExists(g.id) {
+				return
+			}
+			poll = time.After(pollInterval)
+		}
+	}
+}
+
+// relay passes a signal on to the job.
+func (g *group) relay(s syscall.Signal) {
+	switch s {
+	case unix.SIGCONT:
+		g.resume()
+		return
+	case unix.SIGINT:
+		g.interrupted = true
+	}
+	g.signal(s)
+}
+
+// reap takes the status of all children that have ended or stopped.
+func (g *group) reap() {
+	for {
+		var status unix.WaitStatus
+		pid, err := unix.Wait4(-1, &status, unix.WNOHANG|unix.WUNTRACED, nil)
+		switch {
+		case err == unix.EINTR:
+		case err != nil || pid == 0:
+			return
+		case status.Stopped():
+			if id, _ := unix.Getpgid(pid); id == g.id {
+				g.stopped(status.StopSignal())
+			}
+		case pid == g.id:
+			g.status = &status
+		}
+	}
+}
+
+// stopped responds to a signal that has stopped a process of the job.
+func (g *group) stopped(by syscall.Signal) {
+	wantsTerminal := by == unix.SIGTTIN || by == unix.SIGTTOU
+	g.interactive = g.interactive || wantsTerminal
+	hasTerminal := g.terminal.foreground() == g.id
+	switch {
+	case g.terminal == nil, g.suspended, g.lease.Err() != nil:
+	case by == unix.SIGSTOP && !hasTerminal: // whoever has sent it will continue the job
+	case wantsTerminal && (hasTerminal || g.terminal.ours()):
+		g.resume()
+	case underJobControl():
+		g.suspend()
+	case by == unix.SIGTSTP: // the system, too, ignores Ctrl-Z if there is no shell
+		g.resume()
+	}
+}
+
+// suspend stops the group of this process, so that the shell sees a stopped job.
+func (g *group) suspend() {
+	time.Sleep(stopDelay)
+	// No process of the job may continue, because the lease is no longer renewed.
+	g.signal(unix.SIGSTOP)
+	g.terminal.reclaim(g.id)
+	g.suspended = true
+	_ = unix.Kill(0, unix.SIGSTOP) // a Go program cannot restore the default action of SIGTSTP
+}
+
+// resume continues the job, unless the lease is lost.
+func (g *group) resume() {
+	if g.lease.Err() != nil {
+		return
+	}
+	if g.interactive {
+		g.terminal.lend(g.id)
+	}
+	g.suspended = false
+	g.signal(unix.SIGCONT)
+}
+
+func (g *group) signal(s syscall.Signal) {
+	_ = unix.Kill(-g.id, s) // fails if all have ended
+}
+
+func (g *group) result() Result {
+	if !g.status.Signaled() {
+		return Result{Code: g.status.ExitStatus()}
+	}
+	r := Result{Code: exitSignal + int(g.status.Signal())}
+	// A script shares the group of its commands, and does not lead a new one for them.
+	if g.status.Signal() == unix.SIGINT && ownGroup() != os.Getpid() {
+		switch {
+		case g.interrupted && g.terminal.ours(): // the script has got the signal, and waits for its effect on us
+			r.interrupt = func() { interrupt(os.Getpid()) }
+		case !g.interrupted && g.terminal.foreground() == g.id:
+			r.interrupt = func() { interrupt(0) }
+		}
+	}
+	return r
+}
+
+// interrupt ends this process by SIGINT. With the target 0, its whole group gets the signal.
+func interrupt(target int) {
+	signal.Reset(unix.SIGINT)
+	if unix.Kill(target, unix.SIGINT) == nil {
+		time.Sleep(time.Second) // another thread may get the signal, and an exit must not overtake it
+	}
+}
