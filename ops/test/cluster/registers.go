@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -76,6 +77,54 @@ func (c *Cluster) swapRegister(key, expected string) operation {
 		return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}, found
 	})
 	return operation{attempt: a, kind: opSwap, expected: expected, written: value, found: found}
+}
+
+// Session is the client of a protocol. The empty value stands for an absent key. An error is
+// in doubt, unless it is a *coord.WriteError that says otherwise.
+type Session interface {
+	Get(key string) (string, error)
+	// Put writes several keys in one request, if the protocol can. It returns what the response says about each.
+	Put(keys, values []string) []error
+	// Swap reads a key, and writes it unless it has changed since.
+	Swap(key, value string) (expected string, err error)
+}
+
+// Sessions is like Registers, for clients that use a protocol. Each has its own goroutine.
+func Sessions(sessions []Session, keys int) Workload {
+	return func(c *Cluster) func() {
+		names := numbered("shared/", keys)
+		for _, s := range sessions {
+			c.Client(150*time.Millisecond, func() {
+				key, called := pick(c.Rand, names), c.Now()
+				record := func(key string, o operation, err error) {
+					o.attempt = attempt{called, c.Now(), c.outcomeOf(err), fmt.Sprintf(" %T (%v)", s, err)}
+					c.clients.history.add(key, o)
+				}
+				switch n := c.Rand.IntN(10); {
+				case n < 5:
+					found, err := s.Get(key)
+					record(key, operation{kind: opRead, found: found}, err)
+				case n < 7:
+					value := c.uniqueID()
+					expected, err := s.Swap(key, value)
+					record(key, operation{kind: opSwap, expected: expected, found: expected, written: value}, err)
+				default:
+					var keys, values []string
+					for _, i := range c.Rand.Perm(len(names))[:1+c.Rand.IntN(4)] {
+						keys, values = append(keys, names[i]), append(values, pick(c.Rand, []string{"", c.uniqueID(), c.uniqueID(), c.uniqueID(), c.uniqueID()}))
+					}
+					for i, err := range s.Put(keys, values) {
+						record(keys[i], operation{kind: opWrite, written: values[i]}, err)
+					}
+				}
+			})
+		}
+		return func() {
+			for _, key := range names {
+				c.clients.history.add(key, c.readRegister(key))
+			}
+		}
+	}
 }
 
 // Expiries writes values with a TTL and reads them. Some outlast the run, and others have

@@ -101,6 +101,19 @@ const (
 	inDoubt    outcome = "in_doubt"
 )
 
+// outcomeOf counts a request that has ended, and returns its outcome.
+func (c *Cluster) outcomeOf(err error) outcome {
+	if err == nil {
+		c.clients.succeeded.Add(1)
+		return succeeded
+	}
+	c.clients.failed.Add(1)
+	if failure, ok := errors.AsType[*coord.WriteError](err); ok && failure.Outcome != coord.InDoubt {
+		return notApplied
+	}
+	return inDoubt
+}
+
 // attempt is a request with all its retries.
 type attempt struct {
 	called, returned time.Duration
@@ -123,19 +136,16 @@ func (c *Cluster) send(idempotent bool, request func(context.Context, *engine.Co
 		err := co.Call(ctx, request)
 		cancel()
 		a.path += " " + co.ID
-		if err == nil {
-			c.clients.succeeded.Add(1)
+		if result := c.outcomeOf(err); result == succeeded {
 			a.outcome = succeeded
 			// A client retries after a success, too, if the response was lost.
 			if !idempotent || c.Rand.IntN(4) > 0 {
 				break
 			}
 		} else {
-			c.clients.failed.Add(1)
 			a.path += fmt.Sprintf(" (%v)", err)
-			failure, ok := errors.AsType[*coord.WriteError](err)
-			if a.outcome == notApplied && (!ok || failure.Outcome == coord.InDoubt) {
-				a.outcome = inDoubt
+			if a.outcome == notApplied {
+				a.outcome = result
 			}
 			if !idempotent {
 				break
