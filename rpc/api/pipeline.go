@@ -81,6 +81,7 @@ func (p *pipeline) run() (err error) {
 		return p.reject(err)
 	}
 	if p.caller, err = gate.Authenticate(tokenOf(p.stream.Context())); err != nil {
+		gate.Rejections().Add(rejections.GRPC, rejections.Unauthenticated)
 		return p.reject(err)
 	}
 	age := time.NewTimer(p.service.opts.MaxPipelineAge)

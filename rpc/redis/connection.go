@@ -21,6 +21,8 @@ const (
 	maxBatchBytes = 8 << 20
 	// argumentBytes is about what the step and the reply for one argument occupy.
 	argumentBytes = 320
+	// smallCommand is the size up to which a command is not worth counting as memory of its client.
+	smallCommand = 2 << 10
 	// idleBatch is how many commands an idle connection keeps space for.
 	idleBatch = 32
 )
@@ -159,6 +161,7 @@ func (c *connection) take(args [][]byte) {
 	for _, argument := range args {
 		size += len(argument)
 	}
+	queued := c.transaction.bytes
 	t, accepted := c.parse(cmd, args, overhead)
 	switch x := &c.transaction; {
 	case !accepted && cmd != nil && cmd.Name == "exec":
@@ -168,9 +171,10 @@ func (c *connection) take(args [][]byte) {
 	case x.open && !cmd.control:
 		t = c.queue(t, size)
 	}
-	j := newJob(t)
-	if size > limit.Large/16 { // smaller ones are bounded by maxBatch
-		c.hold(&j, overhead)
+	// The arguments count as a part of the reader's buffer. EXEC takes over its transaction.
+	j, more := newJob(t), t.Reply.Size()+max(queued-c.transaction.bytes, 0)
+	if size += more; size > smallCommand {
+		c.hold(&j, overhead+more)
 	}
 	c.batch, c.bytes = append(c.batch, j), c.bytes+size
 }

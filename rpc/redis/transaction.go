@@ -129,7 +129,6 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 	if x.broken {
 		return command.Replied(resp.Error(abortion))
 	}
-	c.bytes += x.bytes
 	return command.Task{Serial: func() resp.Reply { return c.exec(&x) }}
 }
 

@@ -125,6 +125,17 @@ type settings struct {
 // socketBytes is the size of the buffer of a connection.
 const socketBytes = 64 << 10
 
+// closable reports its end as a TCP listener does.
+type closable struct{ net.Listener }
+
+func (l closable) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, net.ErrClosed
+	}
+	return conn, nil
+}
+
 // newCluster starts a cluster. It must be called in virtual time.
 func newCluster(t *testing.T, config cluster.Config, coordinators int) *cluster.Cluster {
 	c := cluster.New(t, config)
@@ -156,7 +167,7 @@ func newSite(t *testing.T, c *cluster.Cluster, engine entry.Engine, set settings
 		must(t, err)
 		listener := bufconn.Listen(socketBytes)
 		s.listeners[p.name], servers = listener, append(servers, server)
-		serving.Go(func() { _ = server.Serve(listener) })
+		serving.Go(func() { _ = server.Serve(closable{listener}) })
 	}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -54,8 +54,8 @@ var ErrNoMemory = errors.New("too many bytes of commands are in memory")
 // NewReader returns a Reader whose large buffers count against memory until Close.
 func NewReader(from io.Reader, memory Memory) *Reader { return &Reader{from: from, memory: memory} }
 
-// Pending reports whether a part of the next command has arrived.
-func (r *Reader) Pending() bool { return r.start < len(r.buf) }
+// Pending reports whether a part of the next command has arrived, or the buffer had no room for it.
+func (r *Reader) Pending() bool { return r.start < len(r.buf) || len(r.buf) == cap(r.buf) }
 
 // Next returns the next command. More is true if it is not complete: Fill must be called
 // first. The arguments are valid until then.
