@@ -83,7 +83,11 @@ func TestMany(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
-	check(c.PutMany(ctx, values))
+	err := c.PutMany(ctx, values)
+	check(err)
+	if whole, ok := errors.AsType[*client.Error](err); !ok || whole.Outcome != client.InDoubt {
+		t.Errorf("the outcome of a PutMany that has written most keys: %v", whole)
+	}
 	got, err := c.GetMany(ctx, keys)
 	check(err)
 	if len(got) != 998 || string(got["k999"]) != "999" {
