@@ -21,7 +21,7 @@ const AuthenticationTimeout = 10 * time.Second
 // or the subject of a token for several. Callers without a token have one name.
 func (c *Caller) Holder() string {
 	if c == nil {
-		return ":" // no tenant's id contains it
+		return admission.Anonymous
 	}
 	return cmp.Or(c.principal.OnlyTenant(), ":"+c.principal.Subject)
 }

@@ -137,8 +137,12 @@ func fill(m protoreflect.Message, keys []string, value string) {
 			m.Set(f, text(keys[0]))
 		case "value":
 			m.Set(f, protoreflect.ValueOfBytes([]byte(value)))
+		case "holder":
+			m.Set(f, text("holder"))
 		case "fencing_token":
-			m.Set(f, protoreflect.ValueOfInt64(1))
+			if m.Descriptor().Name() == "ReleaseLeaseRequest" { // a renewal would have its own allowance
+				m.Set(f, protoreflect.ValueOfInt64(1))
+			}
 		case "keys":
 			for _, key := range keys {
 				m.Mutable(f).List().Append(text(key))

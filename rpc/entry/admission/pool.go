@@ -36,6 +36,9 @@ const (
 	logEvery = 10 * time.Second
 )
 
+// Anonymous is the holder of all connections that need no token. No tenant has this id.
+const Anonymous = ":"
+
 // Options configure a Pool.
 type Options struct {
 	Places int // for connections with a holder; at least 1

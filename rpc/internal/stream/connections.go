@@ -41,7 +41,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		admitted := c.Add(conn)
-		if c.Tokens || admitted.Claim("") == nil {
+		if c.Tokens || admitted.Claim(admission.Anonymous) == nil {
 			c.accepted.Store(conn, admitted)
 			return conn, nil
 		}
