@@ -142,7 +142,7 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 		}
 	}
 	account := limiter.AccountOf(o.pass)
-	if !account.HasRoom(len(r.Value)) {
+	if !account.MayKeep(len(r.Value)) {
 		r, err = coord.ReadResult{}, ErrNoMemory
 	}
 	o.held = len(r.Value)

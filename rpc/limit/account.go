@@ -29,6 +29,32 @@ func (l *Limiter) AccountOf(p Pass) Account { return Account{l, p.tenant} }
 // memory, it always may.
 func (a Account) HasRoom(bytes int) bool { return bytes == 0 || a.MayGrow(0, bytes) }
 
+// MayKeep is HasRoom for a value that an operation has read. The size of a value is unknown before
+// that. So until there is room for a Large one that was dropped, the tenant may start only a few reads.
+func (a Account) MayKeep(bytes int) bool {
+	room := a.HasRoom(bytes)
+	if !room && bytes > Large {
+		a.tenant.dropped.Store(int64(bytes))
+	}
+	return room
+}
+
+// fewReads is how many operations a tenant may have in flight while its values are dropped.
+const fewReads = 8
+
+// wastesReads reports whether another read would probably be dropped, too; see MayKeep.
+func (a Account) wastesReads() bool {
+	dropped := a.tenant.dropped.Load()
+	if dropped == 0 {
+		return false
+	}
+	if a.HasRoom(int(dropped) * fewReads) {
+		a.tenant.dropped.Store(0)
+		return false
+	}
+	return a.tenant.inFlight.Load() >= fewReads
+}
+
 // MayGrow is HasRoom for more bytes of a value of which a part is held already.
 func (a Account) MayGrow(held, more int) bool {
 	all := a.limiter.waiting.Load()

@@ -124,6 +124,7 @@ func (l *Limiter) InForce(own coord.TenantLimits) coord.TenantLimits {
 // tenant is the state of one tenant.
 type tenant struct {
 	inFlight atomic.Int64
+	dropped  atomic.Int64 // the size of a value for which its Account had no room; 0: none
 	writing  atomic.Int64 // bytes of the values that it writes
 	waiting  atomic.Int64 // bytes of its Account
 	used     atomic.Int64 // the time of the last operation

@@ -377,3 +377,21 @@ func TestQuietTenantPassesAWindowThatHasShrunk(t *testing.T) {
 		t.Errorf("the quiet tenant: %v", r)
 	}
 }
+
+func TestFewReadsWhileValuesAreDropped(t *testing.T) {
+	l := New(Options{MaxBytes: 64 << 20})
+	account := l.Account("a")
+	account.Hold(16 << 20)
+	if account.MayKeep(1 << 20) {
+		t.Fatal("there is room beyond the tenant's share")
+	}
+	for i := range fewReads + 1 {
+		if _, r := enter(t, l, "a", 0); (r == nil) != (i < fewReads) {
+			t.Errorf("read %d: %v", i, r)
+		}
+	}
+	account.Hold(-16 << 20)
+	if _, r := enter(t, l, "a", 0); r != nil {
+		t.Errorf("with room: %v", r)
+	}
+}

@@ -110,6 +110,9 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 			return errTooMuch
 		}
 	}
+	if bytes == 0 && (Account{l, t}).wastesReads() {
+		return errTooLarge
+	}
 	// A single value is always accepted, however large it is. A tenant leaves room for others, as in an Account.
 	if held := l.bytes.Load(); bytes > 0 && held > 0 && !fits(t.writing.Load(), bytes, l.opts.MaxBytes/2-held) {
 		return errTooLarge
