@@ -134,7 +134,7 @@ overload: ## ten times the possible load, and a noisy tenant; needs an idle mach
 	$(TEST) -tags overload -run TestOverloadAndFairness -v -timeout 0 ./ops/process
 
 hostile: build ## hostile clients, at full size: a minute against each protocol
-	$(PROCESS) -tags ci ./ops/test/hostile -count=1 -v -hostile.for=1m
+	$(PROCESS) -tags hostile ./ops/test/hostile -count=1 -v -timeout 30m -hostile.for=1m
 	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders' -v ./rpc/api \
 		-hostile.connections=10000 -hostile.resets=500000 -hostile.readers=100
 

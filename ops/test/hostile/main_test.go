@@ -1,0 +1,12 @@
+// Package hostile attacks the real program with harmless input: too many connections, requests that
+// never end, and responses that nobody reads. It consists of tests only.
+package hostile
+
+import (
+	"os"
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
+
+func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

@@ -1,0 +1,168 @@
+//go:build hostile
+
+package hostile
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const secret = "0123456789abcdef0123456789abcdef"
+
+// target is a coordinator with the tenants "good" and "bad". Its storage nodes have processes of
+// their own, so that their caches do not count as its memory.
+type target struct {
+	*harness.Process
+	addresses map[string]string // by protocol
+}
+
+func startTarget(t *testing.T) *target {
+	// As in a container. Without a limit, garbage may grow to twice the live heap.
+	t.Setenv("GOMEMLIMIT", fmt.Sprint(maxHeldBytes))
+	key := filepath.Join(t.TempDir(), "key")
+	must(t, os.WriteFile(key, []byte(secret), 0o600))
+	p := harness.StartConfiguredAt(t, "coordinator-1", t.TempDir(), "127.0.0.1:0", fmt.Sprintf(`
+redis { listen = "127.0.0.1:0" }
+http { listen = "127.0.0.1:0" }
+limits { max_held_bytes = %d }
+auth {
+  jwt {
+    key "k" {
+      algorithm = "HS256"
+      file      = %q
+    }
+  }
+}`, maxHeldBytes, key), fmt.Sprint("max_connections = ", maxConnections))
+	c := &target{p, map[string]string{"grpc": p.GRPC, "redis": p.Redis, "http": p.HTTP}}
+	admin, ctx := p.Dial(), withToken(t.Context(), c.token("*", "admin"))
+	for i := range 3 {
+		id := fmt.Sprint("storage-", i+1)
+		host, port := harness.SplitAddress(t, harness.StartStorage(t, id, t.TempDir(), "-sync=false").GRPC)
+		harness.Eventually(t, harness.StartTimeout, func() error {
+			_, err := admin.AddStorageNode(ctx, &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: port})
+			return err
+		})
+	}
+	for _, tenant := range []string{"good", "bad"} {
+		_, err := admin.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenant})
+		must(t, err)
+	}
+	value := make([]byte, largeBytes)
+	rand.Read(value)
+	for i := range largeKeys {
+		harness.Eventually(t, harness.StartTimeout, func() error {
+			_, err := admin.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "bad", Key: largeKey(i), Value: value, Consistency: "all"})
+			return err
+		})
+	}
+	return c
+}
+
+func (c *target) token(tenant string, roles ...string) string {
+	token := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{
+		"sub": tenant, "tenant_id": tenant, "roles": strings.Join(roles, " "), "exp": time.Now().Add(time.Hour).Unix(),
+	})
+	token.Header["kid"] = "k"
+	text, err := token.SignedString([]byte(secret))
+	must(c.T, err)
+	return text
+}
+
+// resident returns a size in bytes from the status of the process.
+func (c *target) resident(field string) (bytes int) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.Cmd.Process.Pid))
+	must(c.T, err)
+	_, rest, _ := strings.Cut(string(status), field+":")
+	_, err = fmt.Sscan(rest, &bytes)
+	must(c.T, err)
+	return bytes << 10
+}
+
+// customer is the tenant "good".
+type customer struct {
+	target   *target
+	kept     map[string]client // by protocol; connected before the attack
+	closers  []func()
+	requests int
+	slowest  time.Duration
+}
+
+func (c *target) newCustomer(t *testing.T) *customer {
+	good := &customer{target: c, kept: map[string]client{}}
+	for name, p := range protocols {
+		kept, end, err := p.connect(c.addresses[name], c.token("good"))
+		must(t, err)
+		good.kept[name], good.closers = kept, append(good.closers, end)
+		must(t, good.use(t.Context(), kept, 1)) // before the time for its token has passed
+	}
+	good.requests, good.slowest = 0, 0
+	return good
+}
+
+func (g *customer) close() {
+	for _, end := range g.closers {
+		end()
+	}
+}
+
+// round uses each protocol with the connection that was kept, and with a new one.
+func (g *customer) round(ctx context.Context) error {
+	for name, p := range protocols {
+		if err := g.use(ctx, g.kept[name], 100); err != nil {
+			return fmt.Errorf("%s, old connection: %w", name, err)
+		}
+		fresh, end, err := p.connect(g.target.addresses[name], g.target.token("good"))
+		if err == nil {
+			err = g.use(ctx, fresh, 200<<10)
+			end()
+		}
+		if err != nil {
+			return fmt.Errorf("%s, new connection: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// patience is how long the tenant "good" waits. The coordinator's own timeouts are shorter.
+const patience = time.Minute
+
+// use writes a value of this size, and reads it.
+func (g *customer) use(ctx context.Context, c client, size int) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	value := make([]byte, size)
+	rand.Read(value)
+	began := time.Now()
+	if err := c.put(ctx, "k", value); err != nil {
+		return fmt.Errorf("write: %w", err)
+	}
+	written := time.Now()
+	found, err := c.get(ctx, "k")
+	if err != nil {
+		return fmt.Errorf("read: %w", err)
+	}
+	if !bytes.Equal(found, value) {
+		return fmt.Errorf("read %d other bytes than the %d that were written", len(found), size)
+	}
+	g.requests, g.slowest = g.requests+2, max(g.slowest, written.Sub(began), time.Since(written))
+	return nil
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
