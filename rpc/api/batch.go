@@ -158,8 +158,9 @@ type batched struct {
 	batch *batch
 }
 
-// newBatch admits the operations as a whole, or starts and rejects all of them. If the tenant's rate never
-// permits the whole in time, each is admitted on its own. Each is validated on its own, because it has its own status.
+// newBatch admits the operations as a whole, or starts and rejects all of them. If waiting would not help,
+// because the whole exceeds the quota or takes too long at the tenant's rate, each is admitted on its own.
+// Each is validated on its own, because it has its own status.
 func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, readOnly bool) *batch {
 	b := &batch{
 		source: source{ctx}, began: time.Now(),
@@ -173,7 +174,7 @@ func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, rea
 	if err == nil {
 		b.group = group
 	}
-	if err == nil || errors.Is(err, limit.ErrTooLong) {
+	if err == nil || errors.Is(err, limit.ErrTooLong) || errors.Is(err, limit.ErrQuota) {
 		return b
 	}
 	for i := range requests {

@@ -103,7 +103,7 @@ type CoordinatorServiceClient interface {
 	// BatchWrite writes and deletes up to 1000 keys of a tenant. Each write succeeds
 	// or fails on its own: a batch is not a transaction, and has no order.
 	// The limits admit a batch as a whole, and it then runs at the tenant's rate. If that
-	// would take longer than the timeout, they admit or reject each operation.
+	// would exceed the timeout or the quota, they admit or reject each operation.
 	BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error)
 	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(ctx context.Context, in *BatchReadRequest, opts ...grpc.CallOption) (*BatchReadResponse, error)
@@ -631,7 +631,7 @@ type CoordinatorServiceServer interface {
 	// BatchWrite writes and deletes up to 1000 keys of a tenant. Each write succeeds
 	// or fails on its own: a batch is not a transaction, and has no order.
 	// The limits admit a batch as a whole, and it then runs at the tenant's rate. If that
-	// would take longer than the timeout, they admit or reject each operation.
+	// would exceed the timeout or the quota, they admit or reject each operation.
 	BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error)
 	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(context.Context, *BatchReadRequest) (*BatchReadResponse, error)
