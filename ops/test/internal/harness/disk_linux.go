@@ -27,6 +27,8 @@ type (
 
 // start starts a command whose calls to the disk ask this process for permission, until done is closed.
 func (d *Disk) start(cmd *exec.Cmd, done <-chan struct{}) error {
+	// The Go runtime would read its CPU limit with an intercepted call, and stop scheduling meanwhile.
+	cmd.Env = append(cmd.Environ(), "GODEBUG=updatemaxprocs=0")
 	started := make(chan error)
 	go func() {
 		// The command inherits the filter from this thread, which ends with the goroutine.
