@@ -39,7 +39,7 @@ type Options struct {
 	MaxBytes int
 	// MaxLargeCalls and MaxLargeBytes are the same limits for calls with values
 	// above 256 KiB [64, 64 MiB]. At most MaxLargeInFlight of these are sent
-	// before the node has responded [4]; the others wait here.
+	// before the node has responded [4]; the others wait here. One keyspace gets four fifths of the space.
 	MaxLargeCalls    int
 	MaxLargeBytes    int
 	MaxLargeInFlight int

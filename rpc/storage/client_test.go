@@ -183,6 +183,27 @@ func TestFewLargeValuesAreInFlight(t *testing.T) {
 	}
 }
 
+func TestOneKeyspaceLeavesRoomForLargeValues(t *testing.T) {
+	replica := newMemoryReplica()
+	client := startNode(t, replica).connect(Options{MaxLargeCalls: 5})
+	done := make(ended, 10)
+	replica.hold()
+	for i, keyspace := range []string{"a", "a", "a", "a", "a", "b"} {
+		call := applyCall(fmt.Sprint(i), version(1, make([]byte, largeValue+1)), done)
+		call.Keyspace = keyspace
+		client.Do(call)
+	}
+	if rejected := done.wait(t); rejected.Key != "4" || rejected.Err == nil {
+		t.Errorf("call %s ended first, with %v; want the fifth one rejected", rejected.Key, rejected.Err)
+	}
+	replica.release()
+	for range 5 {
+		if call := done.wait(t); call.Err != nil {
+			t.Errorf("keyspace %s: %v", call.Keyspace, call.Err)
+		}
+	}
+}
+
 func TestDeadlinesAreSwept(t *testing.T) {
 	replica := newMemoryReplica()
 	client := startNode(t, replica).connect(Options{HungAfter: time.Hour})

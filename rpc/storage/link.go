@@ -111,7 +111,7 @@ func (l *link) enqueue(call *coord.Call) error {
 		return down.err
 	}
 	calls := l.table.Len()
-	if calls >= l.limits.calls || calls > 0 && l.table.Bytes()+bytes > l.limits.bytes {
+	if calls >= l.limits.calls || calls > 0 && l.table.Bytes()+bytes > l.limits.bytes || l.limits.large && l.exceedsShare(call, bytes) {
 		l.mu.Unlock()
 		return l.full
 	}
@@ -131,6 +131,16 @@ func (l *link) enqueue(call *coord.Call) error {
 		l.signal()
 	}
 	return nil
+}
+
+// shareFactor is how many times the free space of a link for large values one keyspace may use.
+const shareFactor = 4
+
+// exceedsShare reports whether a call would leave other keyspaces too little space. The small link
+// needs no such rule, because the coordinator admits fewer operations than it holds.
+func (l *link) exceedsShare(call *coord.Call, bytes int) bool {
+	ownCalls, ownBytes := l.table.Sum(func(other *coord.Call) bool { return other.Keyspace == call.Keyspace })
+	return ownCalls > 0 && (ownCalls >= shareFactor*(l.limits.calls-l.table.Len()) || ownBytes+bytes > shareFactor*(l.limits.bytes-l.table.Bytes()-bytes))
 }
 
 func (l *link) signal() {

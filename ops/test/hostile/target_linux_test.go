@@ -125,7 +125,7 @@ func (g *customer) round(ctx context.Context) error {
 		}
 		fresh, end, err := p.connect(g.target.addresses[name], g.target.token("good"))
 		if err == nil {
-			err = g.use(ctx, fresh, 200<<10)
+			err = g.use(ctx, fresh, 300<<10) // large enough to share the links for large values
 			end()
 		}
 		if err != nil {

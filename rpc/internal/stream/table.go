@@ -32,6 +32,16 @@ func (t *Table[C]) Len() int { return len(t.slots) - len(t.unused) }
 // Bytes returns the size of all calls.
 func (t *Table[C]) Bytes() int { return t.bytes }
 
+// Sum returns the number and the size of the calls that match. It looks at every slot.
+func (t *Table[C]) Sum(match func(*C) bool) (calls, bytes int) {
+	for i := range t.slots {
+		if s := &t.slots[i]; s.call != nil && match(s.call) {
+			calls, bytes = calls+1, bytes+s.bytes
+		}
+	}
+	return calls, bytes
+}
+
 // Queued reports whether Gather may find something to send.
 func (t *Table[C]) Queued() bool { return len(t.queue) > 0 }
 
