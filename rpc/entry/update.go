@@ -58,7 +58,7 @@ func currentOf(found *coord.State) *Current {
 }
 
 // updateRequest returns write as a conditional operation. Arguments are the parameters of
-// update other than Value, Delete and TTLSeconds.
+// update other than Value, Delete and the TTL.
 func (g *Gate) updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
 	if r.Consistency == coord.One.String() {
 		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
@@ -67,7 +67,7 @@ func (g *Gate) updateRequest(r *KeyRequest, write *coord.WriteRequest, update co
 		Tenant: write.Tenant, Key: write.Key, Update: g.withinLimits(r.Tenant, r.Key, r.stores(), update),
 		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
-	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds)...)
+	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)
 }
 
 // withinLimits applies the size limit of values and the tenant's quota to what update stores,
