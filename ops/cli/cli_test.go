@@ -351,6 +351,7 @@ func TestWrongUsage(t *testing.T) {
 		{"get -tennant k", `error: unknown flag "-tennant"; did you mean "-tenant"?`},
 		{"get -addr", "error: flag needs an argument: -addr"},
 		{"get -addr nowhere k", `error: -addr "nowhere" is not HOST:PORT`},
+		{"incr -consistency all k", `error: invalid value "all" for flag -consistency: this command always uses quorum`},
 		{"get -consistency most k", `error: -consistency "most" is unknown; use one, quorum or all`},
 		{"get -timeout soon k", "error: invalid value \"soon\" for flag -timeout: want a duration such as 500ms, 15s or 2h\n"},
 		{"get -timeout 5 k", "error: invalid value \"5\" for flag -timeout: want a duration"},

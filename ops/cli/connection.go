@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"slices"
@@ -69,10 +70,21 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 		}
 		if text, ok := f.(*cli.StringFlag); ok && text.Category == "" {
 			text.Hidden = !slices.Contains(strings.Fields(uses), name)
+			if text.Hidden && name == "consistency" && strings.Contains(uses, "tenant") {
+				text.Validator = atMostQuorum
+			}
 		}
 		flags = append(flags, f)
 	}
 	return flags
+}
+
+// atMostQuorum rejects a level that a command on keys without a choice of levels would not reach.
+func atMostQuorum(level string) error {
+	if level == "all" {
+		return errors.New("this command always uses quorum")
+	}
+	return nil
 }
 
 func (c *connection) jsonFlag() cli.Flag {
