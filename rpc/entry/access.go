@@ -107,12 +107,7 @@ func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
 	if err := c.May(tenant); err != nil || g.Closed() != nil {
 		return err
 	}
-	if _, known := g.engine.KnownTenant(tenant); known {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, g.opts.ReadTimeout)
-	defer cancel()
-	if _, err := g.engine.Tenant(ctx, tenant); errors.Is(err, coord.ErrTenantNotFound) {
+	if err := g.learnTenant(ctx, tenant); errors.Is(err, coord.ErrTenantNotFound) {
 		return err
 	}
 	return nil // each operation finds out again

@@ -55,6 +55,7 @@ func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err e
 	if err := caller.May(tenant); err != nil {
 		return err
 	}
+	_ = p.gate.learnTenant(ctx, tenant) // the operations report its error
 	timeout := time.Until(earlier(ctx, time.Now().Add(p.gate.MaxTimeout()))).Round(time.Millisecond)
 	p.grant, err = p.gate.limiter.Admit(tenant, p.demand, timeout)
 	return err

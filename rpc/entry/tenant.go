@@ -42,6 +42,20 @@ func (g *Gate) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	return g.engine.Tenant(ctx, id)
 }
 
+// learnTenant tells the limiter the limits of a tenant that is not cached.
+func (g *Gate) learnTenant(ctx context.Context, id string) error {
+	if _, known := g.engine.KnownTenant(id); known {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.opts.ReadTimeout)
+	defer cancel()
+	t, err := g.engine.Tenant(ctx, id)
+	if err == nil {
+		g.limiter.Learn(id, t.Limits)
+	}
+	return err
+}
+
 // Tenants returns a page of the tenants, ordered by id, and the token of the next
 // page, which is empty after the last one.
 func (g *Gate) Tenants(ctx context.Context, pageSize int32, token string) (page []coord.Tenant, next string, err error) {

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 // Demand is what a request with several keys needs in all.
@@ -50,7 +52,7 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	t := pass.tenant
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.limits.Concurrency != unlimited.Concurrency {
+	if t.limits.Concurrency != coord.NoLimit {
 		g.width = max(min(g.width, 1+t.limits.Concurrency-t.inFlight.Load()), 1)
 	}
 	t.inFlight.Add(g.width - 1)
@@ -63,15 +65,23 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	return g, nil
 }
 
+// Learn sets the own limits of a tenant for which Options.Of has none yet. Otherwise its first
+// request would be admitted without them, however many operations it has.
+func (l *Limiter) Learn(id string, own coord.TenantLimits) {
+	if t := l.tenant(id, l.now()); t != l.others {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.own = own
+	}
+}
+
 // checkDuration rejects operations that take longer than the timeout at the tenant's rate.
 func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration) error {
 	now := l.now()
 	t := l.tenant(id, now)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if now-t.lookedUp > int64(refresh) {
-		l.lookUp(t, id, now)
-	}
+	l.lookUp(t, id, now) // outdated limits would let many operations pass
 	if t.operations == nil {
 		return nil
 	}

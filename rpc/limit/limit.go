@@ -351,6 +351,8 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	}
 	if t.limits == unlimited {
 		t.free.Store(now + int64(wait))
+	} else {
+		t.free.Store(0)
 	}
 }
 

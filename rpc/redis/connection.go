@@ -92,7 +92,7 @@ func (c *connection) receive() {
 			if c.denied != nil {
 				c.abort("NOAUTH Authentication required.", rejections.Unauthenticated)
 			} else {
-				c.abort("ERR "+err.Error(), rejections.Overloaded)
+				c.abort("ERR OVERLOADED: "+err.Error()+" (not_applied)", rejections.Overloaded)
 			}
 			c.flush()
 		}
@@ -155,6 +155,7 @@ func (c *connection) take(args [][]byte) {
 		if c.flush(); c.ending {
 			return
 		}
+		c.noTenant = c.noTenant || c.namesOtherTenant(cmd, args) // until the command succeeds
 	}
 	size := len(args) * argumentBytes
 	overhead := size
@@ -195,6 +196,9 @@ func (c *connection) parse(cmd *handler, args [][]byte, overhead int) (t command
 	case c.denied != nil && !cmd.open:
 		c.count(rejections.Unauthenticated)
 		return command.Rejected("NOAUTH Authentication required."), false
+	case cmd.session && !cmd.control && c.transaction.open: // the queued commands would run as another tenant
+		c.count(rejections.InvalidRequest)
+		return command.Rejected("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
 		return command.Replied(rejection(c.fail(entry.ErrNoMemory, cmd.ReadOnly))), false
 	}

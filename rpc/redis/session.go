@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -57,7 +58,7 @@ func parseReset(c *connection, _ [][]byte) command.Task {
 
 func parseSelect(c *connection, args [][]byte) command.Task {
 	n, valid := entry.ParseNumber(args[1])
-	c.noDatabase = !valid || n != 0
+	c.noDatabase = !valid || n != 0 || c.noDatabase && c.transaction.open // which may be discarded
 	switch {
 	case !valid:
 		return command.Rejected(command.NotIntegerError)
@@ -82,9 +83,18 @@ func parseAuth(c *connection, args [][]byte) command.Task {
 	return command.Replied(resp.OK())
 }
 
+// namesOtherTenant reports whether AUTH or HELLO, even a malformed one, asks for another tenant.
+func (c *connection) namesOtherTenant(cmd *handler, args [][]byte) bool {
+	at := slices.IndexFunc(args, func(argument []byte) bool { return bytes.EqualFold(argument, []byte("auth")) })
+	if at < 0 || cmd.Name == "reset" || len(args) < at+3 {
+		return false
+	}
+	user := string(args[at+1])
+	return user != "" && user != defaultTenant && user != c.tenant
+}
+
 // authenticate selects the tenant that the user name stands for. The password is a token.
 func (c *connection) authenticate(user, password string) (rejection string) {
-	c.noTenant = c.noTenant || user != "" && user != defaultTenant && user != c.tenant
 	caller, err := c.server.opts.Gate.Authenticate(entry.Token{Text: password, Want: noToken.Want})
 	if err != nil {
 		c.fail(err, true)

@@ -127,6 +127,9 @@ func (g *group) relay(s syscall.Signal) {
 		g.interrupted = true
 	}
 	g.signal(s)
+	if s == unix.SIGTERM && !g.suspended && g.lease.Err() == nil {
+		g.signal(unix.SIGCONT) // a stopped job would not end
+	}
 }
 
 // reap takes the status of all children that have ended or stopped.

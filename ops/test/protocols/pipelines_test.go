@@ -70,6 +70,12 @@ func TestRepliesOfAPipelineNeedNotFitIntoMemory(t *testing.T) {
 	})
 }
 
+func TestOneCommandAlwaysFitsIntoMemory(t *testing.T) {
+	withRedis(t, settings{Options: entry.Options{MaxHeldBytes: 1 << 20}}, func(_ *site, c *redisClient) {
+		c.expect("SET k " + strings.Repeat("v", 2<<20) + " -> OK")
+	})
+}
+
 func TestCommandsForOneKeyKeepTheirOrder(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		s.limit(coord.LimitsChange{Concurrency: new(int64(3))})
@@ -79,7 +85,10 @@ func TestCommandsForOneKeyKeepTheirOrder(t *testing.T) {
 
 func TestCommandThatTheRateNeverPermits(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(2))})
+		// The limit applies to the first request, although the change has removed the tenant from the cache.
+		_, err := s.Engine().SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: new(int64(2))})
+		must(s.t, err)
+		time.Sleep(time.Second)
 		c.expect("MGET"+strings.Repeat(" k", 21)+" -> ERR RATE_LIMIT_EXCEEDED: rate limit exceeded: the request has 21 operations, want at most 20", "GET k -> <nil>")
 	})
 }
@@ -118,6 +127,9 @@ func TestKeysAreRejectedAfterAFailedSelectOrAuth(t *testing.T) {
 		c.expect("SELECT 1 -> ERR", "SET k v -> ERR invalid request: the last SELECT", "SCAN 0 -> ERR", "PING -> PONG", "SELECT 0 -> OK", "GET k -> <nil>")
 		c.expect("MULTI -> OK", "SELECT 1 -> QUEUED", "SET k v -> ERR", "EXEC -> EXECABORT", "SELECT 0 -> OK")
 		c.expect("AUTH absent p -> WRONGPASS", "SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK", "GET k -> <nil>")
+		c.expect("HELLO 4 AUTH other p -> NOPROTO", "SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK")
+		c.expect("MULTI -> OK", "SET k v -> QUEUED", "AUTH "+cluster.Tenant+" p -> ERR Command not allowed", "EXEC -> EXECABORT", "GET k -> <nil>")
+		c.expect("SELECT 1 -> ERR", "MULTI -> OK", "SELECT 0 -> QUEUED", "DISCARD -> OK", "SET k v -> ERR")
 	})
 }
 

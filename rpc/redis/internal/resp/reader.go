@@ -172,13 +172,14 @@ func (r *Reader) Fill() error {
 
 // move continues with another buffer.
 func (r *Reader) move(size int) error {
+	r.hold(-cap(r.buf)) // the new buffer replaces it
 	if size >= largeBuffer && !r.memory.HasRoom(size) {
+		r.hold(cap(r.buf))
 		return ErrNoMemory
 	}
 	r.hold(size) // first, because others go on while a large buffer is allocated
 	next := make([]byte, len(r.buf)-r.start, size)
 	copy(next, r.buf[r.start:])
-	r.hold(-cap(r.buf))
 	r.args = nil // they refer to the old buffer
 	if r.missing == 0 {
 		r.spans = nil
