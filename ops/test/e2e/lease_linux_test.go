@@ -224,6 +224,16 @@ func TestLeaseRunSupervises(t *testing.T) {
 				u.Errorf("the lease was not released: %v", l)
 			}
 		},
+		"stop of a job that is stopped": func(u *leaseUser) {
+			u.run("$RUN $NAME -- sh slow")
+			job := u.started()
+			must(u.T, syscall.Kill(job, syscall.SIGSTOP))
+			u.awaitState(job, "T")
+			u.signal(syscall.SIGTERM)
+			u.expect("stopping")
+			u.finish()
+			u.exit(3)
+		},
 		"slow shutdown behind a shell": func(u *leaseUser) {
 			const ttl = 6 * time.Second
 			u.run(`$RUN -ttl 6s $NAME -- sh -c 'sh slow; true'`)
