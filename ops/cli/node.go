@@ -49,6 +49,9 @@ func (in *invocation) addNodeCommand() *cli.Command {
 			}
 			a, err := call(ctx, in, pb.CoordinatorServiceClient.AddStorageNode, req)
 			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
+				if strings.Contains(err.Error(), "compare the catalog") { // the engine has one reason for both
+					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
+				}
 				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", in.args[1], err)
 			}
 			if err != nil {

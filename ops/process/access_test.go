@@ -308,6 +308,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		switch {
 		case d.Name() == "PlanNodeChangeRequest" && f.Name() == "remove": // one of the two is asked for
 		case f.Message() != nil && f.Message().Name() == "Condition": // none
+		case d.Name() == "AcquireLeaseRequest" && f.Name() == "fencing_token": // not a renewal
 		case f.Name() == "fencing_token":
 			m.Set(f, protoreflect.ValueOfInt64(1))
 		case f.IsList() && f.Message() != nil:

@@ -23,6 +23,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
@@ -111,7 +112,7 @@ type Server struct {
 	service     *service
 	grpc        *grpc.Server
 	health      *health.Server
-	connections *stream.Connections
+	connections *grpcconn.Connections
 
 	serving context.Context // of health and reflection streams
 	end     context.CancelFunc
@@ -137,7 +138,7 @@ func New(opts Options) (*Server, error) {
 		service: &service{opts: opts, gate: opts.Gate, pipelined: sync.Pool{New: func() any { return new(pipelined) }}},
 		health:  health.NewServer(),
 	}
-	s.connections = &stream.Connections{
+	s.connections = &grpcconn.Connections{
 		Pool: opts.Gate.NewPool(rejections.GRPC, opts.MaxConnections, 0), Tokens: opts.Gate.NeedsTokens(), Wrap: s.service.newConnection,
 	}
 	s.serving, s.end = context.WithCancel(context.Background())

@@ -22,6 +22,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
+	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -84,7 +85,7 @@ type Server struct {
 	opts        ServerOptions
 	grpc        *grpc.Server
 	health      *health.Server
-	connections *stream.Connections
+	connections *grpcconn.Connections
 	messages    Messages
 	compared    atomic.Int64 // bytes
 	tasks       sync.Pool
@@ -103,7 +104,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 	s := &Server{
 		opts:        opts,
 		health:      health.NewServer(),
-		connections: &stream.Connections{Pool: admission.New(admission.Options{Places: opts.MaxConnections})},
+		connections: &grpcconn.Connections{Pool: admission.New(admission.Options{Places: opts.MaxConnections})},
 		tasks:       sync.Pool{New: func() any { return new(task) }},
 		scans:       make(chan struct{}, opts.MaxScans),
 	}

@@ -1,4 +1,4 @@
-package stream
+package grpcconn
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/pairdb/coordinator/rpc/entry/admission"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 func newConnections(places int) *Connections {
@@ -30,7 +31,7 @@ func listen(t *testing.T) net.Listener {
 // startHealth serves the health service and returns its address.
 func startHealth(t *testing.T, lis net.Listener, connections *Connections, more ...grpc.ServerOption) (address string) {
 	t.Helper()
-	server := grpc.NewServer(append(ServerOptions(connections.Secure(nil)), more...)...)
+	server := grpc.NewServer(append(stream.ServerOptions(connections.Secure(nil)), more...)...)
 	grpc_health_v1.RegisterHealthServer(server, health.NewServer())
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(connections.Limit(lis)) }()

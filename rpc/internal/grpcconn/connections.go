@@ -1,4 +1,5 @@
-package stream
+// Package grpcconn applies package admission to the connections of a gRPC server.
+package grpcconn
 
 import (
 	"errors"
