@@ -221,8 +221,8 @@ func TestRedisScan(t *testing.T) {
 	}
 	for _, count := range []int64{1, 7, 100, 5000} {
 		seen := map[string]int{}
-		for it := c.Scan(context.Background(), 0, "key:*", count).Iterator(); it.Next(t.Context()); {
-			seen[it.Val()]++
+		for key := range c.Scan(context.Background(), 0, "key:*", count).Iterator().Vals(t.Context()) {
+			seen[key]++
 		}
 		if len(seen) != keys {
 			t.Errorf("COUNT %d: %d keys of %d", count, len(seen), keys)
