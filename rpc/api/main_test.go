@@ -99,7 +99,12 @@ func (s *script) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, e
 func (s *script) CreateTenant(_ context.Context, id string, rf int) (coord.Tenant, error) {
 	return s.create(id, rf)
 }
-func (s *script) Tenant(_ context.Context, id string) (coord.Tenant, error) { return s.tenant(id) }
+func (s *script) Tenant(_ context.Context, id string) (coord.Tenant, error) {
+	if s.tenant == nil { // batches ask for its limits
+		return coord.Tenant{ID: id}, nil
+	}
+	return s.tenant(id)
+}
 func (s *script) Tenants(_ context.Context, after string, limit int) ([]coord.Tenant, error) {
 	return s.tenants(after, limit)
 }
