@@ -62,6 +62,18 @@ type service struct {
 	eventTimeout time.Duration
 }
 
+// The library has only these variables to change the format of errors. Running servers read them,
+// so New must not set them.
+func init() {
+	huma.NewError = func(status int, message string, errs ...error) huma.StatusError {
+		return malformed(status, message, errs)
+	}
+	huma.NewErrorWithContext = func(ctx huma.Context, status int, message string, errs ...error) huma.StatusError {
+		r, _ := humago.Unwrap(ctx)
+		return malformed(status, message, errs).of(r)
+	}
+}
+
 // New returns a server. Serve starts it.
 func New(opts Options) (*Server, error) {
 	if opts.Gate == nil || opts.MaxConnections < 0 || opts.EventTimeout < 0 {
@@ -80,14 +92,6 @@ func New(opts Options) (*Server, error) {
 	// Some clients, like curl, send JSON as something else.
 	format := huma.Format{Marshal: huma.DefaultJSONFormat.Marshal, Unmarshal: unmarshal}
 	config.Formats = map[string]huma.Format{"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format}
-	// The library has only these variables to change the format of errors.
-	huma.NewError = func(status int, message string, errs ...error) huma.StatusError {
-		return malformed(status, message, errs)
-	}
-	huma.NewErrorWithContext = func(ctx huma.Context, status int, message string, errs ...error) huma.StatusError {
-		r, _ := humago.Unwrap(ctx)
-		return malformed(status, message, errs).of(r)
-	}
 	s := &service{opts.Gate, opts.EventTimeout}
 	api := humago.New(mux, config)
 	api.UseMiddleware(checkSafeguards)
