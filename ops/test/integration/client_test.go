@@ -31,7 +31,7 @@ func TestPutGetDelete(t *testing.T) {
 		t.Errorf("get before put: %v", err)
 	}
 	for name, value := range map[string][]byte{
-		"small": []byte("v"), "empty": {}, "large": bytes.Repeat([]byte("0123456789abcdef"), 10<<16), "inline": make([]byte, 200<<10),
+		"small": []byte("v"), "empty": {}, "large": bytes.Repeat([]byte("0123456789abcdef"), largest/16), "inline": make([]byte, 200<<10),
 	} {
 		if err := c.Put(ctx, name, value); err != nil {
 			t.Fatalf("put %s: %v", name, err)
@@ -53,7 +53,7 @@ func TestPutGetDelete(t *testing.T) {
 	if err != nil || string(r.Value) != "v" || r.UpdatedAt.Before(began) || r.UpdatedAt.After(time.Now()) || len(r.Clock) != 1 {
 		t.Errorf("read: %+v, %v", r, err)
 	}
-	if r, err := c.Read(ctx, client.ReadRequest{Key: "large"}); err != nil || len(r.Value) != 10<<20 || len(r.Clock) != 1 || r.UpdatedAt.IsZero() {
+	if r, err := c.Read(ctx, client.ReadRequest{Key: "large"}); err != nil || len(r.Value) != largest || len(r.Clock) != 1 || r.UpdatedAt.IsZero() {
 		t.Errorf("read of a large value: %d bytes, %v, %v", len(r.Value), r.Clock, err)
 	}
 	if err := c.Delete(ctx, "k"); err != nil {
