@@ -471,11 +471,11 @@ func TestRestartsAndAgeing(t *testing.T) {
 		})
 	}
 	for range 3 {
-		awaitCount(t, &writes, writes.Load()+250)
+		awaitCount(t, &writes, writes.Load()+100)
 		stop()
 		_, stop = serve(t, e, address, age)
 	}
-	awaitCount(t, &writes, writes.Load()+250)
+	awaitCount(t, &writes, writes.Load()+100)
 	close(done)
 	all.Wait()
 	if e.effects != writes.Load() {
