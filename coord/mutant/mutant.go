@@ -97,4 +97,5 @@ const (
 	ShortLogVotes
 	DiscardedRangeVotes
 	DiscardWithoutSources
+	ReadCoversLaterReports
 )

@@ -8,36 +8,34 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// A read settles only what was reported before it began, even while the next read of the key waits.
-func TestReadSettlesNothingLater(t *testing.T) {
-	first, second := coord.Ballot{Timestamp: 1}, coord.Ballot{Timestamp: 2}
+// A read that has not found a reported version covers only reports from before it began.
+func TestReadCoversNothingLater(t *testing.T) {
+	first, second, third := coord.Ballot{Timestamp: 1}, coord.Ballot{Timestamp: 2}, coord.Ballot{Timestamp: 3}
 	began := time.Now()
-	l := &keyRead{key: "a", began: began, least: first, sought: first, Transfer: protocol.Transfer{Complete: true}}
-	l.Version.Timestamp = first.Timestamp
-	f := &feed{reads: map[string]*keyRead{"a": l}, reading: maxReading}
-	if _, _, ok := f.newest("a", first, true, began); !ok {
-		t.Error("the result of the read is not used")
+	before, after := began.Add(-time.Second), began.Add(time.Second)
+	type report struct {
+		version coord.Ballot
+		at      time.Time
 	}
-	for range 2 {
-		if found, settled, ok := f.newest("a", second, true, began); ok {
-			t.Errorf("a later version counts as settled: found %v, settled %v", &found.Head, settled)
+	for name, tc := range map[string]struct {
+		reports           []report
+		complete, covered bool
+	}{
+		"found":                       {[]report{{first, after}}, false, true},
+		"on no replica":               {[]report{{third, before}}, true, true},
+		"perhaps on a silent replica": {[]report{{third, before}}, false, false},
+		"a higher version later":      {[]report{{second, before}, {third, after}}, true, false},
+		"the same version later":      {[]report{{third, before}, {third, after}}, true, false},
+		"a lower version later":       {[]report{{third, before}, {second, after}}, true, false},
+	} {
+		var f follower
+		for _, r := range tc.reports {
+			f.markPending("a", r.version, r.at)
 		}
-	}
-}
-
-// A change that is reported while its key is being read is still pending after the read.
-func TestChangeDuringRead(t *testing.T) {
-	first, second := coord.Ballot{Timestamp: 1}, coord.Ballot{Timestamp: 2}
-	var f follower
-	f.markPending("a", first)
-	f.markPending("a", second)
-	if !f.found("a", &coord.Head{Timestamp: first.Timestamp}, first) {
-		t.Error("what was found is not sent")
-	}
-	if _, pending := f.pending["a"]; !pending {
-		t.Error("the later change is forgotten")
-	}
-	if !f.found("a", &coord.Head{Timestamp: second.Timestamp}, coord.Ballot{}) || len(f.pending) != 0 {
-		t.Errorf("after the later change was found, %v are pending", f.pending)
+		l := &keyRead{began: began, Transfer: protocol.Transfer{Complete: tc.complete}}
+		l.Version.Timestamp = first.Timestamp
+		if got := l.covers(f.pending["a"]); got != tc.covered {
+			t.Errorf("%s: covered is %t", name, got)
+		}
 	}
 }

@@ -1,6 +1,8 @@
 package watch
 
 import (
+	"time"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
@@ -24,8 +26,9 @@ type follower struct {
 
 // pendingKey is what is known of a key that a watch must look at.
 type pendingKey struct {
-	least   coord.Ballot // the version that must be found at least
-	reports int          // logs that contain it
+	least    coord.Ballot // the version that must be found at least
+	reports  int          // logs that contain it
+	reported time.Time    // when a log last reported any version that was not sent
 }
 
 type followedLog struct {
@@ -102,11 +105,11 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 }
 
 // read takes a page of a log into account. Wanted tells which keys the client watches.
-func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key string) bool) {
+func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key string) bool, now time.Time) {
 	l := f.logs[id]
 	for i := range page.Changes {
 		if c := &page.Changes[i]; wanted(c.Key) {
-			f.markPending(c.Key, c.Version)
+			f.markPending(c.Key, c.Version, now)
 		}
 	}
 	l.at = page.Next
@@ -116,7 +119,7 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 }
 
 // markPending notes that a version of a key, or a higher one, must be sent.
-func (f *follower) markPending(key string, least coord.Ballot) {
+func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Ballot().Compare(least) >= 0 {
 			return
@@ -125,26 +128,20 @@ func (f *follower) markPending(key string, least coord.Ballot) {
 	if f.pending == nil {
 		f.pending = map[string]pendingKey{}
 	}
-	switch before, ok := f.pending[key]; {
-	case !ok || before.least.Compare(least) < 0:
-		f.pending[key] = pendingKey{least, 1}
-	case before.least == least:
-		f.pending[key] = pendingKey{least, before.reports + 1}
+	pending := f.pending[key]
+	switch order := least.Compare(pending.least); {
+	case order > 0:
+		pending.least, pending.reports = least, 1
+	case order == 0:
+		pending.reports++
 	}
+	pending.reported = now
+	f.pending[key] = pending
 }
 
-// found reports whether a version must be sent that a read of a pending key has found. Settled is the
-// highest reported version at the beginning of the read, if all replicas have responded to it: what
-// they did not hold then will never be committed. Otherwise it is zero.
-func (f *follower) found(key string, version *coord.Head, settled coord.Ballot) (send bool) {
-	pending, ok := f.pending[key]
-	if !ok {
-		return false
-	}
-	least := pending.least
-	if settled.Compare(least) >= 0 || version.Ballot().Compare(least) >= 0 {
-		delete(f.pending, key)
-	}
+// found ends the wait for a pending key, and reports whether the version that was read must be sent.
+func (f *follower) found(key string, version *coord.Head) (send bool) {
+	delete(f.pending, key)
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Ballot() == version.Ballot() {
 			return false

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // keyRead is a read of a changed key.
@@ -16,18 +17,26 @@ type keyRead struct {
 	began   time.Time
 	least   coord.Ballot // that is to be found
 	wanted  time.Time    // since when
-	sought  coord.Ballot // least at the beginning of the last read
 	tries   int          // that did not find it
 	running bool
 	protocol.Transfer
 	err error
 }
 
-// newest returns the newest known version of a key, and the settled version for follower.found, if this
-// is enough for a follower that wants at least the given version. The read must have begun
-// after a time: a watch may have seen newer versions elsewhere before. Otherwise newest makes sure
-// that the key is being read, soon if the wanted version is not known to be committed.
-func (f *feed) newest(key string, least coord.Ballot, committed bool, since time.Time) (found coord.Version, settled coord.Ballot, ok bool) {
+// covers reports whether the finished read has found all that a follower needs of a pending key.
+//
+// A reported version may never be found, because its node has lost it or is no replica any more.
+// So a read that all replicas responded to is enough, too, but only for earlier reports: the same
+// version, or a lower one, may reach the replicas after the read, and is then reported again.
+func (l *keyRead) covers(pending pendingKey) bool {
+	return l.Version.Ballot().Compare(pending.least) >= 0 ||
+		l.Complete && (l.began.After(pending.reported) || mutant.Planted == mutant.ReadCoversLaterReports && l.least.Compare(pending.least) >= 0)
+}
+
+// newest returns the newest known version of a key, if that covers the reports. The read must have
+// begun after a time: a watch may have seen newer versions elsewhere before. Otherwise newest makes
+// sure that the key is being read, soon if the wanted version is not known to be committed.
+func (f *feed) newest(key string, pending pendingKey, committed bool, since time.Time) (found coord.Version, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]
 	if l == nil {
@@ -37,33 +46,28 @@ func (f *feed) newest(key string, least coord.Ballot, committed bool, since time
 	now := time.Now()
 	if l.running {
 		f.mu.Unlock()
-		return coord.Version{}, coord.Ballot{}, false
+		return coord.Version{}, false
 	}
-	if !l.began.IsZero() && l.err == nil && !l.began.Before(since) {
-		if l.Complete {
-			settled = l.sought
-		}
-		if settled.Compare(least) >= 0 || l.Version.Ballot().Compare(least) >= 0 {
-			defer f.mu.Unlock()
-			return l.Version, settled, true
-		}
+	if !l.began.IsZero() && l.err == nil && !l.began.Before(since) && l.covers(pending) {
+		defer f.mu.Unlock()
+		return l.Version, true
 	}
-	if l.least.Compare(least) < 0 {
-		l.least, l.tries, l.wanted = least, 0, now
+	if l.least.Compare(pending.least) < 0 {
+		l.least, l.tries, l.wanted = pending.least, 0, now
 		if !committed {
 			time.AfterFunc(l.pause(), f.wake)
 		}
 	}
 	if f.reading >= maxReading || !committed && now.Sub(l.wanted) < l.pause() || l.tries > 0 && now.Sub(l.began) < l.pause() {
 		f.mu.Unlock()
-		return coord.Version{}, coord.Ballot{}, false
+		return coord.Version{}, false
 	}
 	f.forget(l)
 	f.reading++
-	l.running, l.began, l.sought, l.err, l.Transfer = true, now, l.least, nil, protocol.Transfer{}
+	l.running, l.began, l.err, l.Transfer = true, now, nil, protocol.Transfer{}
 	f.mu.Unlock()
 	l.start()
-	return coord.Version{}, coord.Ballot{}, false
+	return coord.Version{}, false
 }
 
 // start begins to read the key. If the first read was not enough, the next one asks all replicas.

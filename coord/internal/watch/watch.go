@@ -45,10 +45,11 @@ type watch struct {
 	checked    time.Time
 	unread     int // logs whose last read failed
 
-	listing bool            // the existing keys are being sent
-	after   *coord.Position // the next of them
-	listed  bool            // there are no more
-	due     bool            // an empty update must be sent, once nothing is missing
+	listing  bool            // the existing keys are being sent
+	after    *coord.Position // the next of them
+	listed   bool            // there are no more
+	inResync bool            // the last update was part of a resync, so the client does not know that it has ended
+	due      bool            // an empty update must be sent, once nothing is missing
 }
 
 // Watch sends the newest state of each key that changes, until ctx ends, send fails, or the tenant
@@ -82,7 +83,7 @@ func (w *watch) restart(fromNow bool) {
 // listing begins again. So such a watch ends, and the client begins a new one.
 func (w *watch) again() error {
 	w.hub.resyncs.Add(1)
-	if w.listing {
+	if w.listing || w.inResync {
 		return fmt.Errorf("%w: watch: changes were forgotten before all keys were sent: begin again", coord.ErrReplicaUnavailable)
 	}
 	w.restart(false)
@@ -259,7 +260,7 @@ func (w *watch) read(ctx context.Context) error {
 			if err != nil || page.Next == 0 {
 				break // the node is away, or there is nothing new
 			}
-			w.follower.read(id, &page, wanted)
+			w.follower.read(id, &page, wanted, time.Now())
 			if !page.More {
 				break
 			}
@@ -278,7 +279,7 @@ func (w *watch) list(ctx context.Context) error {
 		return err
 	}
 	for _, key := range page.Keys {
-		w.follower.markPending(key, coord.Ballot{})
+		w.follower.markPending(key, coord.Ballot{}, time.Now())
 	}
 	w.after, w.listed = page.Next, page.Next == nil
 	return nil
@@ -291,8 +292,8 @@ func (w *watch) update() error {
 	size := 0
 	for key, pending := range f.pending {
 		committed := pending.reports >= w.quorum || pending.least == coord.Ballot{}
-		found, settled, ok := w.feed.newest(key, pending.least, committed, w.began)
-		if !ok || !f.found(key, &found.Head, settled) {
+		found, ok := w.feed.newest(key, pending, committed, w.began)
+		if !ok || !f.found(key, &found.Head) {
 			continue
 		}
 		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
@@ -327,5 +328,6 @@ func (w *watch) emit(keys []coord.KeyVersion) error {
 	if !w.listing {
 		u.Token = append([]byte{}, w.follower.token...)
 	}
+	w.inResync = u.Resync
 	return w.send(u)
 }

@@ -48,6 +48,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"OwnClock", mutant.OwnClock, coordinatorUsesMedianClock},
 		{"ProposalUnreported", mutant.ProposalUnreported, watchSeesUpdates},
 		{"TokenAhead", mutant.TokenAhead, tokenCoversOnlySentChanges},
+		{"ReadCoversLaterReports", mutant.ReadCoversLaterReports, watchSeesLateCommit},
 		{"StoreTrusted", mutant.StoreTrusted, olderMetadataIsRestored},
 		{"RebuildsWaitForEachOther", mutant.RebuildsWaitForEachOther, lostDisksAreRebuiltTogether},
 		{"AbsenceDeletes", mutant.AbsenceDeletes, unrecordedKeyspaceIsKept},

@@ -75,3 +75,39 @@ var watchResyncsAfterGap = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 }}
 
 func TestWatchResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterGap.run(t) }
+
+// lostVersion is a wrapper for Intercept. It reports changes of the key "trigger" as a high version
+// of "k", like a node that has logged such a version and then ceased to be a replica.
+type lostVersion struct{ coord.Replica }
+
+func (l lostVersion) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
+	page, err := l.Replica.Changes(ctx, req)
+	for i := range page.Changes {
+		if change := &page.Changes[i]; change.Key == "trigger" {
+			change.Key = "k"
+			change.Version.Timestamp += int64(time.Minute)
+		}
+	}
+	return page, err
+}
+
+// A version is committed after a watch has given up on finding a higher one.
+var watchSeesLateCommit = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	c.Node("n1").Intercept(lostVersion{c.Node("n1").Store()})
+	token := currentToken(c)
+	c.Put("trigger", "v")
+	written := false
+	watchUntil(c, token, "the write arrives", func(u coord.WatchUpdate) bool {
+		for _, k := range u.Keys {
+			if k.Key == "k" && written {
+				return string(k.Version.Value) == "v"
+			} else if k.Key == "k" {
+				c.Put("k", "v")
+				written = true
+			}
+		}
+		return false
+	})
+}}
+
+func TestWatchSeesCommitBelowLostVersion(t *testing.T) { watchSeesLateCommit.run(t) }

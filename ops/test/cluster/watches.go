@@ -19,12 +19,13 @@ type mirror struct {
 	token  []byte
 }
 
-func (m *mirror) apply(u coord.WatchUpdate) {
+// apply reports whether the update begins a resync.
+func (m *mirror) apply(u coord.WatchUpdate) (begins bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
 	case u.Resync && m.resync == nil:
-		m.resync = map[string]string{}
+		m.resync, begins = map[string]string{}, true
 	case !u.Resync && m.resync != nil:
 		m.values, m.resync = m.resync, nil
 	}
@@ -38,6 +39,7 @@ func (m *mirror) apply(u coord.WatchUpdate) {
 		}
 	}
 	m.token = u.Token
+	return begins
 }
 
 // reconnect returns the token to continue with. An unfinished resync starts again.
@@ -65,7 +67,9 @@ func Watch() Workload {
 				co := pick(c.Rand, c.Coordinators)
 				err := co.Call(connection, func(ctx context.Context, e *engine.Coordinator) error {
 					return e.Watch(ctx, coord.WatchRequest{Tenant: Tenant, Token: m.reconnect()}, func(u coord.WatchUpdate) error {
-						m.apply(u)
+						if m.apply(u) {
+							c.Logf("the watch via %s begins a resync", co.ID)
+						}
 						return nil
 					})
 				})
