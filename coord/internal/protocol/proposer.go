@@ -113,6 +113,9 @@ const (
 	maxLead   = 100 * time.Millisecond
 	// maxBackoff limits pauses to 2^maxBackoff usual round trips.
 	maxBackoff = 5
+	// maxPause limits them further, unless a round takes about as long. An overloaded replica
+	// makes round trips look long, and a few pauses would then use up the operation's time.
+	maxPause = 200 * time.Millisecond
 	// firstSilence is how many usual round trips a round waits for responses before
 	// another one begins.
 	firstSilence = 8

@@ -39,7 +39,8 @@ func (c *proposer) backOff(now Instant, fx *Effects) {
 	c.stage = proposerPaused
 	c.lost++
 	spread := uint64(c.ballot.Timestamp) * 0x9e3779b97f4a7c15 >> 24
-	c.resumeAt = now.Add(time.Duration(spread) % (c.roundTrip << min(c.lost, maxBackoff)))
+	longest := min(c.roundTrip<<min(c.lost, maxBackoff), max(maxPause, holdTrips*c.roundTrip))
+	c.resumeAt = now.Add(time.Duration(spread) % longest)
 }
 
 // release lets others prepare the key at once.

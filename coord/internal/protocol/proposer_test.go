@@ -125,8 +125,11 @@ func TestPausesGrowWithTheRoundTrip(t *testing.T) {
 		}
 		return longest
 	}
-	if short, long := longest(time.Millisecond), longest(50*time.Millisecond); long < 25*short {
-		t.Errorf("pauses of up to %v for 1 ms, and %v for 50 ms", time.Duration(short), time.Duration(long))
+	if short, long := longest(time.Millisecond), longest(5*time.Millisecond); long < 4*short {
+		t.Errorf("pauses of up to %v for 1 ms, and %v for 5 ms", time.Duration(short), time.Duration(long))
+	}
+	if got := time.Duration(longest(50 * time.Millisecond)); got > maxPause {
+		t.Errorf("pauses of up to %v for 50 ms, want at most %v", got, maxPause)
 	}
 }
 
