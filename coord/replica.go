@@ -70,6 +70,8 @@ type Call struct {
 	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy
 	Repeats  bool          // for CallPrepare: the ballot proposes no change, at most the version that it finds
 	Owned    bool          // the replica may keep the slices of Version; otherwise it must copy them
+	// MaxValue, unless it is 0, lets a replica omit a longer value from its response to CallRead.
+	MaxValue int
 	// NodeClock is the node's own clock, as received before the version was
 	// decided on, and Incarnation is the node's incarnation at that time. The node
 	// rejects an apply or drop from another incarnation, or one that is older
@@ -87,8 +89,9 @@ type Call struct {
 	// apply it is at least as great as Version. It has its value only for
 	// CallRead, and for CallPrepare if Valued is set. The receiver owns the
 	// slices. It is meaningless if Err is set.
-	Held   Version
-	Valued bool // for CallPrepare: the value of Held is complete
+	Held    Version
+	Valued  bool // for CallPrepare: the value of Held is complete
+	Omitted bool // for CallRead: the value is missing, because it exceeds MaxValue
 	// Age is set in responses to CallPrepare. It is how long the node has held the newest
 	// change of the key, by its own clock (see Heartbeat.Clock).
 	Age time.Duration

@@ -171,3 +171,19 @@ func TestReceiverMayChangeTheResponse(t *testing.T) {
 		clear(call.Held.Value)
 	}
 }
+
+// A value above Call.MaxValue is omitted, whether or not its head is cached.
+func TestLongValueIsOmitted(t *testing.T) {
+	n := openTestNode(t, NodeOptions{})
+	const size = 2 * inlineBytes
+	mustApply(t, n, "k", testVersion(1, make([]byte, size)))
+	for _, most := range []int{size - 1, size, 0} {
+		n.cache.clear()
+		for range 2 {
+			call := do(n, &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", MaxValue: most})
+			if omitted := most == size-1; call.Err != nil || !call.Held.Exists() || call.Omitted != omitted || (len(call.Held.Value) == 0) != omitted {
+				t.Errorf("at most %d bytes: got %d, omitted %t, error %v", most, len(call.Held.Value), call.Omitted, call.Err)
+			}
+		}
+	}
+}

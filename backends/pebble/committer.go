@@ -164,7 +164,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		current, lowWater = c.changes[at].after, max(lowWater, c.changes[at].lowWater)
 	} else if current = n.cache.get(&key); current == nil {
 		var err error
-		if current, _, err = n.load(&key, &c.key, false); err != nil {
+		if current, _, err = n.load(&key, &c.key, headOnly); err != nil {
 			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}
 	}
@@ -219,7 +219,7 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found respons
 	}
 	c.cover(key, cover)
 	if !found.valued && found.found.size <= coord.ShortValueBytes {
-		_, value, err := n.load(key, &c.key, true)
+		_, value, err := n.load(key, &c.key, coord.ShortValueBytes)
 		if err != nil {
 			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}

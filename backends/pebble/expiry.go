@@ -256,7 +256,7 @@ func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, 
 	keep := expiring(&current.head) && current.head.Expires == v.Expires && current.head.Change() == v.Change()
 	if keep && ch.after == nil {
 		var err error
-		_, value, err = c.node.load(&current.key, &c.key, true)
+		_, value, err = c.node.load(&current.key, &c.key, maxValueBytes)
 		keep = err == nil
 	}
 	if c.stage(ch, current, call, wall); keep {

@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,15 +28,26 @@ type reader struct {
 // read finishes a read from the cache, or leaves it to the readers.
 func (n *Node) read(call *coord.Call) {
 	e := n.cache.get(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key})
-	if e == nil || call.Kind == coord.CallRead && !e.known {
+	if e == nil || e.size <= wantedBytes(call) && !e.known {
 		n.enqueue(n.reads, call)
 		return
 	}
-	version := coord.Version{Head: e.head}
-	if call.Kind == coord.CallRead {
-		version.Value = bytes.Clone(e.value)
+	var value []byte
+	if e.size <= wantedBytes(call) {
+		value = bytes.Clone(e.value)
 	}
-	n.finishRead(call, version, nil)
+	n.finishRead(call, e, value, nil)
+}
+
+// headOnly is the wanted size of a read that needs no value.
+const headOnly = -1
+
+// wantedBytes returns the size up to which a read needs the value.
+func wantedBytes(call *coord.Call) int {
+	if call.Kind != coord.CallRead {
+		return headOnly
+	}
+	return cmp.Or(call.MaxValue, maxValueBytes)
 }
 
 func (r *reader) run() {
@@ -64,9 +76,10 @@ func (r *reader) read(i int, now time.Time) {
 		return
 	}
 	// Others may finish the call from here on.
-	key, withValue, late := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}, call.Kind == coord.CallRead, expired(call, now)
+	key, wanted, late := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}, wantedBytes(call), expired(call, now)
 	r.inFlight.mu.Unlock()
-	var version coord.Version
+	var e *entry
+	var value []byte
 	err := checkKey(key.Keyspace, key.Key)
 	switch {
 	case late:
@@ -74,39 +87,36 @@ func (r *reader) read(i int, now time.Time) {
 	case err != nil:
 		err = fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	default:
-		var e *entry
-		if e, version.Value, err = r.node.load(&key, &r.key, withValue); err != nil {
+		if e, value, err = r.node.load(&key, &r.key, wanted); err != nil {
 			err = fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
-		} else {
-			version.Head = e.head
 		}
 	}
 	if call := r.inFlight.take(i); call != nil {
-		r.node.finishRead(call, version, err)
+		r.node.finishRead(call, e, value, err)
 	}
 }
 
 // finishRead completes a read, unless the node has reached a higher epoch meanwhile.
-func (n *Node) finishRead(call *coord.Call, version coord.Version, err error) {
+func (n *Node) finishRead(call *coord.Call, e *entry, value []byte, err error) {
 	if err == nil {
 		err = n.epoch.check(call.Epoch)
 	}
 	if err == nil {
 		key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
-		call.Held = version
+		call.Held, call.Omitted = coord.Version{Head: e.head, Value: value}, call.Kind == coord.CallRead && len(value) < e.size
 		call.LowWaterMark, call.Undecided = n.promises.Report(&key, &call.Held.Head, n.lowWaterMarks.of(key.Token))
 	}
 	call.Finish(err)
 }
 
 // load reads what is durable for a key from the database, and caches it. The caller owns
-// the value, which is returned only if it was asked for.
-func (n *Node) load(key *coord.Position, buffer *[]byte, withValue bool) (*entry, []byte, error) {
+// the value, which is returned only if it has at most the wanted size.
+func (n *Node) load(key *coord.Position, buffer *[]byte, wanted int) (*entry, []byte, error) {
 	seen, fill := n.cache.observe(key)
 	*buffer = appendKey((*buffer)[:0], nsRecord, key.Token, key.Keyspace, key.Key)
 	e := &entry{key: coord.Position{Token: key.Token, Keyspace: n.ids.string(key.Keyspace), Key: strings.Clone(key.Key)}}
-	value, err := n.loadRecord(n.db, e, *buffer, withValue)
-	if err == nil && withValue && e.size > inlineBytes {
+	value, err := n.loadRecord(n.db, e, *buffer, wanted != headOnly)
+	if err == nil && e.size > inlineBytes && e.size <= wanted {
 		value, err = n.loadLong(e, *buffer)
 	}
 	if err != nil {

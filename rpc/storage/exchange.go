@@ -161,7 +161,7 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 	stopping := x.server.isStopping()
 	for _, op := range operations {
 		t := x.server.tasks.Get().(*task)
-		t.exchange, t.id, t.acceptLarge, t.bytes = x, op.Id, op.AcceptLarge, operationBytes(op)
+		t.exchange, t.id, t.bytes = x, op.Id, operationBytes(op)
 		t.call.Caller = t
 		refers, err := t.read(op, shared, now)
 		aliased = aliased || refers
@@ -231,13 +231,12 @@ func (r *replies) fill(tasks []*task) {
 
 // task is an operation in flight. It is the coord.Caller of its call.
 type task struct {
-	call        coord.Call
-	exchange    *exchange
-	id          uint64
-	acceptLarge bool      // the reply may contain a large value
-	bytes       int       // with which the request was admitted
-	began       time.Time // if it is traced
-	err         error
+	call     coord.Call
+	exchange *exchange
+	id       uint64
+	bytes    int       // with which the request was admitted
+	began    time.Time // if it is traced
+	err      error
 }
 
 // Done takes the response of the replica.
@@ -282,6 +281,9 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	}
 	c.Deadline = now.Add(min(time.Duration(op.TimeoutMs)*time.Millisecond, maxCallTime))
 	if c.Kind == coord.CallHead || c.Kind == coord.CallRead {
+		if !op.AcceptLarge {
+			c.MaxValue = largeValue
+		}
 		return false, nil
 	}
 	if op.Version == nil {
@@ -305,7 +307,8 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 
 // sendsValue reports whether the reply contains the value that was found.
 func (t *task) sendsValue() bool {
-	return t.err == nil && t.call.Kind == coord.CallRead && (t.acceptLarge || len(t.call.Held.Value) <= largeValue)
+	c := &t.call
+	return t.err == nil && c.Kind == coord.CallRead && !c.Omitted && (c.MaxValue == 0 || len(c.Held.Value) <= c.MaxValue)
 }
 
 // reply fills a message with the response.
