@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -96,6 +98,7 @@ func (o Options) withDefaults() (Options, error) {
 // Gate checks, admits and reports client requests. Its methods are safe for
 // concurrent use.
 type Gate struct {
+	learning  singleflight.Group // of tenants that are not cached
 	opts      Options
 	engine    Engine // set by Open
 	limiter   *limit.Limiter

@@ -47,12 +47,16 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 	if _, known := g.engine.KnownTenant(id); known {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.opts.ReadTimeout)
-	defer cancel()
-	t, err := g.engine.Tenant(ctx, id)
-	if err == nil {
-		g.limiter.Learn(id, t.Limits)
-	}
+	// No limit has admitted the request yet, so all requests of a tenant share one lookup.
+	_, err, _ := g.learning.Do(id, func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.opts.ReadTimeout)
+		defer cancel()
+		t, err := g.engine.Tenant(ctx, id)
+		if err == nil {
+			g.limiter.Learn(id, t.Limits)
+		}
+		return nil, err
+	})
 	return err
 }
 
