@@ -71,6 +71,8 @@ type KeysRequest struct {
 	After  *Position // Next of the previous page; nil: from the start
 	Limit  int       // maximum number of keys, 1 to MaxScanPage
 	Leases bool      // list the leases that are held instead; Prefix is that of their names
+	// Undecided also lists a dead key if its deletion or expiry may not be committed.
+	Undecided bool
 }
 
 // KeysPage is a page of keys, in the order of their tokens. Next is nil at the

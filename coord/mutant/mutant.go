@@ -98,4 +98,5 @@ const (
 	DiscardedRangeVotes
 	DiscardWithoutSources
 	ReadCoversLaterReports
+	NewestIsCommitted
 )

@@ -165,7 +165,7 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 	return page, nil
 }
 
-// versions reads keys at quorum. A tombstone is not read, because its head is
+// versions reads keys at quorum. A committed tombstone is not read, because its head is
 // complete. Keys that no longer exist are omitted.
 func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	if x.salvage != nil {
@@ -176,7 +176,7 @@ func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluste
 	var at []int
 	for i := range window {
 		all[i].Key = window[i].Key
-		if window[i].Newest.Tombstone {
+		if window[i].Newest.Tombstone && window[i].Committed(v, tenant) {
 			all[i].Version.Head = window[i].Newest
 			continue
 		}

@@ -94,6 +94,18 @@ func (p *Placement) Peers() []*Peer { return p.union[:p.unions] }
 func (p *Placement) IsCurrent(peer *Peer) bool { return Contains(p.current[:p.currentCount], peer) }
 func (p *Placement) isPending(peer *Peer) bool { return Contains(p.Pending[:p.PendingCount], peer) }
 
+// IsMajority reports whether peers include a majority of the replicas before the topology change.
+// Lost replicas do not count.
+func (p *Placement) IsMajority(peers []*Peer) bool {
+	count := 0
+	for i, peer := range p.current[:p.currentCount] {
+		if (!p.lost || p.survives[i]) && Contains(peers, peer) {
+			count++
+		}
+	}
+	return count >= coord.Majority(p.rf[0])
+}
+
 // Contains reports whether x is one of the peers.
 func Contains(peers []*Peer, x *Peer) bool {
 	for _, p := range peers {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Scan asks the node for a page.
@@ -87,6 +88,15 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 		}
 		found = append(found, k)
 	}
+}
+
+// Committed reports whether the scan shows that the newest version cannot disappear any more. Otherwise
+// it may belong to a write that has failed, and only a quorum read decides. The version of a moving
+// key might not reach its future replicas.
+func (k *FoundKey) Committed(v *View, t *coord.Tenant) bool {
+	var where Placement
+	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
+	return where.PendingCount == 0 && !where.lost && where.IsMajority(k.Holders) || mutant.Planted == mutant.NewestIsCommitted
 }
 
 // Lacking reports whether any of the peers holds less than the newest version of

@@ -49,6 +49,9 @@ const (
 // *coord.StaleRingError if a node knows a newer ring.
 func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest) (coord.KeysPage, error) {
 	l := listing{leases: req.Leases, room: min(max(req.Limit, 1), coord.MaxScanPage)}
+	if req.Undecided {
+		l.undecided = func(k *cluster.FoundKey) bool { return !k.Committed(v, tenant) }
+	}
 	scan := coord.ScanRequest{
 		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: tenant.Keyspace, Prefix: req.Prefix,
 		After: insideKeyspace(tenant, req.After), Limit: l.room,
@@ -78,10 +81,11 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 
 // listing is a page of keys or leases that is being filled.
 type listing struct {
-	page    coord.KeysPage
-	leases  bool
-	room    int // for further entries
-	skipped int // records
+	page      coord.KeysPage
+	leases    bool
+	room      int                          // for further entries
+	skipped   int                          // records
+	undecided func(*cluster.FoundKey) bool // selects dead keys that are listed, too; may be nil
 }
 
 // add adds the live entries of a scan, as far as there is room. It returns the position
@@ -91,7 +95,7 @@ func (l *listing) add(responses []cluster.ScanResponse, now time.Time) (next *co
 	for i := range found {
 		key := &found[i]
 		var lease *coord.LeaseState
-		listed := key.Newest.Live(now) && coord.IsLeaseKey(key.Key) == l.leases
+		listed := (key.Newest.Live(now) || l.undecided != nil && l.undecided(key)) && coord.IsLeaseKey(key.Key) == l.leases
 		if listed && l.leases {
 			lease = leaseOf(key, responses)
 			listed = lease != nil && lease.Left > 0

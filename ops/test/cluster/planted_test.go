@@ -49,6 +49,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"ProposalUnreported", mutant.ProposalUnreported, watchSeesUpdates},
 		{"TokenAhead", mutant.TokenAhead, tokenCoversOnlySentChanges},
 		{"ReadCoversLaterReports", mutant.ReadCoversLaterReports, watchSeesLateCommit},
+		{"NewestIsCommitted", mutant.NewestIsCommitted, resyncOutlivesFailedDelete},
 		{"StoreTrusted", mutant.StoreTrusted, olderMetadataIsRestored},
 		{"RebuildsWaitForEachOther", mutant.RebuildsWaitForEachOther, lostDisksAreRebuiltTogether},
 		{"AbsenceDeletes", mutant.AbsenceDeletes, unrecordedKeyspaceIsKept},

@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -111,3 +112,29 @@ var watchSeesLateCommit = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 }}
 
 func TestWatchSeesCommitBelowLostVersion(t *testing.T) { watchSeesLateCommit.run(t) }
+
+// A delete has reached one replica, which then loses it. A resync in between must agree with the outcome.
+var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: withoutHealing}, func(c *cluster.Cluster) {
+	c.Put("k", "v")
+	c.Converge()
+	nodes := slices.DeleteFunc(c.Nodes(), func(n *cluster.Node) bool { head := n.Head("k"); return !head.Exists() })
+	lonely, item, done := nodes[0], nodes[0].Contents()[0], make(received)
+	item.Head.Timestamp++
+	item.Head.Tombstone = true
+	lonely.Store().Do(&coord.Call{
+		Kind: coord.CallApply, Intent: coord.IntentWrite, Caller: done,
+		Keyspace: item.Position.Keyspace, Key: "k", Token: item.Position.Token, Version: coord.Version{Head: item.Head},
+	})
+	<-done
+	mirrored := ""
+	watchUntil(c, nil, "the resync ends", func(u coord.WatchUpdate) bool {
+		for _, k := range u.Keys {
+			mirrored = string(k.Version.Value)
+		}
+		return !u.Resync
+	})
+	lonely.Crash()
+	expect(c, "value in the watch", mirrored, c.Get("k"))
+}}
+
+func TestResyncAgreesWithFailedDelete(t *testing.T) { resyncOutlivesFailedDelete.run(t) }
