@@ -45,13 +45,16 @@ type IdempotencyOptions struct {
 // for concurrent use.
 //
 // One goroutine uses the database. It commits all waiting calls in one transaction,
-// with one sync, so each call is atomic without locks.
+// with one sync, so each call is atomic without locks. Only the assignment of a version and its
+// retraction wait for a commit (see deferred).
 type Idempotency struct {
 	opts   IdempotencyOptions
 	db     *badger.DB
 	broken bool // a commit has failed; the database must be opened again
 	disk   *diskGuard
 	failed func() error // replaces commits in tests
+
+	deferred deferred
 
 	directory directory
 	changed   bool           // a record has changed since the generation was raised
@@ -102,7 +105,7 @@ type storedRecord struct {
 // recordCall is a call that waits for the goroutine.
 type recordCall struct {
 	ctx    context.Context
-	key    [idempotency.HashBytes]byte
+	key    recordKey
 	change func(r *storedRecord, now time.Time) // changes nothing if it is too late
 	result coord.IdempotencyRecord
 	err    error
@@ -127,10 +130,11 @@ func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 		return nil, errors.New("want a data directory, and a TTL that is not negative")
 	}
 	return &Idempotency{
-		opts:  opts,
-		disk:  &diskGuard{dir: opts.Dir, probe: opts.Space, minFree: opts.MinFreeBytes},
-		calls: make(chan *recordCall, maxWaitingCalls),
-		ended: make(chan error, 1),
+		opts:     opts,
+		deferred: deferred{map[recordKey]storedRecord{}, map[recordKey]storedRecord{}},
+		disk:     &diskGuard{dir: opts.Dir, probe: opts.Space, minFree: opts.MinFreeBytes},
+		calls:    make(chan *recordCall, maxWaitingCalls),
+		ended:    make(chan error, 1),
 	}, os.MkdirAll(opts.Dir, 0o700)
 }
 
@@ -323,6 +327,8 @@ func (c *Idempotency) run() {
 			c.handle(batch)
 		case <-check.C:
 			c.warn(c.disk.poll())
+			c.deferred.expire(c.opts.Wall())
+			c.warn(c.flush(c.deferred.completed))
 		case <-raise.C:
 			c.raiseIfChanged()
 		}
@@ -348,9 +354,8 @@ func (c *Idempotency) handle(batch []*recordCall) {
 				changed = changed || changes
 			}
 		}
-		if changed {
-			c.changed = true
-			err = c.commit(txn)
+		if changed || len(c.deferred.completed) >= maxCallBatch {
+			err = c.commitWith(txn, c.deferred.completed)
 		}
 		txn.Discard()
 	}
@@ -364,6 +369,7 @@ func (c *Idempotency) handle(batch []*recordCall) {
 }
 
 func (c *Idempotency) commit(txn *badger.Txn) error {
+	c.changed = true
 	if c.failed != nil {
 		if err := c.failed(); err != nil {
 			return err
@@ -379,9 +385,11 @@ func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, er
 	if err := c.older(now); err != nil {
 		return false, err
 	}
-	before, err := getRecord(txn, call.key[:])
-	if err != nil {
-		return false, err
+	before, isDeferred := c.deferred.get(call.key)
+	if !isDeferred {
+		if before, err = getRecord(txn, call.key[:]); err != nil {
+			return false, err
+		}
 	}
 	if !now.Before(before.ends) {
 		before = storedRecord{}
@@ -390,6 +398,10 @@ func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, er
 	call.change(&after, now)
 	call.result = after.IdempotencyRecord
 	if after.State == before.State && after.Level == before.Level {
+		return false, nil
+	}
+	if after.State == 0 && isDeferred {
+		c.deferred.remove(call.key)
 		return false, nil
 	}
 	if after.State == 0 {
@@ -401,10 +413,17 @@ func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, er
 	if err := c.diskFull(); err != nil {
 		return false, err
 	}
-	value := binary.BigEndian.AppendUint64(nil, uint64(after.ends.UnixNano()))
-	value = idempotency.Append(value, &after.IdempotencyRecord)
-	c.disk.spend(len(call.key) + len(value))
-	return true, txn.SetEntry(badger.NewEntry(call.key[:], value).WithTTL(max(after.ends.Sub(now), 0) + expirySlack))
+	if c.deferred.put(call.key, after) {
+		return false, nil
+	}
+	return true, c.setRecord(txn, call.key, &after, now)
+}
+
+func (c *Idempotency) setRecord(txn *badger.Txn, key recordKey, r *storedRecord, now time.Time) error {
+	value := binary.BigEndian.AppendUint64(make([]byte, 0, 128), uint64(r.ends.UnixNano()))
+	value = idempotency.Append(value, &r.IdempotencyRecord)
+	c.disk.spend(len(key) + len(value))
+	return txn.SetEntry(badger.NewEntry(key[:], value).WithTTL(max(r.ends.Sub(now), 0) + expirySlack))
 }
 
 // getRecord reads a record. Its value is the end in Unix nanoseconds (8 bytes,
@@ -433,6 +452,7 @@ func getRecord(txn *badger.Txn, key []byte) (storedRecord, error) {
 // writes then, the database is left as if the process had been killed, and the next opening
 // recovers it.
 func (c *Idempotency) end() error {
+	c.warn(errors.Join(c.flush(c.deferred.completed), c.flush(c.deferred.reserved)))
 	c.saving.Wait()
 	c.raiseIfChanged()
 	c.saving.Wait()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -166,12 +167,37 @@ func TestIdempotencyRecoversFromFailedCommit(t *testing.T) {
 		}
 		return nil
 	}
-	if _, err := reserve(t, c, coord.AttemptID{1}); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
+	if err := runRequest(t, c, 1); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Fatalf("got error %v, want ErrIdempotencyUnavailable", err)
 	}
-	if record, err := reserve(t, c, coord.AttemptID{2}); err != nil || record.Attempt != (coord.AttemptID{2}) {
+	if record, err := c.Reserve(t.Context(), numberedKey(1), coord.Fingerprint{}, coord.AttemptID{2}, time.Minute); err != nil || record.Attempt != (coord.AttemptID{2}) {
 		t.Errorf("after a failed commit: got %+v, error %v", record, err)
 	}
+}
+
+// runRequest takes a record through all its states.
+func runRequest(t *testing.T, c *Idempotency, i int) error {
+	version := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}}
+	_, reserved := c.Reserve(t.Context(), numberedKey(i), coord.Fingerprint{}, coord.AttemptID{1}, time.Minute)
+	_, assigned := c.AssignVersion(t.Context(), numberedKey(i), coord.AttemptID{1}, version, nil)
+	return errors.Join(reserved, assigned, c.Complete(t.Context(), numberedKey(i), version, coord.Quorum))
+}
+
+func TestRequestNeedsOneCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // so that no timer flushes in between
+		c := openTestIdempotency(t, IdempotencyOptions{})
+		var commits atomic.Int64
+		c.failed = func() error { commits.Add(1); return nil }
+		const requests = 100
+		for i := range requests {
+			if err := runRequest(t, c, i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := commits.Load(); got != requests {
+			t.Errorf("%d commits for %d requests", got, requests)
+		}
+	})
 }
 
 func TestIdempotencyAfterClose(t *testing.T) {

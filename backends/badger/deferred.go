@@ -1,0 +1,82 @@
+package badger
+
+import (
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/dgraph-io/badger/v4"
+
+	"github.com/pairdb/coordinator/backends/internal/idempotency"
+	"github.com/pairdb/coordinator/coord"
+)
+
+type recordKey = [idempotency.HashBytes]byte
+
+// deferred contains the records that a crash may lose, so that a request needs one sync instead of three.
+//
+// A request takes effect at most once because its version is durable before it is sent. A
+// reservation only excludes other attempts, which end with the process, too. If a completion
+// is lost, the record is coord.RecordAssigned again, and a retry sends the same version once more.
+type deferred struct {
+	reserved  map[recordKey]storedRecord
+	completed map[recordKey]storedRecord // join the next commit
+}
+
+func (d deferred) get(key recordKey) (storedRecord, bool) {
+	if r, ok := d.completed[key]; ok {
+		return r, true
+	}
+	r, ok := d.reserved[key]
+	return r, ok
+}
+
+// put replaces a record, and reports false if the new one must be committed instead.
+func (d deferred) put(key recordKey, r storedRecord) bool {
+	d.remove(key)
+	switch {
+	case r.State == coord.RecordReserved:
+		d.reserved[key] = r
+	case r.State == coord.RecordDone:
+		d.completed[key] = r
+	default:
+		return false
+	}
+	return true
+}
+
+func (d deferred) remove(key recordKey) {
+	delete(d.reserved, key)
+	delete(d.completed, key)
+}
+
+// expire forgets the reservations of abandoned attempts.
+func (d deferred) expire(now time.Time) {
+	maps.DeleteFunc(d.reserved, func(_ recordKey, r storedRecord) bool { return !now.Before(r.ends) })
+}
+
+// commitWith commits a transaction, together with as many deferred records as fit into it. These
+// leave their map even if the commit fails, as they would in a crash.
+func (c *Idempotency) commitWith(txn *badger.Txn, records map[recordKey]storedRecord) error {
+	now := c.opts.Wall()
+	for key, r := range records {
+		if err := c.setRecord(txn, key, &r, now); errors.Is(err, badger.ErrTxnTooBig) {
+			break
+		} else if err != nil {
+			return err
+		}
+		delete(records, key)
+	}
+	return c.commit(txn)
+}
+
+// flush stores deferred records, if the database can take them.
+func (c *Idempotency) flush(records map[recordKey]storedRecord) (err error) {
+	for len(records) > 0 && !c.broken && c.diskFull() == nil {
+		txn := c.db.NewTransaction(true)
+		err = c.commitWith(txn, records)
+		txn.Discard()
+		c.broken = err != nil
+	}
+	return err
+}
