@@ -31,7 +31,7 @@ deleted during it. With -out the file appears when it is complete.
 
 If too many storage nodes are lost for a quorum, -accept-data-loss prints what
 the others have. It needs the admin role if tokens are required.`,
-		Flags: in.flags("tenant consistency", prefixFlag(&opts.Prefix), concurrencyFlag(&opts.Concurrency), salvageFlag(&opts.AcceptDataLoss),
+		Flags: in.flags("tenant consistency", prefixFlag(&opts.Prefix), concurrencyFlag(&opts.Concurrency, readsInFlight), salvageFlag(&opts.AcceptDataLoss),
 			&cli.StringFlag{Name: "out", Aliases: []string{"o"}, Destination: &output, Usage: "write to `FILE` instead of standard output"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
 			opts.Tenant, opts.Consistency = in.tenant, in.consistency
@@ -65,7 +65,7 @@ else writes the same keys.
 
 A line with "expires_at_ms" expires at this time, in milliseconds since 1970. It
 is written at least at consistency quorum.`,
-		Flags: in.flags("tenant consistency idempotency-key", concurrencyFlag(&opts.Concurrency),
+		Flags: in.flags("tenant consistency idempotency-key", concurrencyFlag(&opts.Concurrency, writesInFlight),
 			&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
 			opts.Tenant, opts.Consistency, opts.IdempotencyKey = in.tenant, in.consistency, in.idempotencyKey
@@ -87,8 +87,11 @@ is written at least at consistency quorum.`,
 	}
 }
 
-func concurrencyFlag(n *int) cli.Flag {
-	return &cli.IntFlag{Name: "concurrency", Destination: n, Value: 64, Usage: "`NUMBER` of requests in flight", Validator: func(n int) error {
+// Reads are fewer, because the size of their values is not known in advance.
+const readsInFlight, writesInFlight = 64, 1024
+
+func concurrencyFlag(n *int, usual int) cli.Flag {
+	return &cli.IntFlag{Name: "concurrency", Destination: n, Value: usual, Usage: "largest `NUMBER` of requests in flight", Validator: func(n int) error {
 		if n < 1 || n > 10_000 {
 			return errors.New("must be between 1 and 10000")
 		}
@@ -106,7 +109,7 @@ func (in *invocation) importCommands() *cli.Command {
 func (in *invocation) importFlags(opts *bulk.ImportOptions, uses string, own ...cli.Flag) []cli.Flag {
 	return in.flags(uses, append(own,
 		&cli.BoolFlag{Name: "overwrite", Destination: &opts.Overwrite, Usage: "replace the values of existing keys"},
-		concurrencyFlag(&opts.Concurrency),
+		concurrencyFlag(&opts.Concurrency, writesInFlight),
 		&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed writes; 0: never"})...)
 }
 

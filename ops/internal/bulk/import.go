@@ -32,6 +32,7 @@ type ImportOptions struct {
 type importJob struct {
 	progress.Tally
 	conn     *remote.Conn
+	writer   *writer
 	reporter progress.Reporter
 	opts     ImportOptions
 	partial  bool // an incomplete source is accepted
@@ -80,7 +81,7 @@ func (i *importJob) run(ctx context.Context, tenants []string, read func(context
 	i.ctx, i.stop = context.WithCancelCause(ctx)
 	defer i.stop(nil)
 	i.entries, i.memory = make(chan Entry, i.opts.Concurrency*queuedRecords), semaphore.NewWeighted(maxLoadBytes)
-	i.Start = time.Now()
+	i.writer, i.Start = newWriter(i.conn, i.opts.Concurrency), time.Now()
 	hide := i.reporter.Show(i)
 	var workers sync.WaitGroup
 	for range i.opts.Concurrency {
@@ -185,10 +186,7 @@ func (i *importJob) write(e *Entry) {
 	if e.Expires != 0 {
 		request.ExpiresAt = time.UnixMilli(e.Expires)
 	}
-	err := i.conn.Retry(i.ctx, func(ctx context.Context) error {
-		_, err := i.conn.Pipelined.Write(ctx, request)
-		return err
-	})
+	err := i.writer.write(i.ctx, request)
 	switch {
 	case err == nil:
 		i.Records.Add(1)

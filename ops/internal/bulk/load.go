@@ -49,7 +49,7 @@ type LoadResult struct {
 // Load writes the JSON lines of input. If a key occurs twice, the later line wins.
 // Once writing has begun, Load returns a result even with an error.
 func Load(ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOptions, reporter progress.Reporter) (_ *LoadResult, err error) {
-	l := &loader{conn: conn, opts: opts, reporter: reporter, memory: semaphore.NewWeighted(maxLoadBytes), seed: maphash.MakeSeed()}
+	l := &loader{conn: conn, writer: newWriter(conn, opts.Concurrency), opts: opts, reporter: reporter, memory: semaphore.NewWeighted(maxLoadBytes), seed: maphash.MakeSeed()}
 	ctx, l.stop = context.WithCancelCause(ctx)
 	defer l.stop(nil)
 	l.Start = time.Now()
@@ -65,6 +65,7 @@ func Load(ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOpti
 type loader struct {
 	progress.Tally
 	conn     *remote.Conn
+	writer   *writer
 	reporter progress.Reporter
 	memory   *semaphore.Weighted // bytes of lines read but not yet written
 	opts     LoadOptions
@@ -149,10 +150,7 @@ func (l *loader) write(ctx context.Context, r loadRecord) {
 			request.Level = client.Quorum
 		}
 	}
-	if err := l.conn.Retry(ctx, func(ctx context.Context) error {
-		_, err := l.conn.Pipelined.Write(ctx, request)
-		return err
-	}); err != nil {
+	if err := l.writer.write(ctx, request); err != nil {
 		if ctx.Err() != nil {
 			return // interrupted, which is reported once
 		}

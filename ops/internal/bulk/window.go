@@ -1,0 +1,72 @@
+package bulk
+
+import (
+	"context"
+	"sync"
+
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+const (
+	// firstWindow is how many writes may always be in flight.
+	firstWindow = 64
+	// bytesPerPlace makes a large value take several places of the window, at most a quarter.
+	bytesPerPlace = 16 << 10
+)
+
+// writer sends the writes of several goroutines. Many small writes in flight share messages and
+// syncs, but they would starve behind a tenant's limit. So the window opens while writes succeed,
+// and halves when one must be repeated, like that of TCP. It is safe for concurrent use.
+type writer struct {
+	conn *remote.Conn
+	most int
+
+	mu           sync.Mutex
+	freed        sync.Cond
+	window, used int
+}
+
+func newWriter(conn *remote.Conn, concurrency int) *writer {
+	w := &writer{conn: conn, most: concurrency, window: min(firstWindow, concurrency)}
+	w.freed.L = &w.mu
+	return w
+}
+
+// write waits for a place in the window, and writes with retries. When ctx ends, the writes in
+// flight end, and so the others do.
+func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
+	places := max(min(len(request.Value)/bytesPerPlace, w.most/4), 1)
+	w.mu.Lock()
+	for w.used >= w.window {
+		w.freed.Wait()
+	}
+	w.used += places
+	w.mu.Unlock()
+
+	attempts := 0
+	err := w.conn.Retry(ctx, func(ctx context.Context) error {
+		if attempts++; attempts == 2 {
+			w.resize(0, func(window int) int { return window / 2 })
+		}
+		_, err := w.conn.Pipelined.Write(ctx, request)
+		return err
+	})
+	w.resize(places, func(window int) int {
+		if attempts == 1 {
+			return window + 1
+		}
+		return window
+	})
+	return err
+}
+
+// resize frees places, and changes the window.
+func (w *writer) resize(free int, change func(window int) int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.used, w.window = w.used-free, min(max(change(w.window), firstWindow), w.most)
+	for range min(w.window-w.used, free+1) {
+		w.freed.Signal()
+	}
+}
