@@ -84,6 +84,11 @@ func (in *invocation) storageCommand() *cli.Command {
 			&cli.StringFlag{Name: "allowed-hosts", Destination: &hosts, Usage: "comma-separated host `NAMES` of -ops-listen besides localhost and IP addresses; health and metrics at a non-loopback address accept any name"},
 			&cli.BoolFlag{Name: "pprof", Destination: &s.PProf, Usage: "serve /debug/pprof at -ops-listen; everyone who can reach it can profile this process"},
 			&cli.BoolFlag{Name: "sync", Destination: &s.Sync, Value: true, Usage: "sync writes to disk before acknowledging them; with -sync=false they survive a crash of the process, but not of the machine"},
+			&cli.StringFlag{Name: "memory", Usage: "`SIZE` that the process stays within, such as 4GiB; most of it caches keys; default: four fifths of the cgroup's limit, or a quarter of the machine's memory",
+				Validator: func(text string) (err error) {
+					s.Memory, err = config.ParseMemory(text)
+					return err
+				}},
 			&cli.Int64Flag{Name: "watch-log", Destination: &s.WatchLog, Value: 64, Usage: "`MIB` of disk space for changes of the last hour, so that clients that watch keys can continue after an absence"},
 			&cli.StringFlag{Name: "log-level", Destination: &s.LogLevel, Value: "info", Usage: "`LEVEL`: trace, debug, info, warn or error"},
 			&cli.StringFlag{Name: "log-format", Destination: &s.LogFormat, Value: "json", Usage: "`FORMAT`: json or text"},

@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"strconv"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
+
+	"github.com/dustin/go-humanize"
 )
 
 // StorageProcess configures a storage node, which has flags and no file.
@@ -20,6 +23,7 @@ type StorageProcess struct {
 	OpsListen    string // empty: none
 	PProf        bool   // serve profiles at OpsListen
 	Sync         bool
+	Memory       int64 // budget of the process in bytes; 0: from the cgroup or the machine
 	WatchLog     int64 // MiB for remembered changes
 	LogLevel     string
 	LogFormat    string
@@ -28,6 +32,18 @@ type StorageProcess struct {
 	AllowedHosts []string  // names of OpsListen besides localhost and IP addresses
 	Join         Join
 	Tracing      *Tracing // nil: nothing is traced
+}
+
+// MinStorageMemory is the least budget of a storage node, in bytes.
+const MinStorageMemory = 128 << 20
+
+// ParseMemory parses the budget of a storage node, such as 2GiB.
+func ParseMemory(text string) (int64, error) {
+	bytes, err := humanize.ParseBytes(text)
+	if err != nil || bytes < MinStorageMemory || bytes > math.MaxInt64 {
+		return 0, fmt.Errorf("want a size of at least %dMiB, such as 512MiB or 4GiB", MinStorageMemory>>20)
+	}
+	return int64(bytes), nil
 }
 
 // Check reports invalid flags.

@@ -26,7 +26,8 @@ const (
 // storageNode is a storage node's process.
 type storageNode struct {
 	*process
-	opts config.StorageProcess
+	opts       config.StorageProcess
+	storeBytes int64 // of memory
 }
 
 // RunStorage runs a storage node until ctx ends, or until its store fails in a
@@ -36,8 +37,8 @@ func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Write
 	if err != nil {
 		return err
 	}
-	limitMemory(log)
 	s := &storageNode{process: newProcess(log), opts: opts}
+	s.opts.Memory, s.storeBytes = budgetMemory(log, opts.Memory)
 	return s.close(s.start(s.handleSignals(ctx, false), stderr))
 }
 
@@ -72,6 +73,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	page.Process(Version(), Commit())
 	page.Node(s.opts.ID)
 	s.measureHealth(page, "storage")
+	page.Gauge("storage_memory_budget_bytes", "Memory that the process stays within (-memory).", func() float64 { return float64(s.opts.Memory) })
 	opsAddress := ""
 	if s.opts.OpsListen != "" {
 		operators, err := s.listen(s.opts.OpsListen, "-ops-listen")
@@ -108,7 +110,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	s.serve(func() error { return server.Serve(coordinators) })
 	s.health.Opened()
 	s.health.RingLoaded()
-	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "version", Version())
+	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "memory_bytes", s.opts.Memory, "version", Version())
 
 	s.join(ctx, stderr, advertise)
 	return s.run(ctx, storageShutdownTimeout, func(ctx context.Context) error {
@@ -120,7 +122,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 // openNode opens the node's store.
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	node, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: s.opts.ID, Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: storeMemory(1), MaxOpenFiles: min(maxTables, s.descriptors.tables), MaxChangeBytes: s.opts.WatchLog << 20,
+		ID: s.opts.ID, Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.tables), MaxChangeBytes: s.opts.WatchLog << 20,
 		Warn: func(message string) { s.log.Warn(message) },
 	})
 	if err != nil {

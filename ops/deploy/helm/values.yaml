@@ -41,8 +41,10 @@ storage:
   requireZones: false
   # Further flags of `coordinator storage`.
   args: []
+  # A node uses up to four fifths of its memory limit (-memory in args overrides that), mostly
+  # to cache keys. So the request equals the limit.
   resources:
-    requests: {cpu: "1", memory: 1Gi}
+    requests: {cpu: "1", memory: 2Gi}
     limits: {memory: 2Gi}
 
 tls:
