@@ -41,14 +41,15 @@ var ErrSilent = fmt.Errorf("%w: no response in time", coord.ErrReplicaUnavailabl
 // AskEnough is like AskEach, but cancels the calls of silent nodes once it has enough responses
 // or has met a newer ring. Nodes are silent if nobody has responded for patience. Those that were
 // recently silent for so long get only as much time again as the others took, so that work with
-// many steps does not wait in each of them.
+// many steps does not wait in each of them. While it lacks enough responses and waits for silent
+// nodes, it asks the unavailable ones again, so ask must be idempotent.
 func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patience time.Duration, ask func(context.Context, *Peer) (T, error)) (responses []T, errs []error) {
 	responses, errs = make([]T, len(peers)), make([]error, len(peers))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	finished := make(chan int, len(peers))
 	var pending, responded []*Peer
-	for i, p := range peers {
+	start := func(i int, p *Peer) {
 		if errs[i] = p.Unavailable(); errs[i] == nil {
 			pending = append(pending, p)
 			go func() {
@@ -56,6 +57,9 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patienc
 				finished <- i
 			}()
 		}
+	}
+	for i, p := range peers {
+		start(i, p)
 	}
 	began, stale, cancelled := time.Now(), false, false
 	timer := time.NewTimer(patience)
@@ -78,6 +82,14 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patienc
 				if wait == patience {
 					p.questions.Note(patience)
 				}
+			}
+			if !cancelled && ctx.Err() == nil {
+				for i, p := range peers {
+					if !Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) && !errors.Is(errs[i], coord.ErrCorrupt) {
+						start(i, p)
+					}
+				}
+				continue
 			}
 			i = <-finished
 		}

@@ -508,3 +508,18 @@ func TestOutageOfNodesIsolatesNoCoordinator(t *testing.T) {
 		}
 	}}.run(t)
 }
+
+// A listing begins while one node is down and another one is silent. It needs only the first to return.
+func TestListingAsksReturningNode(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		c.Node("n1").SetReach(cluster.Rejected)
+		c.Node("n3").SetReach(cluster.Silent)
+		time.AfterFunc(100*time.Millisecond, func() { c.Node("n1").SetReach(cluster.Up) })
+		ctx, cancel := context.WithTimeout(c.Context(), 2*time.Second)
+		defer cancel()
+		page, err := c.Engine().Keys(ctx, coord.KeysRequest{Tenant: cluster.Tenant, Limit: 10})
+		c.Must(err)
+		expect(c, "keys", len(page.Keys), 1)
+	}}.run(t)
+}

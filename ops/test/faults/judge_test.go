@@ -4,6 +4,7 @@ package faults
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -510,6 +511,18 @@ func (r *round) describe(f failure) string {
 	text := fmt.Sprintf("%s (idempotency key: %t) at %s took %v, error %v", f.what, f.keyed, f.from.Format("15:04:05.000"), since(f.to), f.err)
 	for _, o := range r.near(f) {
 		text += fmt.Sprintf("\n%v from %v to %v", o, since(o.from), since(o.to))
+	}
+	for _, s := range r.servers {
+		for _, p := range s.lives {
+			for line := range strings.Lines(p.Output()) {
+				var logged struct {
+					At time.Time `json:"@timestamp"`
+				}
+				if json.Unmarshal([]byte(line), &logged) == nil && logged.At.After(f.from) && logged.At.Before(f.to) {
+					text += fmt.Sprintf("\n%v %s: %.300s", since(logged.At), s.name, strings.TrimSpace(line))
+				}
+			}
+		}
 	}
 	return text
 }

@@ -47,6 +47,7 @@ type server struct {
 
 	// The rest is for coordinators and storage nodes.
 	process *harness.Process
+	lives   []*harness.Process // all that it has had
 	args    []string
 	dir     string        // data of a storage node
 	disk    *harness.Disk // of a storage node, if it may freeze
@@ -64,6 +65,7 @@ func (s *server) run(command ...string) {
 		start = s.disk.StartProgram
 	}
 	s.process = start(s.t, command[0], harness.ServingLine, slices.Concat(command[1:], s.args)...)
+	s.lives = append(s.lives, s.process)
 	s.link.LeadTo(s.process.GRPC)
 	s.redis.Store(&s.process.Redis)
 }
