@@ -228,7 +228,7 @@ func (s *Server) Stop(ctx context.Context) error {
 	s.end()
 	ctx, cancel := context.WithTimeout(ctx, stopGrace)
 	defer cancel()
-	stream.Stop(ctx, s.grpc)
+	stream.Stop(ctx, s.grpc, s.connections.CloseAll)
 	if err != nil {
 		return fmt.Errorf("stop gRPC server: %w", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -22,6 +23,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
@@ -642,6 +644,23 @@ func TestStopIsBounded(t *testing.T) {
 	if err := server.Stop(ctx); err == nil || !strings.Contains(err.Error(), "1 requests were cut off") {
 		t.Errorf("got %v, want an error that says what was cut off", err)
 	}
+}
+
+func TestStopClosesSilentConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, lis := newServer(t, entry.Options{Engine: &script{}}, Options{}), bufconn.Listen(1<<10)
+		go server.Serve(lis)
+		silent, err := lis.Dial()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer silent.Close()
+		synctest.Wait()
+		began := time.Now()
+		if err := server.Stop(t.Context()); err != nil || time.Since(began) > stopGrace {
+			t.Errorf("stopped after %v of virtual time, with error %v", time.Since(began), err)
+		}
+	})
 }
 
 func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {

@@ -151,7 +151,7 @@ func (s *Server) ComparedBytes() int64 { return s.compared.Load() }
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
 	s.end()
-	<-stream.Stop(ctx, s.grpc)
+	<-stream.Stop(ctx, s.grpc, s.connections.CloseAll)
 }
 
 func (s *Server) isStopping() bool { return s.life.Err() != nil }

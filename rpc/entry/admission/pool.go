@@ -82,6 +82,23 @@ func (p *Pool) Rejected() uint64 {
 	return p.opts.Rejections.Of(p.opts.Protocol, rejections.ConnectionLimit)
 }
 
+// CloseAll closes all connections that are open.
+func (p *Pool) CloseAll() {
+	var open []*Conn
+	p.mu.Lock()
+	for _, all := range []*groups{&p.holders, &p.strangers} {
+		for _, g := range all.named {
+			for e := g.Front(); e != nil; e = e.Next() {
+				open = append(open, e.Value.(*Conn))
+			}
+		}
+	}
+	p.mu.Unlock()
+	for _, c := range open {
+		_ = c.Close() // the client may have closed it, too
+	}
+}
+
 // capacity is the number of places, including the spare ones for strangers.
 func (p *Pool) capacity() int { return p.opts.Places + max(p.opts.Places/8, 4) }
 

@@ -42,7 +42,9 @@ func ServerOptions(security credentials.TransportCredentials) []grpc.ServerOptio
 // Stop closes connections as soon as their streams have ended, and at once when
 // ctx ends. Some handlers may still run after that; the channel is closed when
 // they have returned.
-func Stop(ctx context.Context, server *grpc.Server) (returned <-chan struct{}) {
+// The server itself would wait for connections that are silent in their handshake, so Stop
+// calls closeAll, too.
+func Stop(ctx context.Context, server *grpc.Server, closeAll func()) (returned <-chan struct{}) {
 	stopped := make(chan struct{})
 	go func() {
 		server.GracefulStop()
@@ -51,6 +53,7 @@ func Stop(ctx context.Context, server *grpc.Server) (returned <-chan struct{}) {
 	select {
 	case <-stopped:
 	case <-ctx.Done():
+		closeAll()
 		server.Stop()
 	}
 	return stopped
