@@ -93,7 +93,8 @@ type Call struct {
 	Valued  bool // for CallPrepare: the value of Held is complete
 	Omitted bool // for CallRead: the value is missing, because it exceeds MaxValue
 	// Age is set in responses to CallPrepare. It is how long the node has held the newest
-	// change of the key, by its own clock (see Heartbeat.Clock).
+	// change of the key, by its own clock (see Heartbeat.Clock). After CallApply it is positive only
+	// if the call has changed nothing.
 	Age time.Duration
 	// LowWaterMark is set in responses to CallHead, CallRead and CallPrepare. A new
 	// version must be above it. It is the highest timestamp among the deleted or
@@ -286,6 +287,9 @@ type ScanRequest struct {
 	Since     Moment
 	Unchanged bool
 	Limit     int // maximum number of keys, 1 to MaxScanPage
+	// ValueBytes, unless it is 0, includes values of up to ShortValueBytes, except those of unchanged
+	// versions. The page ends once they have this size together.
+	ValueBytes int
 }
 
 // Moment is a reading of a storage node's own clock in one of its incarnations.
@@ -321,6 +325,8 @@ type ScanPage struct {
 type ScanItem struct {
 	Position  Position
 	Head      Head
+	Value     []byte
+	Valued    bool // Value is complete; see ScanRequest.ValueBytes
 	Unchanged bool // the node has not stored it after ScanRequest.Since
 	// Dead is set with ScanRequest.DeadFor. It is how long the node has held the record as
 	// a tombstone, an expired value or a lease that has run out.

@@ -73,6 +73,7 @@ type KeysRequest struct {
 	Leases bool      // list the leases that are held instead; Prefix is that of their names
 	// Undecided also lists a dead key if its deletion or expiry may not be committed.
 	Undecided bool
+	Values    bool // fill in KeysPage.Values
 }
 
 // KeysPage is a page of keys, in the order of their tokens. Next is nil at the
@@ -81,6 +82,15 @@ type KeysPage struct {
 	Keys   []string
 	Leases []HeldLease // instead of Keys, with KeysRequest.Leases
 	Next   *Position
+	// Values belong to some of the keys, in order: to those whose value is short and committed, up to a total size.
+	Values []ListedValue
+}
+
+// ListedValue is the value of a key in a KeysPage.
+type ListedValue struct {
+	Index   int // in Keys
+	Value   []byte
+	Expires int64 // as in Head
 }
 
 // Waiter receives the response of an operation that was started without waiting

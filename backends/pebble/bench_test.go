@@ -94,7 +94,7 @@ func TestAllocations(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, []byte("value")))
 	call := coord.Call{Keyspace: "t", Key: "k", Token: ring.KeyToken("t", "k"), Caller: ignored{}}
-	for kind, most := range map[coord.CallKind]float64{coord.CallHead: 0, coord.CallRead: 1} {
+	for kind, most := range map[coord.CallKind]float64{coord.CallHead: 1, coord.CallRead: 2} {
 		call.Kind = kind
 		if allocs := testing.AllocsPerRun(1000, func() { n.Do(&call) }); allocs > most {
 			t.Errorf("a cached %s allocates %v times, at most %v are allowed", kind, allocs, most)

@@ -1,17 +1,13 @@
 package pebble
 
 import (
+	"bytes"
+	"encoding/binary"
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
-)
-
-const (
-	// cachedValueBytes is the size up to which a value is cached with its head.
-	cachedValueBytes = 1 << 10
-	// cachedKeyBytes is about what a cached key takes without its value.
-	cachedKeyBytes = 512
 )
 
 // held is what a node holds for a key.
@@ -22,87 +18,77 @@ type held struct {
 	known bool // value is complete
 }
 
-// entry is the cached state of a key. Only its field before changes.
+// entry is the state of a key.
 type entry struct {
 	key coord.Position
 	held
-	at      time.Duration         // clock of the commit that wrote it; 0: it was read
-	changed time.Duration         // the node's clock when it got the newest change, or later
-	before  atomic.Pointer[entry] // the state before that commit, until it is durable
+	changed time.Duration // the node's clock when it got the newest change, or later
 }
 
-// cache has one slot for each key, chosen by the key's token. Another key with the same
-// slot replaces it. A commit stages its entries before it begins. They become visible,
-// all at once, when committed reaches their clock.
+// cache holds durable entries, with their values if these are short. In memory, a head is:
+//
+//	entry.changed | size of the value | coord.Head
 type cache struct {
-	slots     []atomic.Pointer[entry]
-	committed atomic.Int64 // clock of the last durable commit
-
-	maxValues int64
-	values    atomic.Int64 // bytes of cached values
+	*resident.Cache
+	intern       func([]byte) string
+	hits, misses atomic.Uint64
 }
 
-// newCache makes a cache for about as many bytes. Half of them are for values.
-func newCache(bytes int64) *cache {
-	return &cache{slots: make([]atomic.Pointer[entry], bytes/2/cachedKeyBytes), maxValues: bytes / 2}
+// scratch is room on the stack for most keys and heads.
+type scratch [128]byte
+
+func (s *scratch) key(p *coord.Position) []byte {
+	return appendKey(s[:0], nsRecord, p.Token, p.Keyspace, p.Key)[1:]
 }
 
-func (c *cache) slot(key *coord.Position) *atomic.Pointer[entry] {
-	return &c.slots[uint64(key.Token)%uint64(len(c.slots))]
-}
-
-// get returns what is durable for a key, or nil if the key is not cached.
-func (c *cache) get(key *coord.Position) *entry {
-	e := c.slot(key).Load()
-	if e == nil || e.key.Key != key.Key || e.key.Keyspace != key.Keyspace || e.key.Token != key.Token {
-		return nil
+func (s *scratch) record(e *entry) resident.Record {
+	if !e.head.Exists() {
+		return resident.Record{}
 	}
-	if int64(e.at) > c.committed.Load() {
-		if before := e.before.Load(); before != nil {
-			return before
+	head := binary.AppendUvarint(binary.AppendUvarint(s[:0], uint64(e.changed)), uint64(e.size))
+	return resident.Record{Head: coord.AppendHead(head, &e.head), Value: e.value}
+}
+
+// get fills in the entry of e.key, with a copy of the value if that has at most the wanted size. It
+// reports false if the cache lacks any of this. The stamp is for fill.
+func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
+	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
+		if e.held, found = (held{known: true}), true; len(r.Head) == 0 {
+			return
 		}
+		changed, n := binary.Uvarint(r.Head)
+		size, m := binary.Uvarint(r.Head[n:])
+		head, _, err := coord.DecodeHead(r.Head[n+m:], c.intern)
+		if err != nil {
+			found = false // the database reports it
+			return
+		}
+		e.head, e.changed, e.size = head, time.Duration(changed), int(size)
+		if e.known = len(r.Value) == e.size && e.size <= max(wanted, 0); e.known && e.size > 0 {
+			e.value = bytes.Clone(r.Value)
+		}
+		found = e.known || e.size > wanted
+	})
+	return stamp, found
+}
+
+// lookUp is get for a call, which counts in the statistics.
+func (c *cache) lookUp(e *entry, wanted int) bool {
+	_, found := c.get(e, wanted)
+	if found {
+		c.hits.Add(1)
+	} else {
+		c.misses.Add(1)
 	}
-	return e
+	return found
 }
 
-// observe returns the entry in a key's slot, to be passed to fill after the key was read
-// from the database. It reports false if a commit is in progress that the read may miss.
-func (c *cache) observe(key *coord.Position) (seen *entry, fill bool) {
-	committed := c.committed.Load()
-	seen = c.slot(key).Load()
-	return seen, seen == nil || int64(seen.at) <= committed
+func (c *cache) fill(e *entry, stamp resident.Stamp) {
+	c.Fill(new(scratch).key(&e.key), new(scratch).record(e), stamp)
 }
 
-// fill caches an entry that was read, unless the slot has changed since observe.
-func (c *cache) fill(seen, e *entry) {
-	if c.slot(&e.key).CompareAndSwap(seen, e) {
-		c.count(seen, e)
-	}
-}
+func (c *cache) commit(e *entry) { c.Commit(new(scratch).key(&e.key), new(scratch).record(e)) }
 
-// stage caches the state that a commit is about to write.
-func (c *cache) stage(before, after *entry) {
-	after.before.Store(before)
-	c.count(c.slot(&after.key).Swap(after), after)
-}
-
-// clear forgets everything. The database must not be read concurrently.
-func (c *cache) clear() {
-	for i := range c.slots {
-		c.slots[i].Store(nil)
-	}
-	c.values.Store(0)
-}
-
-func (c *cache) count(replaced, e *entry) {
-	change := int64(len(e.value))
-	if replaced != nil {
-		change -= int64(len(replaced.value))
-	}
-	c.values.Add(change)
-}
-
-// keeps reports whether there is room to cache a value of a size.
-func (c *cache) keeps(size int) bool {
-	return size <= cachedValueBytes && (size == 0 || c.values.Load() < c.maxValues)
+func (c *cache) load(l resident.Load, e *entry) {
+	l.Add(new(scratch).key(&e.key), new(scratch).record(e))
 }

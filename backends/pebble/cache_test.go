@@ -12,88 +12,23 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-func cached(timestamp int64, value string) *entry {
-	e := &entry{key: coord.Position{Token: 1, Keyspace: "t", Key: "k"}}
-	e.head.Timestamp, e.value, e.known = timestamp, []byte(value), true
-	return e
-}
-
-func wantCached(t *testing.T, c *cache, timestamp int64) {
-	t.Helper()
-	if e := c.get(&cached(0, "").key); e == nil || e.head.Timestamp != timestamp {
-		t.Errorf("got %+v, want timestamp %d", e, timestamp)
-	}
-}
-
-func TestCacheShowsACommitWhenItIsDurable(t *testing.T) {
-	c := newCache(1 << 20)
-	before, after := cached(5, "five"), cached(6, "six")
-	after.at = 10
-	c.stage(before, after)
-	wantCached(t, c, 5)
-	c.committed.Store(10)
-	wantCached(t, c, 6)
-}
-
-func TestCacheIgnoresOutdatedReads(t *testing.T) {
-	c := newCache(1 << 20)
-	seen, fill := c.observe(&cached(0, "").key)
-	if !fill {
-		t.Fatal("an empty slot cannot be filled")
-	}
-	after := cached(6, "six")
-	after.at = 10
-	c.stage(cached(5, "five"), after)
-	if _, fill := c.observe(&after.key); fill {
-		t.Error("a read during a commit may be cached")
-	}
-	c.committed.Store(10)
-	c.fill(seen, cached(5, "five")) // was read before the commit
-	wantCached(t, c, 6)
-}
-
-func TestCacheDistinguishesEqualTokens(t *testing.T) {
-	c := newCache(1 << 20)
-	c.fill(nil, cached(1, ""))
-	if e := c.get(&coord.Position{Token: 1, Keyspace: "t", Key: "other"}); e != nil {
-		t.Errorf("got %+v for another key with the same token", e)
-	}
-}
-
-func TestCacheLimitsValues(t *testing.T) {
-	const limit = 1 << 20
-	n := openTestNode(t, NodeOptions{keyCacheBytes: limit})
-	for i := range 5000 {
-		mustApply(t, n, fmt.Sprint(i), testVersion(1, make([]byte, cachedValueBytes)))
-	}
-	var kept int64
-	for i := range n.cache.slots {
-		if e := n.cache.slots[i].Load(); e != nil {
-			kept += int64(len(e.value))
-		}
-	}
-	if kept != n.cache.values.Load() || kept < limit/4 || kept > limit/2+cachedValueBytes {
-		t.Errorf("%d bytes of values are cached and %d are counted, the limit is %d", kept, n.cache.values.Load(), limit/2)
-	}
-}
-
 // TestReadsAgreeWithCommits writes and reads a few keys through a cache that has room for
 // hardly any of them, and through one that has room for all.
 func TestReadsAgreeWithCommits(t *testing.T) {
-	for _, slots := range []int{3, 10_000} {
-		t.Run(fmt.Sprintf("%d slots", slots), func(t *testing.T) { testReadsAgree(t, slots) })
+	for _, size := range []int64{2 << 10, 32 << 10, 8 << 20} {
+		t.Run(fmt.Sprintf("%d bytes", size), func(t *testing.T) { testReadsAgree(t, size) })
 	}
 }
 
-func testReadsAgree(t *testing.T, slots int) {
-	n := openTestNode(t, NodeOptions{keyCacheBytes: int64(slots * 2 * cachedKeyBytes)})
+func testReadsAgree(t *testing.T, size int64) {
+	n := openTestNode(t, NodeOptions{KeyCacheBytes: size})
 	const keys, writes = 200, 4000
 	// Each value names its version. Some are too long for the cache, some for a record.
 	value := func(timestamp int64) []byte {
 		v := []byte(fmt.Sprint(timestamp))
 		switch {
 		case timestamp%5 == 0:
-			v = append(v, make([]byte, cachedValueBytes)...)
+			v = append(v, make([]byte, inlineBytes/2)...)
 		case timestamp%7 == 0:
 			v = append(v, make([]byte, inlineBytes)...)
 		}
@@ -178,7 +113,7 @@ func TestLongValueIsOmitted(t *testing.T) {
 	const size = 2 * inlineBytes
 	mustApply(t, n, "k", testVersion(1, make([]byte, size)))
 	for _, most := range []int{size - 1, size, 0} {
-		n.cache.clear()
+		n.cache.Reset(false)
 		for range 2 {
 			call := do(n, &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", MaxValue: most})
 			if omitted := most == size-1; call.Err != nil || !call.Held.Exists() || call.Omitted != omitted || (len(call.Held.Value) == 0) != omitted {

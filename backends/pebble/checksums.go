@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -93,12 +94,13 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 	return all, n.epoch.check(req.Epoch)
 }
 
-// countTree completes the hash tree from a snapshot, in the background.
+// countTree completes the hash tree and loads the cache from a snapshot, in the background.
 func (n *Node) countTree() {
 	var snapshot *pebble.Snapshot
 	var counted *tree
+	var load resident.Load
 	if n.run(context.Background(), 0, func() error {
-		snapshot, counted = n.db.NewSnapshot(), n.tree.begin(time.Duration(n.cache.committed.Load()))
+		snapshot, counted, load = n.db.NewSnapshot(), n.tree.begin(time.Duration(n.committed.Load())), n.cache.BeginLoad()
 		return nil
 	}) != nil {
 		return // the node was closed
@@ -110,6 +112,7 @@ func (n *Node) countTree() {
 		counted.add(at.Token, at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
 		counted.bytes += keyBytes(at.Keyspace, at.Key, rec.size)
 		counted.resize(at.Keyspace, counted.countedBytes(&at, &rec.head, rec.size))
+		n.cache.load(load, new(n.entryOf(at, rec)))
 		if visits++; visits%checkEvery != 0 {
 			return true, nil
 		}
@@ -121,6 +124,7 @@ func (n *Node) countTree() {
 		return true, nil
 	})
 	if err == nil {
+		load.Finish()
 		n.tree.complete(counted)
 		n.post(n.correctKeyCount)
 	} else if !errors.Is(err, errStopped) {

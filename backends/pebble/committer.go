@@ -71,11 +71,17 @@ func (c *committer) run() {
 			return
 		}
 		for rest := c.calls; len(rest) > 0; {
+			c.progress()
 			rest = c.step(rest)
 		}
+		c.node.commitBegan.Store(0)
 		clear(c.calls)
 	}
 }
+
+// progress restarts the time after which the disk counts as frozen. A frozen disk may hold up a
+// lookup before any commit begins.
+func (c *committer) progress() { c.node.commitBegan.Store(max(int64(time.Since(c.node.opened)), 1)) }
 
 // step processes the calls up to the first one that needs a commit of its own: a task, or
 // a call of a higher epoch. It returns the calls that are left.
@@ -162,10 +168,13 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	var current *entry
 	if staged {
 		current, lowWater = c.changes[at].after, max(lowWater, c.changes[at].lowWater)
-	} else if current = n.cache.get(&key); current == nil {
-		var err error
-		if current, _, err = n.load(&key, &c.key, headOnly); err != nil {
-			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
+	} else {
+		wanted := wantedBytes(call)
+		if current = (&entry{key: n.keyOf(call)}); !n.cache.lookUp(current, wanted) {
+			c.progress()
+			if err := n.load(current, &c.key, wanted); err != nil {
+				return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
+			}
 		}
 	}
 	var store bool
@@ -189,7 +198,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		c.cover(&key, n.promises.Accept(&key, &call.Version.Head, store, c.now.clock))
 	}
 	if !store && !staged {
-		call.Held = coord.Version{Head: current.head}
+		call.Held, call.Age = coord.Version{Head: current.head}, max(c.now.clock-current.changed, 1)
 		call.Finish(nil)
 		return nil
 	}
@@ -218,13 +227,6 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found respons
 		return err
 	}
 	c.cover(key, cover)
-	if !found.valued && found.found.size <= coord.ShortValueBytes {
-		_, value, err := n.load(key, &c.key, coord.ShortValueBytes)
-		if err != nil {
-			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
-		}
-		found.value, found.valued = value, true
-	}
 	found.valued = found.valued && found.found.size <= coord.ShortValueBytes
 	c.waiting = append(c.waiting, call)
 	c.responses = append(c.responses, found)
@@ -270,7 +272,7 @@ func (m moment) checkAge(call *coord.Call) error {
 
 // stage makes a call's effect the result of a change.
 func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall time.Time) {
-	ch.after = &entry{key: current.key, at: c.now.clock, changed: c.now.clock}
+	ch.after = &entry{key: current.key, changed: c.now.clock}
 	if call.Version.History != nil && call.Version.Change() == current.head.Change() {
 		ch.after.changed = current.changed // the same value was proposed again
 	}
@@ -289,7 +291,7 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 // own returns what a call stores. It shares no memory with the call, unless that was owned.
 func (n *Node) own(call *coord.Call) held {
 	v := &call.Version
-	h := held{head: v.Head, size: len(v.Value), known: n.cache.keeps(len(v.Value))}
+	h := held{head: v.Head, size: len(v.Value), known: len(v.Value) <= inlineBytes}
 	if h.known {
 		h.value = v.Value
 	}
@@ -352,11 +354,6 @@ func (c *committer) commit() {
 		call.Finish(err)
 	}
 	c.inFlight.set(nil)
-	if err == nil {
-		for i := range c.changes {
-			c.changes[i].after.before.Store(nil)
-		}
-	}
 	clear(c.changes)
 	clear(c.waiting)
 	clear(c.responses)
@@ -369,15 +366,15 @@ func (c *committer) makeDurable(b *batch) error {
 	n, began := c.node, time.Now()
 	n.committing.Lock()
 	defer n.committing.Unlock()
-	for i := range c.changes {
-		n.cache.stage(c.changes[i].before, c.changes[i].after)
-	}
 	position := n.synced.stage(b)
 	if err := b.commit(); err != nil {
 		return err
 	}
 	n.synced.position.Store(position)
-	n.cache.committed.Store(int64(c.now.clock))
+	for i := range c.changes {
+		n.cache.commit(c.changes[i].after)
+	}
+	n.committed.Store(int64(c.now.clock))
 	n.commits.count.Add(1)
 	n.commits.nanoseconds.Add(int64(time.Since(began)))
 	return nil

@@ -208,8 +208,8 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 	if err := b.commit(); err != nil {
 		return err
 	}
-	n.cache.clear()
-	n.tree.begin(time.Duration(n.cache.committed.Load()))
+	n.cache.Reset(false)
+	n.tree.begin(time.Duration(n.committed.Load()))
 	return nil
 }
 

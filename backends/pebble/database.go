@@ -33,24 +33,30 @@ const (
 // memTables is how many memtables there may be: one is filled while others are flushed.
 const memTables = 4
 
-// memory divides NodeOptions.MemoryBytes. What remains is for batches and scans.
+// workingBytes is the part of NodeOptions.MemoryBytes that memtables, queues and the hash tree
+// get shares of. Larger ones would mainly need more disk space and a longer recovery.
+const workingBytes = 512 << 20
+
+// memory divides NodeOptions.MemoryBytes.
 type memory struct {
-	memTable    uint64 // size of each of memTables; together a quarter
-	blockCache  int64  // a quarter
-	keyCache    int64  // an eighth
-	writeQueue  int64  // a quarter for waiting writes
-	readQueue   int64  // a 16th for waiting reads
-	treeEntries int    // a 32nd
+	memTable    uint64 // size of each of memTables; the block cache uses those that do not exist
+	blockCache  int64
+	keyCache    int64
+	writeQueue  int64 // for waiting writes
+	readQueue   int64 // for waiting reads
+	treeEntries int
 }
 
 func divideMemory(total int64) memory {
+	working := min(total, workingBytes)
+	rest := total - working
 	return memory{
-		memTable:    uint64(total / 4 / memTables),
-		blockCache:  total / 4,
-		keyCache:    total / 8,
-		writeQueue:  total / 4,
-		readQueue:   total / 16,
-		treeEntries: int(total / 32 / leafEntryBytes),
+		memTable:    uint64(working / 4 / memTables),
+		blockCache:  working/32 + rest/4,
+		keyCache:    working/2 + rest/4*3,
+		writeQueue:  max(working/8, MinMemoryBytes/4),
+		readQueue:   working / 16,
+		treeEntries: int(working / 32 / leafEntryBytes),
 	}
 }
 
@@ -208,9 +214,7 @@ func (b *batch) keep(err error) {
 func (b *batch) commit() error {
 	if b.err == nil && !b.Empty() {
 		b.node.files.must.Store(b.sync)
-		b.node.commitBegan.Store(max(int64(time.Since(b.node.opened)), 1))
 		b.err = b.Commit(pebble.Sync)
-		b.node.commitBegan.Store(0)
 		b.node.generation.changed.Store(true)
 	}
 	if b.err != nil {

@@ -2,8 +2,8 @@
 // key-value store.
 //
 // One goroutine, the committer, decides on all writes and commits those that wait
-// together, so batches grow while a commit is in progress. A cache of keys serves most reads
-// and most of the committer's lookups. Other reads go to the readers.
+// together, so batches grow while a commit is in progress. The heads of all keys, and then short
+// values, stay in memory as far as they fit (cache.go). Other reads go to the readers.
 //
 // # Stored keys
 //

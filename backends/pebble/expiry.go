@@ -236,7 +236,7 @@ func (c *committer) stageStrip(e expiry) error {
 		return err
 	}
 	before := &entry{key: e.key, held: held{head: rec.head, size: rec.size}, changed: n.heldSince(rec.stored)}
-	stripped := &entry{key: e.key, held: held{head: rec.head, known: true}, at: c.now.clock, changed: before.changed}
+	stripped := &entry{key: e.key, held: held{head: rec.head, known: true}, changed: before.changed}
 	stripped.head.Stripped = true
 	c.changes = append(c.changes, change{before: before, after: stripped, stored: rec.stored})
 	return nil
@@ -255,9 +255,9 @@ func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, 
 	v, value := &call.Version, ch.value
 	keep := expiring(&current.head) && current.head.Expires == v.Expires && current.head.Change() == v.Change()
 	if keep && ch.after == nil {
-		var err error
-		_, value, err = c.node.load(&current.key, &c.key, maxValueBytes)
-		keep = err == nil
+		whole := entry{key: current.key}
+		keep = c.node.load(&whole, &c.key, maxValueBytes) == nil
+		value = whole.value
 	}
 	if c.stage(ch, current, call, wall); keep {
 		ch.after.head.Stripped, ch.after.size, ch.after.known, ch.value = false, len(value), false, value

@@ -172,7 +172,7 @@ func (n *Node) clear(below uint64, uuid string) (bool, error) {
 	for at := range n.lowWaterMarks {
 		n.lowWaterMarks[at].Store(0)
 	}
-	n.cache.clear()
+	n.cache.Reset(true)
 	n.tree.empty()
 	n.changes.clear()
 	n.commits.deleted.Add(max(int64(n.db.Metrics().DiskSpaceUsage()), reclaimLeast)) // to be reclaimed

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -30,10 +31,12 @@ type NodeOptions struct {
 	// MemoryBytes limits the memory for caches, memtables and waiting calls;
 	// default DefaultMemoryBytes.
 	MemoryBytes int64
+	// KeyCacheBytes replaces the share of MemoryBytes for heads and short values, unless it is 0.
+	KeyCacheBytes int64
 	// MaxOpenFiles is how many files the node keeps open, approximately; default 1000.
 	MaxOpenFiles int
 	// MinFreeBytes is the free disk space below which writes are rejected with
-	// coord.ErrDiskFull; default: twice MemoryBytes.
+	// coord.ErrDiskFull; default: twice MemoryBytes, at most 1 GiB.
 	MinFreeBytes uint64
 	// MaxQueuedCalls limits the calls that wait, for reads and for writes separately;
 	// default 16,384.
@@ -59,8 +62,6 @@ type NodeOptions struct {
 	// Warn is called with problems of background work, one line each. It may be called
 	// from any goroutine and must not call the node.
 	Warn func(message string)
-
-	keyCacheBytes int64 // default: a share of MemoryBytes
 }
 
 const (
@@ -74,7 +75,7 @@ func (o NodeOptions) withDefaults() NodeOptions {
 		o.MemoryBytes = DefaultMemoryBytes
 	}
 	if o.MinFreeBytes == 0 {
-		o.MinFreeBytes = 2 * uint64(o.MemoryBytes)
+		o.MinFreeBytes = 2 * uint64(min(o.MemoryBytes, workingBytes))
 	}
 	if o.MaxQueuedCalls == 0 {
 		o.MaxQueuedCalls = defaultQueuedCalls
@@ -147,13 +148,14 @@ type Node struct {
 	unindexed     atomic.Bool // the indexes lack entries
 	indexed       []byte      // the record at which the committer continues to add them
 	opened        time.Time
-	commitBegan   atomic.Int64 // after opened; 0: no commit is in progress
+	commitBegan   atomic.Int64 // or the committer's last lookup, after opened; 0: it is idle
 
 	// content is held to read from the database, and by clear. It protects uuid.
 	content sync.RWMutex
 	uuid    string
 
 	committing sync.RWMutex // held while a commit is not durable yet
+	committed  atomic.Int64 // clock of the last durable commit
 	commits    commitStats
 
 	writes, reads *queue
@@ -180,7 +182,7 @@ func OpenNode(opts NodeOptions) (*Node, error) {
 	if isFull(err) {
 		space := diskSpace{fs: opts.FS, dir: opts.Dir}
 		_ = space.measure() // err is the reason
-		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", space.free.Load()>>20, opts.MemoryBytes>>22, err)
+		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", space.free.Load()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
 	}
 	if errors.Is(err, coord.ErrCorrupt) {
 		err = fmt.Errorf("%w (%s)", err, repairAdvice)
@@ -196,14 +198,13 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 	m := divideMemory(opts.MemoryBytes)
-	if opts.keyCacheBytes != 0 {
-		m.keyCache = opts.keyCacheBytes
+	if opts.KeyCacheBytes != 0 {
+		m.keyCache = opts.KeyCacheBytes
 	}
 	n := &Node{
 		opts:   opts,
 		opened: time.Now(),
 		files:  newFiles(opts.FS, opts.Dir, opts.Sync),
-		cache:  newCache(m.keyCache),
 		ids:    newInternTable(),
 		tree:   newTree(m.treeBits(), m.treeEntries),
 		writes: newQueue(opts.MaxQueuedCalls, m.writeQueue),
@@ -212,6 +213,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		stop:   make(chan struct{}),
 		failed: make(chan error, 1),
 	}
+	n.cache = &cache{Cache: resident.New(m.keyCache), intern: n.ids.bytes}
 	n.space = &diskSpace{fs: opts.FS, dir: opts.Dir, minFree: opts.MinFreeBytes}
 	log := logger{n.files, n.warn, new(backgroundErrors)}
 	n.files.full = func(err error) {

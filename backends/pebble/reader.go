@@ -5,12 +5,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -27,27 +27,26 @@ type reader struct {
 
 // read finishes a read from the cache, or leaves it to the readers.
 func (n *Node) read(call *coord.Call) {
-	e := n.cache.get(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key})
-	if e == nil || e.size <= wantedBytes(call) && !e.known {
+	e := entry{key: coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}}
+	if checkKey(call.Keyspace, call.Key) != nil || expired(call, time.Now()) || !n.cache.lookUp(&e, wantedBytes(call)) {
 		n.enqueue(n.reads, call)
 		return
 	}
-	var value []byte
-	if e.size <= wantedBytes(call) {
-		value = bytes.Clone(e.value)
-	}
-	n.finishRead(call, e, value, nil)
+	n.finishRead(call, &e, nil)
 }
 
-// headOnly is the wanted size of a read that needs no value.
+// headOnly is the wanted size of a call that needs no value.
 const headOnly = -1
 
-// wantedBytes returns the size up to which a read needs the value.
+// wantedBytes returns the size up to which a call needs the value.
 func wantedBytes(call *coord.Call) int {
-	if call.Kind != coord.CallRead {
-		return headOnly
+	switch call.Kind {
+	case coord.CallRead:
+		return cmp.Or(call.MaxValue, maxValueBytes)
+	case coord.CallPrepare:
+		return coord.ShortValueBytes
 	}
-	return cmp.Or(call.MaxValue, maxValueBytes)
+	return headOnly
 }
 
 func (r *reader) run() {
@@ -76,10 +75,9 @@ func (r *reader) read(i int, now time.Time) {
 		return
 	}
 	// Others may finish the call from here on.
-	key, wanted, late := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}, wantedBytes(call), expired(call, now)
+	key, wanted, late := r.node.keyOf(call), wantedBytes(call), expired(call, now)
 	r.inFlight.mu.Unlock()
-	var e *entry
-	var value []byte
+	e := entry{key: key}
 	err := checkKey(key.Keyspace, key.Key)
 	switch {
 	case late:
@@ -87,100 +85,115 @@ func (r *reader) read(i int, now time.Time) {
 	case err != nil:
 		err = fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	default:
-		if e, value, err = r.node.load(&key, &r.key, wanted); err != nil {
+		if err = r.node.load(&e, &r.key, wanted); err != nil {
 			err = fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
 		}
 	}
 	if call := r.inFlight.take(i); call != nil {
-		r.node.finishRead(call, e, value, err)
+		r.node.finishRead(call, &e, err)
 	}
 }
 
 // finishRead completes a read, unless the node has reached a higher epoch meanwhile.
-func (n *Node) finishRead(call *coord.Call, e *entry, value []byte, err error) {
+func (n *Node) finishRead(call *coord.Call, e *entry, err error) {
 	if err == nil {
 		err = n.epoch.check(call.Epoch)
 	}
 	if err == nil {
-		key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
-		call.Held, call.Omitted = coord.Version{Head: e.head, Value: value}, call.Kind == coord.CallRead && len(value) < e.size
-		call.LowWaterMark, call.Undecided = n.promises.Report(&key, &call.Held.Head, n.lowWaterMarks.of(key.Token))
+		call.Held, call.Omitted = coord.Version{Head: e.head, Value: e.value}, call.Kind == coord.CallRead && !e.known
+		call.LowWaterMark, call.Undecided = n.promises.Report(&e.key, &call.Held.Head, n.lowWaterMarks.of(call.Token))
 	}
 	call.Finish(err)
 }
 
-// load reads what is durable for a key from the database, and caches it. The caller owns
-// the value, which is returned only if it has at most the wanted size.
-func (n *Node) load(key *coord.Position, buffer *[]byte, wanted int) (*entry, []byte, error) {
-	seen, fill := n.cache.observe(key)
-	*buffer = appendKey((*buffer)[:0], nsRecord, key.Token, key.Keyspace, key.Key)
-	e := &entry{key: coord.Position{Token: key.Token, Keyspace: n.ids.string(key.Keyspace), Key: strings.Clone(key.Key)}}
-	value, err := n.loadRecord(n.db, e, *buffer, wanted != headOnly)
-	if err == nil && e.size > inlineBytes && e.size <= wanted {
-		value, err = n.loadLong(e, *buffer)
-	}
-	if err != nil {
-		return nil, nil, fmt.Errorf("read key %q of tenant %q: %w", key.Key, key.Keyspace, err)
-	}
-	if fill {
-		n.cache.fill(seen, e)
-	}
-	return e, value, nil
+// keyOf returns the key of a call. It stays valid when the call is finished.
+func (n *Node) keyOf(call *coord.Call) coord.Position {
+	return coord.Position{Token: call.Token, Keyspace: n.ids.string(call.Keyspace), Key: strings.Clone(call.Key)}
 }
 
-// loadRecord reads a record into e. If the value was asked for and is short, it returns a copy.
-func (n *Node) loadRecord(r pebble.Reader, e *entry, key []byte, withValue bool) ([]byte, error) {
-	b, closer, err := r.Get(key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		e.held = held{known: true}
-		return nil, nil
+// load fills in what is durable for e.key, and caches it. The value is included if it has at
+// most the wanted size. The caller owns it.
+func (n *Node) load(e *entry, buffer *[]byte, wanted int) error {
+	stamp, cached := n.cache.get(e, wanted)
+	if cached {
+		return nil
+	}
+	*buffer = appendKey((*buffer)[:0], nsRecord, e.key.Token, e.key.Keyspace, e.key.Key)
+	var err error
+	if e.size <= inlineBytes { // as far as the cache knows
+		err = n.loadRecord(n.db, e, *buffer, wanted, stamp)
+	}
+	if err == nil && e.size > inlineBytes && e.size <= wanted {
+		err = n.loadLong(e, *buffer, stamp)
 	}
 	if err != nil {
-		return nil, explain(err)
+		return fmt.Errorf("read key %q of tenant %q: %w", e.key.Key, e.key.Keyspace, err)
+	}
+	return nil
+}
+
+// loadRecord is load without long values.
+func (n *Node) loadRecord(r pebble.Reader, e *entry, key []byte, wanted int, stamp resident.Stamp) error {
+	b, closer, err := r.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		e.held, e.changed = held{known: true}, 0
+		n.cache.fill(e, stamp)
+		return nil
+	}
+	if err != nil {
+		return explain(err)
 	}
 	defer closer.Close()
 	rec, err := decodeRecord(b, n.ids.bytes)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := n.awaitDurable(rec.stored); err != nil {
-		return nil, err
+		return err
 	}
-	e.held = held{head: rec.head, size: rec.size, known: n.cache.keeps(rec.size)}
-	e.changed = n.heldSince(rec.stored)
-	if e.known {
-		e.value = slices.Clone(rec.inline)
+	*e = n.entryOf(e.key, &rec)
+	if e.size > max(wanted, 0) {
+		e.value, e.known = nil, false
 	}
-	if !withValue {
-		return nil, nil
-	}
-	return slices.Clone(rec.inline), nil
+	n.cache.fill(e, stamp)
+	e.value = bytes.Clone(e.value)
+	return nil
 }
 
-// loadLong reads a record again, together with its longer value.
-func (n *Node) loadLong(e *entry, key []byte) ([]byte, error) {
+// entryOf returns an entry that refers to the value of a record.
+func (n *Node) entryOf(key coord.Position, rec *record) entry {
+	e := entry{key, held{head: rec.head, size: rec.size, known: rec.size <= inlineBytes}, n.heldSince(rec.stored)}
+	if len(rec.inline) > 0 {
+		e.value = rec.inline
+	}
+	return e
+}
+
+// loadLong reads a record together with its longer value.
+func (n *Node) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 	snapshot := n.db.NewSnapshot()
 	defer snapshot.Close()
-	value, err := n.loadRecord(snapshot, e, key, true)
-	if err != nil || e.size <= inlineBytes {
-		return value, err
+	err := n.loadRecord(snapshot, e, key, maxValueBytes, stamp)
+	if err != nil || e.known {
+		return err
 	}
 	key[0] = nsValue
-	if value, err = getFrom(snapshot, key); err == nil && len(value) != e.size {
-		err = fmt.Errorf("%w: the value has %d bytes, its record says %d", coord.ErrCorrupt, len(value), e.size)
+	if e.value, err = getFrom(snapshot, key); err == nil && len(e.value) != e.size {
+		err = fmt.Errorf("%w: the value has %d bytes, its record says %d", coord.ErrCorrupt, len(e.value), e.size)
 	}
-	return value, err
+	e.known = err == nil
+	return err
 }
 
 // awaitDurable waits until a record that was read is durable. Pebble shows records
 // before that.
 func (n *Node) awaitDurable(stored moment) error {
-	if stored.incarnation != n.incarnation || int64(stored.clock) <= n.cache.committed.Load() {
+	if stored.incarnation != n.incarnation || int64(stored.clock) <= n.committed.Load() {
 		return nil
 	}
 	n.committing.RLock()
 	defer n.committing.RUnlock()
-	if int64(stored.clock) > n.cache.committed.Load() {
+	if int64(stored.clock) > n.committed.Load() {
 		return errors.New("the commit that wrote it failed")
 	}
 	return nil

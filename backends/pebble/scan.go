@@ -14,8 +14,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Limits of one page of a scan: keys that it visits, of any tenant, and bytes of the keys
-// and clocks that it returns.
+// Limits of one page of a scan: keys that it visits, of any tenant, and bytes of the keys,
+// values and clocks that it returns.
 const (
 	maxScanVisits = 16 << 10
 	maxScanBytes  = 4 << 20
@@ -117,10 +117,10 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	}
 	defer end()
 	now, wall := n.clock(), n.opts.Wall()
-	page.At = coord.Moment{Incarnation: n.incarnation, Clock: time.Duration(n.cache.committed.Load())}
-	visits, size := 0, 0
+	page.At = coord.Moment{Incarnation: n.incarnation, Clock: time.Duration(n.committed.Load())}
+	visits, size, values := 0, 0, 0
 	err = n.walk(ctx, n.db, req.Keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
-		if len(page.Items) == req.Limit || size > maxScanBytes {
+		if len(page.Items) == req.Limit || size > maxScanBytes || values >= max(req.ValueBytes, 1) {
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil
 		}
@@ -135,9 +135,12 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 			if req.DeadFor != 0 {
 				item.Dead, listed = deadFor(&item, held, wall, req.DeadFor)
 			}
+			if item.Valued = req.ValueBytes > 0 && !unchanged && rec.size <= min(inlineBytes, coord.ShortValueBytes); item.Valued && rec.size > 0 {
+				item.Value = bytes.Clone(rec.inline)
+			}
 			if listed {
-				page.Items = append(page.Items, item)
-				size += len(at.Keyspace) + len(at.Key) + 64*(1+len(rec.head.Clock))
+				page.Items, values = append(page.Items, item), values+len(item.Value)
+				size += len(at.Keyspace) + len(at.Key) + len(item.Value) + 64*(1+len(rec.head.Clock))
 			} else {
 				page.OldestUnlisted = max(page.OldestUnlisted, item.Dead)
 			}

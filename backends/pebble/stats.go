@@ -31,6 +31,10 @@ type NodeStats struct {
 	MemTableBytes                    uint64
 	BlockCacheBytes                  int64
 	BlockCacheHits, BlockCacheMisses uint64
+
+	KeyCacheBytes                int64
+	KeyCacheHits, KeyCacheMisses uint64
+	KeyCacheComplete             float64 // share of all possible keys whose heads are in memory, 0 to 1
 }
 
 // Stats returns the state of the node. After Close it is zero.
@@ -60,6 +64,8 @@ func (n *Node) Stats() NodeStats {
 		s.Tables = append(s.Tables, level.TablesCount)
 		s.TableBytes += level.TablesSize
 	}
+	cached := n.cache.Stats()
+	s.KeyCacheBytes, s.KeyCacheComplete, s.KeyCacheHits, s.KeyCacheMisses = cached.Bytes, cached.Complete, n.cache.hits.Load(), n.cache.misses.Load()
 	s.DiskStalled = n.stalled()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	var bytes int64

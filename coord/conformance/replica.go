@@ -64,6 +64,7 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 		{"a scan keeps to its tenant and prefix", scanTenantAndPrefix},
 		{"a scan in pages returns what one page does", scanPages},
 		{"a scan stops when its context ends", scanCancelled},
+		{"a scan includes short values on request", scanValues},
 		{"a scan since a moment finds what was stored after it", scanSince},
 		{"a call whose deadline has passed gets no response", deadlinePassed},
 		{"what does not fit in the queue is rejected and has no effect", fullQueue},

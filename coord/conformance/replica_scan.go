@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -98,6 +99,37 @@ func scanPages(c *replicaCase) {
 	c.fill("other", "key", 100)
 	for _, limit := range []int{1, 7, 100, 101} {
 		c.wantPositions(c.scan("t", "", limit), want)
+	}
+}
+
+func scanValues(c *replicaCase) {
+	c.open()
+	values := map[string]string{"empty": "", "short": strings.Repeat("s", coord.ShortValueBytes), "long": strings.Repeat("l", coord.ShortValueBytes+1)}
+	for key, value := range values {
+		c.apply("t", key, version(now(), "c1", value))
+	}
+	for _, bytes := range []int{1 << 20, 0} {
+		asked := bytes > 0
+		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 10, ValueBytes: bytes})
+		if err != nil || len(page.Items) != len(values) {
+			c.t.Fatalf("scan: %d items, error %v", len(page.Items), err)
+		}
+		for _, item := range page.Items {
+			key, want := item.Position.Key, ""
+			if item.Valued {
+				want = values[key]
+			}
+			if item.Valued != (asked && key != "long") || string(item.Value) != want {
+				c.t.Errorf("values asked for: %t; key %s has %d bytes, valued: %t", asked, key, len(item.Value), item.Valued)
+			}
+		}
+	}
+	for _, key := range []string{"a", "b", "c"} {
+		c.apply("u", key, version(now(), "c1", "value"))
+	}
+	page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Keyspace: "u", Limit: 10, ValueBytes: 10})
+	if err != nil || len(page.Items) != 2 || page.Next == nil {
+		c.t.Errorf("a page for 10 bytes of values has %d items and continues at %v; error %v", len(page.Items), page.Next, err)
 	}
 }
 

@@ -99,4 +99,7 @@ const (
 	DiscardWithoutSources
 	ReadCoversLaterReports
 	NewestIsCommitted
+	LoadOverwrites
+	EvictedIsAbsent
+	MinorityIsCopied
 )

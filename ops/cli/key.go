@@ -190,7 +190,7 @@ func listKeys(ctx context.Context, in *invocation, prefix string) error {
 	}
 	defer conn.Close()
 	out := bufio.NewWriterSize(in.Stdout, 1<<16)
-	err = conn.EachKey(ctx, in.tenant, prefix, func(key string) error {
+	err = conn.EachKey(ctx, &pb.ScanKeysRequest{TenantId: in.tenant, Prefix: prefix}, func(key string, _ *pb.ScannedValue) error {
 		if in.json {
 			quoted, err := json.Marshal(key)
 			if err != nil {

@@ -2599,10 +2599,13 @@ func (x *ListKeysResponse) GetNextPageToken() string {
 }
 
 type ScanKeysRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
-	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                              // only keys that begin with it
-	ResumeToken   string                 `protobuf:"bytes,3,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"` // of the last message received; empty: from the start
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	TenantId    string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Prefix      string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                              // only keys that begin with it
+	ResumeToken string                 `protobuf:"bytes,3,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"` // of the last message received; empty: from the start
+	// Also send values, as a read at quorum would return them, where that needs no further request to
+	// the replicas. The client reads the other keys itself.
+	IncludeValues bool `protobuf:"varint,4,opt,name=include_values,json=includeValues,proto3" json:"include_values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2658,17 +2661,85 @@ func (x *ScanKeysRequest) GetResumeToken() string {
 	return ""
 }
 
+func (x *ScanKeysRequest) GetIncludeValues() bool {
+	if x != nil {
+		return x.IncludeValues
+	}
+	return false
+}
+
+type ScannedValue struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of its key in the same message
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	ExpiresAtMs   int64                  `protobuf:"varint,3,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScannedValue) Reset() {
+	*x = ScannedValue{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScannedValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScannedValue) ProtoMessage() {}
+
+func (x *ScannedValue) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScannedValue.ProtoReflect.Descriptor instead.
+func (*ScannedValue) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ScannedValue) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ScannedValue) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *ScannedValue) GetExpiresAtMs() int64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
+}
+
 type ScanKeysResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          []string               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`                                  // each key is in one message only
 	ResumeToken   string                 `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"` // continues after these keys; empty in the last message
+	Values        []*ScannedValue        `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`                              // with include_values, in the order of the keys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanKeysResponse) Reset() {
 	*x = ScanKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +2751,7 @@ func (x *ScanKeysResponse) String() string {
 func (*ScanKeysResponse) ProtoMessage() {}
 
 func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +2764,7 @@ func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanKeysResponse.ProtoReflect.Descriptor instead.
 func (*ScanKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{34}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ScanKeysResponse) GetKeys() []string {
@@ -2710,6 +2781,13 @@ func (x *ScanKeysResponse) GetResumeToken() string {
 	return ""
 }
 
+func (x *ScanKeysResponse) GetValues() []*ScannedValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
 type WatchKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
@@ -2723,7 +2801,7 @@ type WatchKeysRequest struct {
 
 func (x *WatchKeysRequest) Reset() {
 	*x = WatchKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +2813,7 @@ func (x *WatchKeysRequest) String() string {
 func (*WatchKeysRequest) ProtoMessage() {}
 
 func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +2826,7 @@ func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysRequest.ProtoReflect.Descriptor instead.
 func (*WatchKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{35}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WatchKeysRequest) GetTenantId() string {
@@ -2801,7 +2879,7 @@ type WatchKeysResponse struct {
 
 func (x *WatchKeysResponse) Reset() {
 	*x = WatchKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +2891,7 @@ func (x *WatchKeysResponse) String() string {
 func (*WatchKeysResponse) ProtoMessage() {}
 
 func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +2904,7 @@ func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysResponse.ProtoReflect.Descriptor instead.
 func (*WatchKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{36}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WatchKeysResponse) GetChanges() []*KeyChange {
@@ -2866,7 +2944,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2878,7 +2956,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2891,7 +2969,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{37}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -2953,7 +3031,7 @@ type CreateTenantRequest struct {
 
 func (x *CreateTenantRequest) Reset() {
 	*x = CreateTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2965,7 +3043,7 @@ func (x *CreateTenantRequest) String() string {
 func (*CreateTenantRequest) ProtoMessage() {}
 
 func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2978,7 +3056,7 @@ func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantRequest.ProtoReflect.Descriptor instead.
 func (*CreateTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{38}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CreateTenantRequest) GetTenantId() string {
@@ -3008,7 +3086,7 @@ type CreateTenantResponse struct {
 
 func (x *CreateTenantResponse) Reset() {
 	*x = CreateTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3098,7 @@ func (x *CreateTenantResponse) String() string {
 func (*CreateTenantResponse) ProtoMessage() {}
 
 func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3111,7 @@ func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantResponse.ProtoReflect.Descriptor instead.
 func (*CreateTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{39}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CreateTenantResponse) GetSuccess() bool {
@@ -3081,7 +3159,7 @@ type UpdateReplicationFactorRequest struct {
 
 func (x *UpdateReplicationFactorRequest) Reset() {
 	*x = UpdateReplicationFactorRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3093,7 +3171,7 @@ func (x *UpdateReplicationFactorRequest) String() string {
 func (*UpdateReplicationFactorRequest) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3106,7 +3184,7 @@ func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{40}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UpdateReplicationFactorRequest) GetTenantId() string {
@@ -3138,7 +3216,7 @@ type UpdateReplicationFactorResponse struct {
 
 func (x *UpdateReplicationFactorResponse) Reset() {
 	*x = UpdateReplicationFactorResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3228,7 @@ func (x *UpdateReplicationFactorResponse) String() string {
 func (*UpdateReplicationFactorResponse) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3241,7 @@ func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorResponse.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{41}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdateReplicationFactorResponse) GetSuccess() bool {
@@ -3224,7 +3302,7 @@ type GetTenantRequest struct {
 
 func (x *GetTenantRequest) Reset() {
 	*x = GetTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3236,7 +3314,7 @@ func (x *GetTenantRequest) String() string {
 func (*GetTenantRequest) ProtoMessage() {}
 
 func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3249,7 +3327,7 @@ func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{42}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetTenantRequest) GetTenantId() string {
@@ -3274,7 +3352,7 @@ type GetTenantResponse struct {
 
 func (x *GetTenantResponse) Reset() {
 	*x = GetTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3286,7 +3364,7 @@ func (x *GetTenantResponse) String() string {
 func (*GetTenantResponse) ProtoMessage() {}
 
 func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3299,7 +3377,7 @@ func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetTenantResponse) GetSuccess() bool {
@@ -3361,7 +3439,7 @@ type ListTenantsRequest struct {
 
 func (x *ListTenantsRequest) Reset() {
 	*x = ListTenantsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3373,7 +3451,7 @@ func (x *ListTenantsRequest) String() string {
 func (*ListTenantsRequest) ProtoMessage() {}
 
 func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3386,7 +3464,7 @@ func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListTenantsRequest) GetPageSize() int32 {
@@ -3413,7 +3491,7 @@ type ListTenantsResponse struct {
 
 func (x *ListTenantsResponse) Reset() {
 	*x = ListTenantsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3425,7 +3503,7 @@ func (x *ListTenantsResponse) String() string {
 func (*ListTenantsResponse) ProtoMessage() {}
 
 func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3438,7 +3516,7 @@ func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListTenantsResponse) GetTenants() []*GetTenantResponse {
@@ -3464,7 +3542,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3476,7 +3554,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3489,7 +3567,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DeleteTenantRequest) GetTenantId() string {
@@ -3509,7 +3587,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3521,7 +3599,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3534,7 +3612,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeleteTenantResponse) GetSuccess() bool {
@@ -3564,7 +3642,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3654,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3667,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TenantLimits) GetOperationsPerSecond() int64 {
@@ -3629,7 +3707,7 @@ type GetTenantLimitsRequest struct {
 
 func (x *GetTenantLimitsRequest) Reset() {
 	*x = GetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3641,7 +3719,7 @@ func (x *GetTenantLimitsRequest) String() string {
 func (*GetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3654,7 +3732,7 @@ func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetTenantLimitsRequest) GetTenantId() string {
@@ -3679,7 +3757,7 @@ type GetTenantLimitsResponse struct {
 
 func (x *GetTenantLimitsResponse) Reset() {
 	*x = GetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3691,7 +3769,7 @@ func (x *GetTenantLimitsResponse) String() string {
 func (*GetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +3782,7 @@ func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetTenantLimitsResponse) GetSuccess() bool {
@@ -3757,7 +3835,7 @@ type SetTenantLimitsRequest struct {
 
 func (x *SetTenantLimitsRequest) Reset() {
 	*x = SetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +3847,7 @@ func (x *SetTenantLimitsRequest) String() string {
 func (*SetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +3860,7 @@ func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetTenantLimitsRequest) GetTenantId() string {
@@ -3832,7 +3910,7 @@ type SetTenantLimitsResponse struct {
 
 func (x *SetTenantLimitsResponse) Reset() {
 	*x = SetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3844,7 +3922,7 @@ func (x *SetTenantLimitsResponse) String() string {
 func (*SetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +3935,7 @@ func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetTenantLimitsResponse) GetSuccess() bool {
@@ -3906,7 +3984,7 @@ type AddStorageNodeRequest struct {
 
 func (x *AddStorageNodeRequest) Reset() {
 	*x = AddStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +3996,7 @@ func (x *AddStorageNodeRequest) String() string {
 func (*AddStorageNodeRequest) ProtoMessage() {}
 
 func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +4009,7 @@ func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AddStorageNodeRequest) GetNodeId() string {
@@ -3990,7 +4068,7 @@ type AddStorageNodeResponse struct {
 
 func (x *AddStorageNodeResponse) Reset() {
 	*x = AddStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4002,7 +4080,7 @@ func (x *AddStorageNodeResponse) String() string {
 func (*AddStorageNodeResponse) ProtoMessage() {}
 
 func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4093,7 @@ func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AddStorageNodeResponse) GetSuccess() bool {
@@ -4071,7 +4149,7 @@ type RemoveStorageNodeRequest struct {
 
 func (x *RemoveStorageNodeRequest) Reset() {
 	*x = RemoveStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4161,7 @@ func (x *RemoveStorageNodeRequest) String() string {
 func (*RemoveStorageNodeRequest) ProtoMessage() {}
 
 func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4174,7 @@ func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RemoveStorageNodeRequest) GetNodeId() string {
@@ -4134,7 +4212,7 @@ type RemoveStorageNodeResponse struct {
 
 func (x *RemoveStorageNodeResponse) Reset() {
 	*x = RemoveStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4146,7 +4224,7 @@ func (x *RemoveStorageNodeResponse) String() string {
 func (*RemoveStorageNodeResponse) ProtoMessage() {}
 
 func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +4237,7 @@ func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RemoveStorageNodeResponse) GetSuccess() bool {
@@ -4213,7 +4291,7 @@ type GetMigrationStatusRequest struct {
 
 func (x *GetMigrationStatusRequest) Reset() {
 	*x = GetMigrationStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4225,7 +4303,7 @@ func (x *GetMigrationStatusRequest) String() string {
 func (*GetMigrationStatusRequest) ProtoMessage() {}
 
 func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4238,7 +4316,7 @@ func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetMigrationStatusRequest) GetMigrationId() string {
@@ -4269,7 +4347,7 @@ type GetMigrationStatusResponse struct {
 
 func (x *GetMigrationStatusResponse) Reset() {
 	*x = GetMigrationStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4359,7 @@ func (x *GetMigrationStatusResponse) String() string {
 func (*GetMigrationStatusResponse) ProtoMessage() {}
 
 func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4294,7 +4372,7 @@ func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GetMigrationStatusResponse) GetSuccess() bool {
@@ -4399,7 +4477,7 @@ type MigrationProgress struct {
 
 func (x *MigrationProgress) Reset() {
 	*x = MigrationProgress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4411,7 +4489,7 @@ func (x *MigrationProgress) String() string {
 func (*MigrationProgress) ProtoMessage() {}
 
 func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4424,7 +4502,7 @@ func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationProgress.ProtoReflect.Descriptor instead.
 func (*MigrationProgress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *MigrationProgress) GetKeysMigrated() int64 {
@@ -4456,7 +4534,7 @@ type ListMigrationsRequest struct {
 
 func (x *ListMigrationsRequest) Reset() {
 	*x = ListMigrationsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4468,7 +4546,7 @@ func (x *ListMigrationsRequest) String() string {
 func (*ListMigrationsRequest) ProtoMessage() {}
 
 func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4481,7 +4559,7 @@ func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsRequest.ProtoReflect.Descriptor instead.
 func (*ListMigrationsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
 }
 
 type ListMigrationsResponse struct {
@@ -4493,7 +4571,7 @@ type ListMigrationsResponse struct {
 
 func (x *ListMigrationsResponse) Reset() {
 	*x = ListMigrationsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4505,7 +4583,7 @@ func (x *ListMigrationsResponse) String() string {
 func (*ListMigrationsResponse) ProtoMessage() {}
 
 func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4518,7 +4596,7 @@ func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsResponse.ProtoReflect.Descriptor instead.
 func (*ListMigrationsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListMigrationsResponse) GetMigrations() []*GetMigrationStatusResponse {
@@ -4537,7 +4615,7 @@ type CancelMigrationRequest struct {
 
 func (x *CancelMigrationRequest) Reset() {
 	*x = CancelMigrationRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4549,7 +4627,7 @@ func (x *CancelMigrationRequest) String() string {
 func (*CancelMigrationRequest) ProtoMessage() {}
 
 func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4562,7 +4640,7 @@ func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationRequest.ProtoReflect.Descriptor instead.
 func (*CancelMigrationRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CancelMigrationRequest) GetMigrationId() string {
@@ -4582,7 +4660,7 @@ type CancelMigrationResponse struct {
 
 func (x *CancelMigrationResponse) Reset() {
 	*x = CancelMigrationResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4594,7 +4672,7 @@ func (x *CancelMigrationResponse) String() string {
 func (*CancelMigrationResponse) ProtoMessage() {}
 
 func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4607,7 +4685,7 @@ func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationResponse.ProtoReflect.Descriptor instead.
 func (*CancelMigrationResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CancelMigrationResponse) GetSuccess() bool {
@@ -4632,7 +4710,7 @@ type ListStorageNodesRequest struct {
 
 func (x *ListStorageNodesRequest) Reset() {
 	*x = ListStorageNodesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4644,7 +4722,7 @@ func (x *ListStorageNodesRequest) String() string {
 func (*ListStorageNodesRequest) ProtoMessage() {}
 
 func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4657,7 +4735,7 @@ func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
 }
 
 type ListStorageNodesResponse struct {
@@ -4671,7 +4749,7 @@ type ListStorageNodesResponse struct {
 
 func (x *ListStorageNodesResponse) Reset() {
 	*x = ListStorageNodesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4683,7 +4761,7 @@ func (x *ListStorageNodesResponse) String() string {
 func (*ListStorageNodesResponse) ProtoMessage() {}
 
 func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4696,7 +4774,7 @@ func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListStorageNodesResponse) GetSuccess() bool {
@@ -4730,7 +4808,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4742,7 +4820,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4755,7 +4833,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NodeAddress) GetHost() string {
@@ -4782,7 +4860,7 @@ type RecoverMetadataRequest struct {
 
 func (x *RecoverMetadataRequest) Reset() {
 	*x = RecoverMetadataRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4794,7 +4872,7 @@ func (x *RecoverMetadataRequest) String() string {
 func (*RecoverMetadataRequest) ProtoMessage() {}
 
 func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4807,7 +4885,7 @@ func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataRequest.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RecoverMetadataRequest) GetNodes() []*NodeAddress {
@@ -4839,7 +4917,7 @@ type RecoverMetadataResponse struct {
 
 func (x *RecoverMetadataResponse) Reset() {
 	*x = RecoverMetadataResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4851,7 +4929,7 @@ func (x *RecoverMetadataResponse) String() string {
 func (*RecoverMetadataResponse) ProtoMessage() {}
 
 func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4864,7 +4942,7 @@ func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataResponse.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RecoverMetadataResponse) GetCluster() string {
@@ -4925,7 +5003,7 @@ type AcceptOlderDisksRequest struct {
 
 func (x *AcceptOlderDisksRequest) Reset() {
 	*x = AcceptOlderDisksRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4937,7 +5015,7 @@ func (x *AcceptOlderDisksRequest) String() string {
 func (*AcceptOlderDisksRequest) ProtoMessage() {}
 
 func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4950,7 +5028,7 @@ func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksRequest.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AcceptOlderDisksRequest) GetNodeIds() []string {
@@ -4969,7 +5047,7 @@ type AcceptOlderDisksResponse struct {
 
 func (x *AcceptOlderDisksResponse) Reset() {
 	*x = AcceptOlderDisksResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4981,7 +5059,7 @@ func (x *AcceptOlderDisksResponse) String() string {
 func (*AcceptOlderDisksResponse) ProtoMessage() {}
 
 func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4994,7 +5072,7 @@ func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksResponse.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AcceptOlderDisksResponse) GetAcceptedNodeIds() []string {
@@ -5021,7 +5099,7 @@ type StorageNodeInfo struct {
 
 func (x *StorageNodeInfo) Reset() {
 	*x = StorageNodeInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5033,7 +5111,7 @@ func (x *StorageNodeInfo) String() string {
 func (*StorageNodeInfo) ProtoMessage() {}
 
 func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5046,7 +5124,7 @@ func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageNodeInfo.ProtoReflect.Descriptor instead.
 func (*StorageNodeInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *StorageNodeInfo) GetNodeId() string {
@@ -5124,7 +5202,7 @@ type PlanNodeChangeRequest struct {
 
 func (x *PlanNodeChangeRequest) Reset() {
 	*x = PlanNodeChangeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5136,7 +5214,7 @@ func (x *PlanNodeChangeRequest) String() string {
 func (*PlanNodeChangeRequest) ProtoMessage() {}
 
 func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5227,7 @@ func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeRequest.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PlanNodeChangeRequest) GetAdd() *AddStorageNodeRequest {
@@ -5181,7 +5259,7 @@ type ApplyZonesRequest struct {
 
 func (x *ApplyZonesRequest) Reset() {
 	*x = ApplyZonesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5193,7 +5271,7 @@ func (x *ApplyZonesRequest) String() string {
 func (*ApplyZonesRequest) ProtoMessage() {}
 
 func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5206,7 +5284,7 @@ func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesRequest.ProtoReflect.Descriptor instead.
 func (*ApplyZonesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
 }
 
 type ApplyZonesResponse struct {
@@ -5218,7 +5296,7 @@ type ApplyZonesResponse struct {
 
 func (x *ApplyZonesResponse) Reset() {
 	*x = ApplyZonesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5230,7 +5308,7 @@ func (x *ApplyZonesResponse) String() string {
 func (*ApplyZonesResponse) ProtoMessage() {}
 
 func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5243,7 +5321,7 @@ func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesResponse.ProtoReflect.Descriptor instead.
 func (*ApplyZonesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ApplyZonesResponse) GetMigrationId() string {
@@ -5267,7 +5345,7 @@ type PlanNodeChangeResponse struct {
 
 func (x *PlanNodeChangeResponse) Reset() {
 	*x = PlanNodeChangeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5279,7 +5357,7 @@ func (x *PlanNodeChangeResponse) String() string {
 func (*PlanNodeChangeResponse) ProtoMessage() {}
 
 func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5292,7 +5370,7 @@ func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeResponse.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PlanNodeChangeResponse) GetRanges() int64 {
@@ -5343,7 +5421,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5355,7 +5433,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5368,7 +5446,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PlannedMove) GetFromNodeId() string {
@@ -5419,7 +5497,7 @@ type PlannedNode struct {
 
 func (x *PlannedNode) Reset() {
 	*x = PlannedNode{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5509,7 @@ func (x *PlannedNode) String() string {
 func (*PlannedNode) ProtoMessage() {}
 
 func (x *PlannedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +5522,7 @@ func (x *PlannedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedNode.ProtoReflect.Descriptor instead.
 func (*PlannedNode) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PlannedNode) GetNodeId() string {
@@ -5493,7 +5571,7 @@ type RepairReplicasRequest struct {
 
 func (x *RepairReplicasRequest) Reset() {
 	*x = RepairReplicasRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5505,7 +5583,7 @@ func (x *RepairReplicasRequest) String() string {
 func (*RepairReplicasRequest) ProtoMessage() {}
 
 func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5518,7 +5596,7 @@ func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasRequest.ProtoReflect.Descriptor instead.
 func (*RepairReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RepairReplicasRequest) GetTenantId() string {
@@ -5557,7 +5635,7 @@ type RepairReplicasResponse struct {
 
 func (x *RepairReplicasResponse) Reset() {
 	*x = RepairReplicasResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5569,7 +5647,7 @@ func (x *RepairReplicasResponse) String() string {
 func (*RepairReplicasResponse) ProtoMessage() {}
 
 func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5582,7 +5660,7 @@ func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasResponse.ProtoReflect.Descriptor instead.
 func (*RepairReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RepairReplicasResponse) GetSpans() int64 {
@@ -5642,7 +5720,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5654,7 +5732,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5667,7 +5745,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
 }
 
 type GetStatusResponse struct {
@@ -5695,7 +5773,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5707,7 +5785,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5720,7 +5798,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GetStatusResponse) GetNodeId() string {
@@ -5820,7 +5898,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5832,7 +5910,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5845,7 +5923,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -5898,7 +5976,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +5988,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6001,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -6011,7 +6089,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6023,7 +6101,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6036,7 +6114,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
 }
 
 type ListCoordinatorsResponse struct {
@@ -6048,7 +6126,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6060,7 +6138,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6073,7 +6151,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -6096,7 +6174,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6108,7 +6186,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6121,7 +6199,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -6170,7 +6248,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6182,7 +6260,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6195,7 +6273,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -6236,7 +6314,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6326,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6339,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -6346,7 +6424,7 @@ type ExplainedReplica struct {
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6358,7 +6436,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6371,7 +6449,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -6462,7 +6540,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6474,7 +6552,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +6565,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -6524,7 +6602,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6536,7 +6614,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6549,7 +6627,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -6590,7 +6668,7 @@ type TraceStep struct {
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6602,7 +6680,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6615,7 +6693,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -6695,7 +6773,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6707,7 +6785,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6720,7 +6798,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -6753,7 +6831,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6765,7 +6843,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6778,7 +6856,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -6800,7 +6878,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6812,7 +6890,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6825,7 +6903,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -6871,7 +6949,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6883,7 +6961,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6896,7 +6974,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -6959,7 +7037,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6971,7 +7049,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6984,7 +7062,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -7024,7 +7102,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7036,7 +7114,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7049,7 +7127,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -7103,7 +7181,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7115,7 +7193,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7128,7 +7206,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -7392,14 +7470,20 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\"N\n" +
 	"\x10ListKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"i\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x90\x01\n" +
 	"\x0fScanKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
-	"\fresume_token\x18\x03 \x01(\tR\vresumeToken\"I\n" +
+	"\fresume_token\x18\x03 \x01(\tR\vresumeToken\x12%\n" +
+	"\x0einclude_values\x18\x04 \x01(\bR\rincludeValues\"^\n" +
+	"\fScannedValue\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\"\n" +
+	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\"\x86\x01\n" +
 	"\x10ScanKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xac\x01\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12;\n" +
+	"\x06values\x18\x03 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\"\xac\x01\n" +
 	"\x10WatchKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
@@ -7826,7 +7910,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(PipelineOperation_Kind)(0),             // 0: pairdb.coordinator.v1.PipelineOperation.Kind
 	(*VectorClockEntry)(nil),                // 1: pairdb.coordinator.v1.VectorClockEntry
@@ -7863,72 +7947,73 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*ListKeysRequest)(nil),                 // 32: pairdb.coordinator.v1.ListKeysRequest
 	(*ListKeysResponse)(nil),                // 33: pairdb.coordinator.v1.ListKeysResponse
 	(*ScanKeysRequest)(nil),                 // 34: pairdb.coordinator.v1.ScanKeysRequest
-	(*ScanKeysResponse)(nil),                // 35: pairdb.coordinator.v1.ScanKeysResponse
-	(*WatchKeysRequest)(nil),                // 36: pairdb.coordinator.v1.WatchKeysRequest
-	(*WatchKeysResponse)(nil),               // 37: pairdb.coordinator.v1.WatchKeysResponse
-	(*KeyChange)(nil),                       // 38: pairdb.coordinator.v1.KeyChange
-	(*CreateTenantRequest)(nil),             // 39: pairdb.coordinator.v1.CreateTenantRequest
-	(*CreateTenantResponse)(nil),            // 40: pairdb.coordinator.v1.CreateTenantResponse
-	(*UpdateReplicationFactorRequest)(nil),  // 41: pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	(*UpdateReplicationFactorResponse)(nil), // 42: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*GetTenantRequest)(nil),                // 43: pairdb.coordinator.v1.GetTenantRequest
-	(*GetTenantResponse)(nil),               // 44: pairdb.coordinator.v1.GetTenantResponse
-	(*ListTenantsRequest)(nil),              // 45: pairdb.coordinator.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),             // 46: pairdb.coordinator.v1.ListTenantsResponse
-	(*DeleteTenantRequest)(nil),             // 47: pairdb.coordinator.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),            // 48: pairdb.coordinator.v1.DeleteTenantResponse
-	(*TenantLimits)(nil),                    // 49: pairdb.coordinator.v1.TenantLimits
-	(*GetTenantLimitsRequest)(nil),          // 50: pairdb.coordinator.v1.GetTenantLimitsRequest
-	(*GetTenantLimitsResponse)(nil),         // 51: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*SetTenantLimitsRequest)(nil),          // 52: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*SetTenantLimitsResponse)(nil),         // 53: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*AddStorageNodeRequest)(nil),           // 54: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*AddStorageNodeResponse)(nil),          // 55: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*RemoveStorageNodeRequest)(nil),        // 56: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*RemoveStorageNodeResponse)(nil),       // 57: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*GetMigrationStatusRequest)(nil),       // 58: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*GetMigrationStatusResponse)(nil),      // 59: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*MigrationProgress)(nil),               // 60: pairdb.coordinator.v1.MigrationProgress
-	(*ListMigrationsRequest)(nil),           // 61: pairdb.coordinator.v1.ListMigrationsRequest
-	(*ListMigrationsResponse)(nil),          // 62: pairdb.coordinator.v1.ListMigrationsResponse
-	(*CancelMigrationRequest)(nil),          // 63: pairdb.coordinator.v1.CancelMigrationRequest
-	(*CancelMigrationResponse)(nil),         // 64: pairdb.coordinator.v1.CancelMigrationResponse
-	(*ListStorageNodesRequest)(nil),         // 65: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*ListStorageNodesResponse)(nil),        // 66: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*NodeAddress)(nil),                     // 67: pairdb.coordinator.v1.NodeAddress
-	(*RecoverMetadataRequest)(nil),          // 68: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*RecoverMetadataResponse)(nil),         // 69: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*AcceptOlderDisksRequest)(nil),         // 70: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*AcceptOlderDisksResponse)(nil),        // 71: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*StorageNodeInfo)(nil),                 // 72: pairdb.coordinator.v1.StorageNodeInfo
-	(*PlanNodeChangeRequest)(nil),           // 73: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*ApplyZonesRequest)(nil),               // 74: pairdb.coordinator.v1.ApplyZonesRequest
-	(*ApplyZonesResponse)(nil),              // 75: pairdb.coordinator.v1.ApplyZonesResponse
-	(*PlanNodeChangeResponse)(nil),          // 76: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*PlannedMove)(nil),                     // 77: pairdb.coordinator.v1.PlannedMove
-	(*PlannedNode)(nil),                     // 78: pairdb.coordinator.v1.PlannedNode
-	(*RepairReplicasRequest)(nil),           // 79: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 80: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 81: pairdb.coordinator.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),               // 82: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 83: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 84: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 85: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 86: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 87: pairdb.coordinator.v1.CoordinatorInfo
-	(*ExplainRequest)(nil),                  // 88: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 89: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedReplica)(nil),                // 90: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 91: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 92: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 93: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 94: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 95: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 96: pairdb.coordinator.v1.BeginBackupResponse
-	(*ExportVersionsRequest)(nil),           // 97: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 98: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 99: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 100: pairdb.coordinator.v1.ImportVersionsResponse
+	(*ScannedValue)(nil),                    // 35: pairdb.coordinator.v1.ScannedValue
+	(*ScanKeysResponse)(nil),                // 36: pairdb.coordinator.v1.ScanKeysResponse
+	(*WatchKeysRequest)(nil),                // 37: pairdb.coordinator.v1.WatchKeysRequest
+	(*WatchKeysResponse)(nil),               // 38: pairdb.coordinator.v1.WatchKeysResponse
+	(*KeyChange)(nil),                       // 39: pairdb.coordinator.v1.KeyChange
+	(*CreateTenantRequest)(nil),             // 40: pairdb.coordinator.v1.CreateTenantRequest
+	(*CreateTenantResponse)(nil),            // 41: pairdb.coordinator.v1.CreateTenantResponse
+	(*UpdateReplicationFactorRequest)(nil),  // 42: pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	(*UpdateReplicationFactorResponse)(nil), // 43: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*GetTenantRequest)(nil),                // 44: pairdb.coordinator.v1.GetTenantRequest
+	(*GetTenantResponse)(nil),               // 45: pairdb.coordinator.v1.GetTenantResponse
+	(*ListTenantsRequest)(nil),              // 46: pairdb.coordinator.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),             // 47: pairdb.coordinator.v1.ListTenantsResponse
+	(*DeleteTenantRequest)(nil),             // 48: pairdb.coordinator.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),            // 49: pairdb.coordinator.v1.DeleteTenantResponse
+	(*TenantLimits)(nil),                    // 50: pairdb.coordinator.v1.TenantLimits
+	(*GetTenantLimitsRequest)(nil),          // 51: pairdb.coordinator.v1.GetTenantLimitsRequest
+	(*GetTenantLimitsResponse)(nil),         // 52: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*SetTenantLimitsRequest)(nil),          // 53: pairdb.coordinator.v1.SetTenantLimitsRequest
+	(*SetTenantLimitsResponse)(nil),         // 54: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*AddStorageNodeRequest)(nil),           // 55: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*AddStorageNodeResponse)(nil),          // 56: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*RemoveStorageNodeRequest)(nil),        // 57: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*RemoveStorageNodeResponse)(nil),       // 58: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*GetMigrationStatusRequest)(nil),       // 59: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*GetMigrationStatusResponse)(nil),      // 60: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*MigrationProgress)(nil),               // 61: pairdb.coordinator.v1.MigrationProgress
+	(*ListMigrationsRequest)(nil),           // 62: pairdb.coordinator.v1.ListMigrationsRequest
+	(*ListMigrationsResponse)(nil),          // 63: pairdb.coordinator.v1.ListMigrationsResponse
+	(*CancelMigrationRequest)(nil),          // 64: pairdb.coordinator.v1.CancelMigrationRequest
+	(*CancelMigrationResponse)(nil),         // 65: pairdb.coordinator.v1.CancelMigrationResponse
+	(*ListStorageNodesRequest)(nil),         // 66: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*ListStorageNodesResponse)(nil),        // 67: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*NodeAddress)(nil),                     // 68: pairdb.coordinator.v1.NodeAddress
+	(*RecoverMetadataRequest)(nil),          // 69: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*RecoverMetadataResponse)(nil),         // 70: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*AcceptOlderDisksRequest)(nil),         // 71: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*AcceptOlderDisksResponse)(nil),        // 72: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*StorageNodeInfo)(nil),                 // 73: pairdb.coordinator.v1.StorageNodeInfo
+	(*PlanNodeChangeRequest)(nil),           // 74: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*ApplyZonesRequest)(nil),               // 75: pairdb.coordinator.v1.ApplyZonesRequest
+	(*ApplyZonesResponse)(nil),              // 76: pairdb.coordinator.v1.ApplyZonesResponse
+	(*PlanNodeChangeResponse)(nil),          // 77: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*PlannedMove)(nil),                     // 78: pairdb.coordinator.v1.PlannedMove
+	(*PlannedNode)(nil),                     // 79: pairdb.coordinator.v1.PlannedNode
+	(*RepairReplicasRequest)(nil),           // 80: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 81: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 82: pairdb.coordinator.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),               // 83: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 84: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 85: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 86: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 87: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 88: pairdb.coordinator.v1.CoordinatorInfo
+	(*ExplainRequest)(nil),                  // 89: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 90: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedReplica)(nil),                // 91: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 92: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 93: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 94: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 95: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 96: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 97: pairdb.coordinator.v1.BeginBackupResponse
+	(*ExportVersionsRequest)(nil),           // 98: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 99: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 100: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 101: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	1,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -7945,7 +8030,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	24,  // 11: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
 	20,  // 12: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	2,   // 13: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	92,  // 14: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	93,  // 14: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
 	26,  // 15: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
 	3,   // 16: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
 	28,  // 17: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
@@ -7954,109 +8039,110 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	31,  // 20: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
 	20,  // 21: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	8,   // 22: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
-	38,  // 23: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
-	44,  // 24: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
-	49,  // 25: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	49,  // 26: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	49,  // 27: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	49,  // 28: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	60,  // 29: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
-	59,  // 30: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	72,  // 31: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	67,  // 32: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	84,  // 33: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	54,  // 34: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	56,  // 35: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	77,  // 36: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	78,  // 37: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	84,  // 38: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	83,  // 39: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	72,  // 40: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	87,  // 41: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	90,  // 42: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	91,  // 43: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	93,  // 44: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	94,  // 45: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	94,  // 46: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	5,   // 47: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	7,   // 48: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	9,   // 49: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	11,  // 50: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	13,  // 51: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	15,  // 52: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	17,  // 53: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	21,  // 54: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	25,  // 55: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	29,  // 56: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	32,  // 57: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	34,  // 58: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	36,  // 59: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	39,  // 60: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	41,  // 61: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	43,  // 62: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	45,  // 63: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	47,  // 64: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	50,  // 65: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	52,  // 66: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	54,  // 67: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	56,  // 68: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	65,  // 69: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	70,  // 70: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	68,  // 71: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	58,  // 72: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	61,  // 73: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	63,  // 74: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	74,  // 75: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	73,  // 76: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	79,  // 77: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	81,  // 78: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	85,  // 79: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	88,  // 80: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	95,  // 81: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	97,  // 82: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	99,  // 83: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	6,   // 84: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	8,   // 85: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	10,  // 86: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	12,  // 87: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	14,  // 88: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	16,  // 89: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	18,  // 90: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	23,  // 91: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	27,  // 92: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	30,  // 93: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	33,  // 94: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	35,  // 95: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	37,  // 96: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	40,  // 97: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	42,  // 98: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	44,  // 99: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	46,  // 100: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	48,  // 101: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	51,  // 102: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	53,  // 103: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	55,  // 104: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	57,  // 105: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	66,  // 106: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	71,  // 107: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	69,  // 108: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	59,  // 109: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	62,  // 110: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	64,  // 111: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	75,  // 112: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	76,  // 113: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	80,  // 114: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	82,  // 115: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	86,  // 116: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	89,  // 117: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	96,  // 118: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	98,  // 119: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	100, // 120: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	84,  // [84:121] is the sub-list for method output_type
-	47,  // [47:84] is the sub-list for method input_type
-	47,  // [47:47] is the sub-list for extension type_name
-	47,  // [47:47] is the sub-list for extension extendee
-	0,   // [0:47] is the sub-list for field type_name
+	35,  // 23: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	39,  // 24: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
+	45,  // 25: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
+	50,  // 26: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	50,  // 27: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	50,  // 28: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	50,  // 29: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	61,  // 30: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
+	60,  // 31: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	73,  // 32: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	68,  // 33: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	85,  // 34: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	55,  // 35: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	57,  // 36: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	78,  // 37: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	79,  // 38: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	85,  // 39: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	84,  // 40: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	73,  // 41: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	88,  // 42: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	91,  // 43: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	92,  // 44: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	94,  // 45: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	95,  // 46: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	95,  // 47: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	5,   // 48: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	7,   // 49: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	9,   // 50: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	11,  // 51: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	13,  // 52: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	15,  // 53: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	17,  // 54: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	21,  // 55: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	25,  // 56: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	29,  // 57: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	32,  // 58: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	34,  // 59: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	37,  // 60: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	40,  // 61: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	42,  // 62: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	44,  // 63: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	46,  // 64: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	48,  // 65: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	51,  // 66: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	53,  // 67: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	55,  // 68: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	57,  // 69: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	66,  // 70: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	71,  // 71: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	69,  // 72: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	59,  // 73: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	62,  // 74: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	64,  // 75: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	75,  // 76: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	74,  // 77: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	80,  // 78: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	82,  // 79: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	86,  // 80: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	89,  // 81: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	96,  // 82: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	98,  // 83: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	100, // 84: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	6,   // 85: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	8,   // 86: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	10,  // 87: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	12,  // 88: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	14,  // 89: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	16,  // 90: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	18,  // 91: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	23,  // 92: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	27,  // 93: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	30,  // 94: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	33,  // 95: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	36,  // 96: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	38,  // 97: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	41,  // 98: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	43,  // 99: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	45,  // 100: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	47,  // 101: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	49,  // 102: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	52,  // 103: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	54,  // 104: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	56,  // 105: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	58,  // 106: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	67,  // 107: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	72,  // 108: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	70,  // 109: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	60,  // 110: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	63,  // 111: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	65,  // 112: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	76,  // 113: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	77,  // 114: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	81,  // 115: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	83,  // 116: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	87,  // 117: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	90,  // 118: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	97,  // 119: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	99,  // 120: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	101, // 121: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	85,  // [85:122] is the sub-list for method output_type
+	48,  // [48:85] is the sub-list for method input_type
+	48,  // [48:48] is the sub-list for extension type_name
+	48,  // [48:48] is the sub-list for extension extendee
+	0,   // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -8071,16 +8157,16 @@ func file_coordinatorpb_coordinator_proto_init() {
 	}
 	file_coordinatorpb_coordinator_proto_msgTypes[10].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[21].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[50].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[51].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[83].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[52].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[84].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   100,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

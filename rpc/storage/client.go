@@ -243,7 +243,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 	resp, err := c.stub.Scan(ctx, &storagepb.ScanRequest{
 		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
 		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span), DeadFor: int64(req.DeadFor),
-		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
+		Since: momentMessage(req.Since), Unchanged: req.Unchanged, ValueBytes: uint32(req.ValueBytes),
 	}, c.waits())
 	if err != nil {
 		return coord.ScanPage{}, unaryError(ctx, "scan "+c.opts.name(), err)
@@ -266,7 +266,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		// Keys outlive the page and must not keep all of it in memory.
 		page.Items[i] = coord.ScanItem{
 			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
-			Head:     v.Head, Unchanged: m.Unchanged, Dead: time.Duration(m.Dead), Lease: readLease(m.Lease),
+			Head:     v.Head, Value: v.Value, Valued: m.Valued, Unchanged: m.Unchanged, Dead: time.Duration(m.Dead), Lease: readLease(m.Lease),
 		}
 	}
 	if page.Next != nil {

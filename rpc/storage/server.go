@@ -292,7 +292,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	page, err := s.server.opts.Replica.Scan(ctx, coord.ScanRequest{
 		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span), Keyspace: req.Keyspace, Prefix: req.Prefix,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor), Limit: int(req.Limit),
-		Since: readMoment(req.Since), Unchanged: req.Unchanged,
+		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
 	})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
@@ -305,7 +305,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	size := 0
 	for i := range page.Items {
 		item := &page.Items[i]
-		m := &storagepb.ScanItem{Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, nil), Unchanged: item.Unchanged}
+		m := &storagepb.ScanItem{Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, item.Value), Unchanged: item.Unchanged, Valued: item.Valued}
 		m.Dead, m.Lease = int64(item.Dead), leaseMessage(item.Lease)
 		size += m.SizeVT()
 		if i > 0 && size > scanPageBytes {

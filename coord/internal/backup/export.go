@@ -26,6 +26,7 @@ const (
 	firstExportWindow = 4
 	exportWindow      = 32
 	importWindow      = 64
+	offerWindow       = 256 // of short values
 )
 
 // Export passes everything that is held for a tenant to send, page by page.
@@ -128,7 +129,7 @@ func (x *export) stillThere(ctx context.Context) error {
 
 // read reads the values of found keys, up to the size of a page.
 func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant, found []cluster.FoundKey, next *coord.Position) (coord.ExportPage, error) {
-	page := coord.ExportPage{Keyspace: x.Keyspace, After: next}
+	page := coord.ExportPage{Keyspace: x.Keyspace, After: next, Versions: make([]coord.KeyVersion, 0, len(found))}
 	size := 0
 	for at := 0; at < len(found); {
 		window := found[at:min(at+x.window, len(found))]
@@ -165,8 +166,8 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 	return page, nil
 }
 
-// versions reads keys at quorum. A committed tombstone is not read, because its head is
-// complete. Keys that no longer exist are omitted.
+// versions reads keys at quorum, except those of which the scan has found a whole committed version.
+// Keys that no longer exist are omitted.
 func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	if x.salvage != nil {
 		return x.salvage.versions(v, window)
@@ -176,8 +177,8 @@ func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluste
 	var at []int
 	for i := range window {
 		all[i].Key = window[i].Key
-		if window[i].Newest.Tombstone && window[i].Committed(v, tenant) {
-			all[i].Version.Head = window[i].Newest
+		if k := &window[i]; (k.Valued || k.Newest.Tombstone) && k.Committed(v, tenant) {
+			all[i].Version = coord.Version{Head: k.Newest, Value: k.Value}
 			continue
 		}
 		keys = append(keys, kv.Key{Tenant: tenant, Name: window[i].Key, Transfer: new(protocol.Transfer)})

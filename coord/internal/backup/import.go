@@ -3,12 +3,14 @@ package backup
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // Import writes versions from a backup to all replicas of their keys. It
@@ -24,47 +26,87 @@ func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.
 		return result, err
 	}
 	defer s.cluster.End()
-	for len(versions) > 0 {
+	for window := range slices.Chunk(versions, offerWindow) {
 		v, tenant, err := s.cluster.AwaitTenant(ctx, tenantID, time.Time{})
 		if err != nil {
 			return result, err
 		}
-		n := min(importWindow, len(versions))
-		keys := make([]kv.Key, n)
-		for i := range n {
-			transfer := &protocol.Transfer{Restored: backdated(versions[i].Version)}
-			keys[i] = kv.Key{Tenant: tenant, Name: versions[i].Key, Transfer: transfer}
-		}
-		if _, err := s.kv.ReadKeys(protocol.ModeRestore, v, keys); err != nil {
-			return result, err
-		}
-		for _, key := range keys {
-			t := key.Transfer
-			// A restored version gets a higher ballot if a replica has promised one.
-			switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
-			case newer:
-				result.Kept++
-				result.Newer++
-			case t.Sent:
-				result.Written++
-			default:
-				result.Kept++
+		for rest := range slices.Chunk(offer(v, tenant, window, &result), importWindow) {
+			if err := s.restore(ctx, tenantID, rest, &result); err != nil {
+				return result, err
 			}
 		}
 		if ctx.Err() != nil {
 			return result, cluster.AbandonError(ctx)
 		}
-		versions = versions[n:]
 	}
 	return result, nil
 }
 
+// offer writes short values in one round, and returns the versions that some replica lacks
+// afterwards. To a replica, an offer is like a delayed write: it yields to promises and to
+// higher versions.
+func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) []cluster.Offer {
+	offers, peers := make([]cluster.Offer, len(versions)), make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
+	for i, k := range versions {
+		at := coord.Position{Token: ring.KeyToken(tenant.ID, k.Key), Keyspace: tenant.Keyspace, Key: k.Key}
+		offers[i] = cluster.Offer{Position: at, Version: backdated(k.Version), Intent: coord.IntentPropose}
+		var where cluster.Placement
+		v.Place(&where, at.Keyspace, at.Token, tenant.ReplicationFactor)
+		if v.Migration == nil && len(k.Version.Value) <= coord.ShortValueBytes && len(where.Peers()) == tenant.ReplicationFactor {
+			peers = append(peers, where.Peers()...)
+			offers[i].To = peers[len(peers)-tenant.ReplicationFactor:]
+		}
+	}
+	cluster.NewOfferer(v, v.Members).Send(offers, protocol.RequestPatience)
+	return slices.DeleteFunc(offers, func(o cluster.Offer) bool {
+		if o.Accepted && o.Stored {
+			result.Written++
+		} else if o.Accepted {
+			result.Kept++
+		}
+		return o.Accepted
+	})
+}
+
+// restore writes the versions of offers with quorum operations.
+func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) error {
+	v, tenant, err := s.cluster.AwaitTenant(ctx, tenantID, time.Time{})
+	if err != nil {
+		return err
+	}
+	keys := make([]kv.Key, len(offers))
+	for i := range offers {
+		keys[i] = kv.Key{Tenant: tenant, Name: offers[i].Key, Transfer: &protocol.Transfer{Restored: &offers[i].Version}}
+	}
+	if _, err := s.kv.ReadKeys(protocol.ModeRestore, v, keys); err != nil {
+		return err
+	}
+	for i, key := range keys {
+		t := key.Transfer
+		// A restored version gets a higher ballot if a replica has promised one.
+		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
+		case newer:
+			result.Kept++
+			result.Newer++
+		case t.Sent || offers[i].Stored:
+			result.Written++
+		default:
+			result.Kept++
+		}
+	}
+	if ctx.Err() != nil {
+		return cluster.AbandonError(ctx)
+	}
+	return nil
+}
+
 // backdated returns a version with the timestamp at which it took effect. A later ballot
 // means nothing in another cluster, where it could replace a newer change.
-func backdated(v coord.Version) *coord.Version {
+func backdated(v coord.Version) coord.Version {
 	v.Timestamp = cmp.Or(v.Origin(), v.Timestamp)
 	if v.History != nil && v.Timestamp == v.History.Plain.Timestamp {
 		v.Writer = v.History.Plain.Writer
 	}
-	return &v
+	return v
 }

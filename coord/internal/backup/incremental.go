@@ -120,6 +120,7 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 	if x.salvage != nil {
 		return x.salvage.list(ctx, v, tenant, req)
 	}
+	req.ValueBytes = exportBytes
 	var since map[string]coord.Moment // nil: list everything
 	if x.Since != nil && sameDisks(v, x.Since) && unmoved(v, x.Since) {
 		since = x.Since.Nodes

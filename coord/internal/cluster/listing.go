@@ -37,13 +37,17 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 	if v.Migration != nil {
 		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return topology.LostAnywhere(v.Migration, p.Node.ID) })
 	}
+	// Twice the average share of a node is enough for most of them.
+	shareOf := func(all int) int { return min(2*all*tenant.ReplicationFactor/max(len(members), 1)+1, all) }
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
+		if req.ValueBytes > 0 {
+			req.ValueBytes = shareOf(req.ValueBytes)
+		}
 		req.Since, req.After, req.Limit = since[p.Node.UUID], after, limit
 		return p.Scan(ctx, req)
 	}
-	// Twice the average share of a node is enough for most of them.
-	share := min(2*req.Limit*tenant.ReplicationFactor/max(len(members), 1)+1, req.Limit)
+	share := shareOf(req.Limit)
 	covered := func(responded []*Peer) bool { return v.gap(tenant.ReplicationFactor, responded) == nil }
 	pages, errs := AskEnough(ctx, members, covered, protocol.RequestPatience, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 		return scan(ctx, p, req.After, share)

@@ -47,6 +47,8 @@ func ScanAll(ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRe
 type FoundKey struct {
 	coord.Position
 	Newest  coord.Head
+	Value   []byte // of Newest, if Valued is set
+	Valued  bool
 	Holders []*Peer // the nodes that responded with the newest version
 	Changed bool    // a node has stored it since the moment that the scan named
 }
@@ -60,7 +62,11 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 			next = n
 		}
 	}
-	at := make([]int, len(responses))
+	at, longest := make([]int, len(responses)), 0
+	for i := range responses {
+		longest = max(longest, len(responses[i].Page.Items))
+	}
+	found = make([]FoundKey, 0, longest)
 	for {
 		var least *coord.Position
 		for i := range responses {
@@ -76,17 +82,27 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(responses), protocol.MaxTargets))}
 		for i := range responses {
 			if items := responses[i].Page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
-				k.Changed = k.Changed || !items[at[i]].Unchanged
-				switch order := items[at[i]].Head.Compare(&k.Newest); {
-				case order > 0:
-					k.Newest, k.Holders = items[at[i]].Head, append(k.Holders[:0], responses[i].Peer)
-				case order == 0:
-					k.Holders = append(k.Holders, responses[i].Peer)
-				}
+				k.meet(&items[at[i]], responses[i].Peer)
 				at[i]++
 			}
 		}
 		found = append(found, k)
+	}
+}
+
+// meet records what a node holds. Replicas may differ in whether a version is stripped, so its
+// head and value come from the same one.
+func (k *FoundKey) meet(item *coord.ScanItem, p *Peer) {
+	k.Changed = k.Changed || !item.Unchanged
+	order := item.Head.Compare(&k.Newest)
+	if order > 0 {
+		k.Holders = k.Holders[:0]
+	}
+	if order > 0 || order == 0 && item.Valued && (!k.Valued || item.Head.Stripped) {
+		k.Newest, k.Value, k.Valued = item.Head, item.Value, item.Valued
+	}
+	if order >= 0 {
+		k.Holders = append(k.Holders, p)
 	}
 }
 

@@ -48,13 +48,13 @@ const (
 // keys lists a page with the ring and tenant of one moment. It fails with a
 // *coord.StaleRingError if a node knows a newer ring.
 func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest) (coord.KeysPage, error) {
-	l := listing{leases: req.Leases, room: min(max(req.Limit, 1), coord.MaxScanPage)}
-	if req.Undecided {
-		l.undecided = func(k *cluster.FoundKey) bool { return !k.Committed(v, tenant) }
-	}
+	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
 	scan := coord.ScanRequest{
 		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: tenant.Keyspace, Prefix: req.Prefix,
 		After: insideKeyspace(tenant, req.After), Limit: l.room,
+	}
+	if req.Values {
+		scan.ValueBytes = maxListedBytes / 2
 	}
 	if req.Leases {
 		scan.Prefix = coord.LeaseKey(req.Prefix)
@@ -68,7 +68,7 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 			break // the page so far is valid
 		}
 		scan.After = l.add(responses, x.cluster.Wall())
-		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || time.Since(began) > skipTime {
+		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
 		// Twice what fills the page, if dead records stay as frequent.
@@ -81,12 +81,18 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 
 // listing is a page of keys or leases that is being filled.
 type listing struct {
-	page      coord.KeysPage
-	leases    bool
-	room      int                          // for further entries
-	skipped   int                          // records
-	undecided func(*cluster.FoundKey) bool // selects dead keys that are listed, too; may be nil
+	coord.KeysRequest
+	view   *cluster.View
+	tenant *coord.Tenant
+
+	page    coord.KeysPage
+	room    int // for further entries
+	skipped int // records
+	bytes   int // of the values
 }
+
+// maxListedBytes limits the values of a page. A scan asks for half of it, and may get twice what it asks for.
+const maxListedBytes = 512 << 10
 
 // add adds the live entries of a scan, as far as there is room. It returns the position
 // after which the listing continues, or nil at its end.
@@ -95,8 +101,8 @@ func (l *listing) add(responses []cluster.ScanResponse, now time.Time) (next *co
 	for i := range found {
 		key := &found[i]
 		var lease *coord.LeaseState
-		listed := (key.Newest.Live(now) || l.undecided != nil && l.undecided(key)) && coord.IsLeaseKey(key.Key) == l.leases
-		if listed && l.leases {
+		listed := (key.Newest.Live(now) || l.Undecided && !key.Committed(l.view, l.tenant)) && coord.IsLeaseKey(key.Key) == l.Leases
+		if listed && l.Leases {
 			lease = leaseOf(key, responses)
 			listed = lease != nil && lease.Left > 0
 		}
@@ -106,9 +112,13 @@ func (l *listing) add(responses []cluster.ScanResponse, now time.Time) (next *co
 			continue
 		case l.room == 0:
 			return &found[i-1].Position
-		case l.leases:
+		case l.Leases:
 			l.page.Leases = append(l.page.Leases, coord.HeldLease{Name: coord.LeaseName(key.Key), LeaseState: *lease})
 		default:
+			if key.Valued && l.bytes < maxListedBytes && key.Committed(l.view, l.tenant) {
+				l.bytes += len(key.Value)
+				l.page.Values = append(l.page.Values, coord.ListedValue{Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires})
+			}
 			l.page.Keys = append(l.page.Keys, key.Key)
 		}
 		l.room--

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // streaming copies the keys that a topology change moves.
@@ -110,7 +111,8 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 // page copies the next keys of a span. It returns the position after which the
 // copy continues, or nil at the end of the span.
 func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Position) (*coord.Position, error) {
-	req := coord.ScanRequest{Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: cluster.ScanPage}
+	req := coord.ScanRequest{Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: cluster.ScanPage, ValueBytes: scanValueBytes}
+	offerer := cluster.NewOfferer(cp.v, s.new)
 	responses, failure := cluster.ScanAll(ctx, s.asked(cp.m), cp.fences(*s), req)
 	responded := func(p *cluster.Peer) bool {
 		return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == p })
@@ -120,6 +122,9 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	}
 	found, next := cluster.MergeScans(responses)
 	var keys []kv.Key
+	offers := make([]cluster.Offer, 0, len(found))
+	var offered []kv.Key // for each offer
+	var unused int64     // bytes of values that the scan has moved in vain
 	for i := range found {
 		k := &found[i]
 		tenant, err := cp.r.cluster.TenantOf(ctx, cp.v, k.Keyspace)
@@ -131,29 +136,73 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		}
 		var where cluster.Placement
 		cp.v.Place(&where, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
-		if where.PendingCount > 0 && k.Lacking(where.Pending[:where.PendingCount]) {
-			keys = append(keys, kv.Key{Tenant: tenant, Name: k.Key})
+		pending, key := where.Pending[:where.PendingCount], kv.Key{Tenant: tenant, Name: k.Key}
+		switch {
+		case !k.Lacking(pending):
+			unused += int64(len(k.Value))
+		case k.Valued && (where.IsMajority(k.Holders) || mutant.Planted == mutant.MinorityIsCopied):
+			// Until the change ends, every prepare asks a quorum of the old replicas and finds this version.
+			// So it may pass promises, like any committed one.
+			lacking := slices.DeleteFunc(slices.Clone(pending), func(p *cluster.Peer) bool { return cluster.Contains(k.Holders, p) })
+			offers = append(offers, cluster.Offer{Position: k.Position, Version: coord.Version{Head: k.Newest, Value: k.Value}, Intent: coord.IntentRepair, To: lacking})
+			offered = append(offered, key)
+		default:
+			keys = append(keys, key)
 		}
 	}
-	for len(keys) > 0 {
-		n := min(cp.window, len(keys))
-		started := cp.r.cluster.Now()
-		bytes, err := cp.r.kv.ReadKeys(protocol.ModeCopy, cp.v, keys[:n])
-		if err != nil {
-			return nil, err
+	if err := cluster.Spend(ctx, cp.throttle, unused); err != nil {
+		return nil, err
+	}
+	err := cp.inWindows(ctx, s, len(offers), offersPerRead, func(from, to int) (copied int, bytes int64, err error) {
+		offerer.Send(offers[from:to], protocol.MaintenancePatience)
+		for i := from; i < to; i++ {
+			if offers[i].Accepted {
+				copied, bytes = copied+1, bytes+int64(len(offers[i].Version.Value))
+			} else {
+				keys = append(keys, offered[i])
+			}
 		}
-		cp.Bytes += bytes
-		cp.r.keys.Add(int64(n))
-		cp.r.bytes.Add(bytes)
-		cp.adapt(time.Duration(cp.r.cluster.Now()-started), s)
-		if err := cluster.Spend(ctx, cp.throttle, bytes); err != nil {
-			return nil, err
-		}
-		keys = keys[n:]
+		return copied, bytes, nil
+	})
+	if err == nil {
+		err = cp.inWindows(ctx, s, len(keys), 1, func(from, to int) (int, int64, error) {
+			bytes, err := cp.r.kv.ReadKeys(protocol.ModeCopy, cp.v, keys[from:to])
+			return to - from, bytes, err
+		})
+	}
+	if err != nil {
+		return nil, err
 	}
 	cp.Keys += int64(len(found))
 	cp.r.copied.Store(&copied{cp.m.ID, cp.MigrationProgress})
 	return next, ctx.Err()
+}
+
+// scanValueBytes limits the values in a node's response to one scan.
+const scanValueBytes = 1 << 20
+
+// offersPerRead is how many offers take the place of one quorum read in a window. Their values are short,
+// and each needs one call.
+const offersPerRead = 4
+
+// inWindows copies a number of keys, a window times scale at once, at the pace that the nodes and the throttle allow.
+func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale int, copyKeys func(from, to int) (copied int, bytes int64, err error)) error {
+	for from := 0; from < keys; {
+		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Now()
+		copied, bytes, err := copyKeys(from, to)
+		if err != nil {
+			return err
+		}
+		cp.Bytes += bytes
+		cp.r.keys.Add(int64(copied))
+		cp.r.bytes.Add(bytes)
+		cp.adapt(time.Duration(cp.r.cluster.Now()-started), s)
+		if err := cluster.Spend(ctx, cp.throttle, bytes); err != nil {
+			return err
+		}
+		from = to
+	}
+	return nil
 }
 
 // fences is satisfied by nodes that fence all the spans. If the migration accepts data loss, it

@@ -9,12 +9,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // DumpOptions configure Dump.
@@ -111,16 +113,22 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	return err
 }
 
-// list starts a read for each key.
+// list starts a read for each key whose value the listing lacks.
 func (d *dumper) list(ctx context.Context, slots chan<- slot) error {
-	return d.conn.EachKey(ctx, d.opts.Tenant, d.opts.Prefix, func(key string) error {
+	req := &pb.ScanKeysRequest{TenantId: d.opts.Tenant, Prefix: d.opts.Prefix}
+	req.IncludeValues = slices.Contains([]client.Level{"", client.One, client.Quorum}, client.Level(d.opts.Consistency))
+	return d.conn.EachKey(ctx, req, func(key string, listed *pb.ScannedValue) error {
 		s := make(slot, 1)
 		select {
 		case slots <- s:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		d.reads.Go(func() { s <- d.read(ctx, key) })
+		if listed != nil {
+			s <- dumped{Entry: Entry{Key: key, Value: listed.Value, Expires: listed.ExpiresAtMs}}
+		} else {
+			d.reads.Go(func() { s <- d.read(ctx, key) })
+		}
 		return nil
 	})
 }

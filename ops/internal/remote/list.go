@@ -37,18 +37,17 @@ func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.
 	}
 }
 
-// EachKey calls found for each key of a tenant that has the prefix. It resumes a broken
-// stream.
-func (c *Conn) EachKey(ctx context.Context, tenant, prefix string, found func(key string) error) error {
-	token := ""
-	return c.Resume(ctx, client.Temporary, func() (bool, error) { return c.scanOnce(ctx, tenant, prefix, &token, found) })
+// EachKey calls found for each key that a request selects, with its value if the coordinator has sent
+// that. It resumes a broken stream, and changes the request for that.
+func (c *Conn) EachKey(ctx context.Context, req *pb.ScanKeysRequest, found func(key string, value *pb.ScannedValue) error) error {
+	return c.Resume(ctx, client.Temporary, func() (bool, error) { return c.scanOnce(ctx, req, found) })
 }
 
-// scanOnce reads one stream to its end. The token says where to continue.
-func (c *Conn) scanOnce(ctx context.Context, tenant, prefix string, token *string, found func(string) error) (progressed bool, err error) {
+// scanOnce reads one stream to its end.
+func (c *Conn) scanOnce(ctx context.Context, req *pb.ScanKeysRequest, found func(string, *pb.ScannedValue) error) (progressed bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := c.ScanKeys(ctx, &pb.ScanKeysRequest{TenantId: tenant, Prefix: prefix, ResumeToken: *token})
+	stream, err := c.ScanKeys(ctx, req)
 	if err != nil {
 		return false, err
 	}
@@ -61,12 +60,17 @@ func (c *Conn) scanOnce(ctx context.Context, tenant, prefix string, token *strin
 			return progressed, err
 		}
 		progressed = true
-		for _, key := range page.GetKeys() {
-			if err := found(key); err != nil {
+		values := page.GetValues()
+		for i, key := range page.GetKeys() {
+			var value *pb.ScannedValue
+			if len(values) > 0 && int(values[0].GetIndex()) == i {
+				value, values = values[0], values[1:]
+			}
+			if err := found(key, value); err != nil {
 				return progressed, err
 			}
 		}
-		if *token = page.GetResumeToken(); *token == "" {
+		if req.ResumeToken = page.GetResumeToken(); req.ResumeToken == "" {
 			return progressed, nil
 		}
 	}

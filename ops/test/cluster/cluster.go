@@ -43,6 +43,8 @@ type Config struct {
 	VirtualNodes      int // of each node; default 4
 	Coordinators      int // that Run starts, named c1, c2, ...; default 2
 	ReplicationFactor int // of Tenant; default 3
+	// KeyCacheBytes is the size of each node's cache of keys; default: enough for every test.
+	KeyCacheBytes int64
 	// Latency is the delay of every message, so that none overtakes another. Default: random.
 	Latency time.Duration
 	// Options changes the options of a coordinator before each of its starts.

@@ -156,7 +156,8 @@ func (n *Node) Damage(token ring.Token) {
 func (c *Cluster) AwaitHealthy() {
 	c.Eventually("the cluster is healthy", func() error {
 		for _, n := range c.Members() {
-			if n.Store().Stats().DamagedTables > 0 {
+			// A node that has just started has not noticed its damage yet.
+			if _, err := n.scan(); err != nil || n.Store().Stats().DamagedTables > 0 {
 				return fmt.Errorf("%s: %w", n.ID, coord.ErrCorrupt)
 			}
 		}

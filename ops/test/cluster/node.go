@@ -59,7 +59,8 @@ func (n *Node) Start() {
 	d := &disk{FS: n.files}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: pebble.MinMemoryBytes, Wall: n.clock.now, ScrubPeriod: ScrubPeriod,
-		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
+		KeyCacheBytes: n.cluster.config.KeyCacheBytes,
+		Warn:          func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
 	})
 	n.cluster.Must(err)
 	n.running.Store(&nodeProcess{process: newProcess(), store: store, disk: d})
@@ -186,14 +187,19 @@ func (OnlyCatalog) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, err
 
 // Contents lists everything that the node holds, including tombstones. The
 // node must be running, and its disk must not be stalled.
-func (n *Node) Contents() (items []coord.ScanItem) {
+func (n *Node) Contents() []coord.ScanItem {
+	items, err := n.scan()
+	n.cluster.Must(err)
+	return items
+}
+
+func (n *Node) scan() (items []coord.ScanItem, err error) {
 	req := coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage}
 	for {
 		page, err := n.Store().Scan(context.Background(), req)
-		n.cluster.Must(err)
 		items = append(items, page.Items...)
-		if req.After = page.Next; req.After == nil {
-			return items
+		if req.After = page.Next; err != nil || req.After == nil {
+			return items, err
 		}
 	}
 }

@@ -24,7 +24,9 @@ func TestRandomFaults(t *testing.T) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4}, randomFaults(seed))
+			// The caches hold everything, most heads, or hardly anything.
+			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
+			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache}, randomFaults(seed))
 		})
 	}
 }

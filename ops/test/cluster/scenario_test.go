@@ -98,3 +98,12 @@ func missWrites(c *cluster.Cluster, n *cluster.Node, count int, value string) []
 	time.Sleep(6 * time.Second) // writes retry a replica until their timeout
 	return keys
 }
+
+// callDirectly gives a node a version or a ballot, as if the calls to the other replicas were lost.
+func callDirectly(c *cluster.Cluster, n *cluster.Node, kind coord.CallKind, at coord.Position, v coord.Version) {
+	done := make(received)
+	call := &coord.Call{Kind: kind, Intent: coord.IntentWrite, Keyspace: at.Keyspace, Key: at.Key, Token: at.Token, Version: v, Caller: done}
+	n.Store().Do(call)
+	<-done
+	c.Must(call.Err)
+}

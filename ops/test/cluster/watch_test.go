@@ -118,14 +118,10 @@ var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: with
 	c.Put("k", "v")
 	c.Converge()
 	nodes := slices.DeleteFunc(c.Nodes(), func(n *cluster.Node) bool { head := n.Head("k"); return !head.Exists() })
-	lonely, item, done := nodes[0], nodes[0].Contents()[0], make(received)
+	lonely, item := nodes[0], nodes[0].Contents()[0]
 	item.Head.Timestamp++
 	item.Head.Tombstone = true
-	lonely.Store().Do(&coord.Call{
-		Kind: coord.CallApply, Intent: coord.IntentWrite, Caller: done,
-		Keyspace: item.Position.Keyspace, Key: "k", Token: item.Position.Token, Version: coord.Version{Head: item.Head},
-	})
-	<-done
+	callDirectly(c, lonely, coord.CallApply, item.Position, coord.Version{Head: item.Head})
 	mirrored := ""
 	watchUntil(c, nil, "the resync ends", func(u coord.WatchUpdate) bool {
 		for _, k := range u.Keys {

@@ -1370,16 +1370,17 @@ func (x *Position) GetKey() string {
 
 type ScanRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`               // empty: all
-	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                   // of the keys
-	After         *Position              `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`                     // absent: from the start
-	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                    // maximum number of keys in the response, 1 to 10000
-	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`                    // as in Operation
-	Span          *Span                  `protobuf:"bytes,6,opt,name=span,proto3" json:"span,omitempty"`                       // absent: all tokens
-	DeadFor       int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"` // nanoseconds; if not 0, only versions that have been dead for that long, and leases that have run out
-	Generation    uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`          // as in Operation
-	Since         *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                     // if set, only versions that the node has stored after it
-	Unchanged     bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`           // with since: include other versions too, and mark them
+	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                         // empty: all
+	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                             // of the keys
+	After         *Position              `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`                               // absent: from the start
+	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                              // maximum number of keys in the response, 1 to 10000
+	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`                              // as in Operation
+	Span          *Span                  `protobuf:"bytes,6,opt,name=span,proto3" json:"span,omitempty"`                                 // absent: all tokens
+	DeadFor       int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"`           // nanoseconds; if not 0, only versions that have been dead for that long, and leases that have run out
+	Generation    uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                    // as in Operation
+	Since         *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                               // if set, only versions that the node has stored after it
+	Unchanged     bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`                     // with since: include other versions too, and mark them
+	ValueBytes    uint32                 `protobuf:"varint,11,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"` // if not 0, include short values, and end the page when they have this size
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1482,6 +1483,13 @@ func (x *ScanRequest) GetUnchanged() bool {
 		return x.Unchanged
 	}
 	return false
+}
+
+func (x *ScanRequest) GetValueBytes() uint32 {
+	if x != nil {
+		return x.ValueBytes
+	}
+	return 0
 }
 
 // Moment is a reading of the node's own clock.
@@ -1669,10 +1677,11 @@ func (x *ScanResponse) GetOldestUnlisted() int64 {
 type ScanItem struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
-	Head          *Version               `protobuf:"bytes,2,opt,name=head,proto3" json:"head,omitempty"`            // without its value
+	Head          *Version               `protobuf:"bytes,2,opt,name=head,proto3" json:"head,omitempty"`            // without its value, unless valued is set
 	Unchanged     bool                   `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"` // not stored after since
 	Dead          int64                  `protobuf:"varint,4,opt,name=dead,proto3" json:"dead,omitempty"`           // with dead_for: nanoseconds for which the node has held it as a dead record
 	Lease         *Lease                 `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`          // if it is a lease that was not released
+	Valued        bool                   `protobuf:"varint,6,opt,name=valued,proto3" json:"valued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1740,6 +1749,13 @@ func (x *ScanItem) GetLease() *Lease {
 		return x.Lease
 	}
 	return nil
+}
+
+func (x *ScanItem) GetValued() bool {
+	if x != nil {
+		return x.Valued
+	}
+	return false
 }
 
 type Lease struct {
@@ -3155,7 +3171,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xd7\x02\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xf8\x02\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -3169,7 +3185,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"generation\x12/\n" +
 	"\x05since\x18\t \x01(\v2\x19.pairdb.storage.v1.MomentR\x05since\x12\x1c\n" +
 	"\tunchanged\x18\n" +
-	" \x01(\bR\tunchanged\"@\n" +
+	" \x01(\bR\tunchanged\x12\x1f\n" +
+	"\vvalue_bytes\x18\v \x01(\rR\n" +
+	"valueBytes\"@\n" +
 	"\x06Moment\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
@@ -3182,13 +3200,14 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
 	"staleEpoch\x12)\n" +
 	"\x02at\x18\x04 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12'\n" +
-	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\"\xd5\x01\n" +
+	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\"\xed\x01\n" +
 	"\bScanItem\x127\n" +
 	"\bposition\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.PositionR\bposition\x12.\n" +
 	"\x04head\x18\x02 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04head\x12\x1c\n" +
 	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x12\n" +
 	"\x04dead\x18\x04 \x01(\x03R\x04dead\x12.\n" +
-	"\x05lease\x18\x05 \x01(\v2\x18.pairdb.storage.v1.LeaseR\x05lease\"X\n" +
+	"\x05lease\x18\x05 \x01(\v2\x18.pairdb.storage.v1.LeaseR\x05lease\x12\x16\n" +
+	"\x06valued\x18\x06 \x01(\bR\x06valued\"X\n" +
 	"\x05Lease\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x10R\ffencingToken\x12\x12\n" +

@@ -35,6 +35,10 @@ type Store struct {
 	MemTableBytes                    uint64
 	BlockCacheBytes                  int64
 	BlockCacheHits, BlockCacheMisses uint64
+
+	KeyCacheBytes                int64
+	KeyCacheHits, KeyCacheMisses uint64
+	KeyCacheComplete             float64
 }
 
 // Node adds the ID of a storage node that starts now. If an address is used for
@@ -87,6 +91,11 @@ func (p *Page) Storage(read func() Store) {
 		}
 	})
 	gauge("storage_tree_bytes", "Size of the tables.", func(s Store) float64 { return float64(s.TableBytes) })
+	gauge("storage_key_cache_bytes", "Memory of cached heads and short values.", func(s Store) float64 { return float64(s.KeyCacheBytes) })
+	gauge("storage_key_cache_complete_ratio", "Part of the key cache that has all its heads, 0 to 1. Below 1, writes read from tables.",
+		func(s Store) float64 { return s.KeyCacheComplete })
+	counter("storage_key_cache_hits_total", "Calls that needed no table.", func(s Store) uint64 { return s.KeyCacheHits })
+	counter("storage_key_cache_misses_total", "Calls that read from tables.", func(s Store) uint64 { return s.KeyCacheMisses })
 	gauge("storage_memtable_bytes", "Memory of the memtables.", func(s Store) float64 { return float64(s.MemTableBytes) })
 	gauge("storage_block_cache_bytes", "Memory of cached blocks.", func(s Store) float64 { return float64(s.BlockCacheBytes) })
 	counter("storage_block_cache_hits_total", "Blocks found in memory.", func(s Store) uint64 { return s.BlockCacheHits })

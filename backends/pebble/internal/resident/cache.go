@@ -1,0 +1,123 @@
+// Package resident keeps the records of a database in memory, as far as they fit.
+//
+// A record has a key, a head and a value. Heads come first: while a shard has the heads of
+// all its keys, it also knows which keys are absent, and a write needs no lookup in the database.
+// If memory is short, a shard gives up values, and only then heads. In both cases it spares those
+// that were used recently, like the CLOCK algorithm (Corbató, 1968).
+//
+// The invariant: what the cache says about a key is the result of the key's last Commit. Records
+// that were read from the database may be outdated when they arrive, so Fill and Load accept them
+// only if no commit can have come in between.
+//
+// Records are packed into byte slices, so the garbage collector has no pointers to follow.
+package resident
+
+import (
+	"hash/maphash"
+	"sync/atomic"
+)
+
+// Record is the state of a key.
+type Record struct {
+	Head  []byte // empty: the key is absent
+	Value []byte // empty: the value is empty, or not in memory
+}
+
+// Cache is a set of shards. It is safe for concurrent use, and copies all arguments.
+type Cache struct {
+	seed   maphash.Seed
+	shards []shard
+	loads  atomic.Uint64
+}
+
+// shardBytes is the largest size of a shard. It limits how long a repacking blocks the shard.
+const shardBytes = 256 << 10
+
+// New returns an empty cache that grows up to a number of bytes. It knows no key.
+func New(bytes int64) *Cache {
+	c := &Cache{seed: maphash.MakeSeed(), shards: make([]shard, bytes/shardBytes+1)}
+	for i := range c.shards {
+		c.shards[i].seed, c.shards[i].limit = c.seed, int(bytes/int64(len(c.shards)))
+	}
+	return c
+}
+
+// lock returns the locked shard of a key, and the key's hash.
+func (c *Cache) lock(key []byte) (*shard, uint32) {
+	hash := maphash.Bytes(c.seed, key)
+	s := &c.shards[hash>>32*uint64(len(c.shards))>>32]
+	s.mu.Lock()
+	return s, uint32(hash)
+}
+
+// Stamp identifies the commits that a reader of the database has certainly seen.
+type Stamp uint64
+
+// Get calls read with the record of a key, if the cache knows it. The record is valid until
+// read returns, and read must not use the cache. The stamp is for Fill.
+func (c *Cache) Get(key []byte, read func(Record)) Stamp {
+	s, hash := c.lock(key)
+	defer s.mu.Unlock()
+	if _, found := s.find(key, hash); found != nil {
+		found.mark(flagUsed)
+		read(Record{found.head(), found.value()})
+	} else if s.complete {
+		read(Record{})
+	}
+	return s.stamp
+}
+
+// Fill adds a record that was read from the database after Get had returned the stamp.
+func (c *Cache) Fill(key []byte, r Record, stamp Stamp) {
+	s, hash := c.lock(key)
+	defer s.mu.Unlock()
+	if s.stamp == stamp {
+		s.put(key, hash, r)
+	}
+}
+
+// Commit sets the record of a key after the database has changed. Commits must not overlap.
+func (c *Cache) Commit(key []byte, r Record) {
+	s, hash := c.lock(key)
+	defer s.mu.Unlock()
+	s.stamp++
+	s.put(key, hash, r)
+}
+
+// each calls f with every shard, while that is locked.
+func (c *Cache) each(f func(*shard)) {
+	for i := range c.shards {
+		s := &c.shards[i]
+		s.mu.Lock()
+		f(s)
+		s.mu.Unlock()
+	}
+}
+
+// Reset forgets all records, and ends the load in progress. If the database is empty, the cache
+// knows all keys from then on.
+func (c *Cache) Reset(empty bool) {
+	c.each(func(s *shard) {
+		s.stamp++
+		s.cells, s.slots, s.keys, s.load, s.complete = nil, nil, 0, 0, empty
+	})
+}
+
+// Stats describes a cache.
+type Stats struct {
+	Bytes    int64   // that are allocated
+	Complete float64 // share of the shards that have all heads, 0 to 1
+}
+
+// Stats returns the current figures.
+func (c *Cache) Stats() (stats Stats) {
+	complete := 0
+	c.each(func(s *shard) {
+		stats.Bytes += int64(cap(s.cells) + slotBytes*len(s.slots))
+		if s.complete {
+			complete++
+		}
+	})
+	stats.Complete = float64(complete) / float64(len(c.shards))
+	return stats
+}

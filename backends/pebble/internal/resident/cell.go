@@ -1,0 +1,48 @@
+package resident
+
+import "encoding/binary"
+
+// cell is a record in a shard, and all bytes after it:
+//
+//	flags (1 byte) | size of the cell | lengths of key, head and value (2 bytes each) | key | head | value | padding
+type cell []byte
+
+const (
+	cellHeader = 9
+	maxCell    = 1<<16 - cellUnit
+	// cellUnit is what the size of a cell is a multiple of. The padding often lets a newer
+	// record of the key use the same cell.
+	cellUnit = 8
+
+	flagUsed     = 1 // since the last repacking
+	flagReplaced = 2 // by a larger cell
+)
+
+func cellSize(key, head, value int) int {
+	return (cellHeader + key + head + value + cellUnit - 1) / cellUnit * cellUnit
+}
+
+func (c cell) field(i int) int { return int(binary.LittleEndian.Uint16(c[1+2*i:])) }
+
+func (c cell) size() int          { return c.field(0) }
+func (c cell) key() []byte        { return c[cellHeader:][:c.field(1)] }
+func (c cell) head() []byte       { return c[cellHeader+c.field(1):][:c.field(2)] }
+func (c cell) value() []byte      { return c[cellHeader+c.field(1)+c.field(2):][:c.field(3)] }
+func (c cell) has(flag byte) bool { return c[0]&flag != 0 }
+func (c cell) mark(flag byte)     { c[0] |= flag }
+
+// sizes returns what the record needs without its value, and what the value adds.
+func (c cell) sizes() (head, value int) {
+	head = cellSize(c.field(1), c.field(2), 0)
+	return head, cellSize(c.field(1), c.field(2), c.field(3)) - head
+}
+
+// write fills the cell, except for its flags. The record may lie further back in the same memory.
+func (c cell) write(size int, key []byte, r Record) {
+	for i, n := range [...]int{size, len(key), len(r.Head), len(r.Value)} {
+		binary.LittleEndian.PutUint16(c[1+2*i:], uint16(n))
+	}
+	at := cellHeader + copy(c[cellHeader:], key)
+	at += copy(c[at:], r.Head)
+	copy(c[at:], r.Value)
+}

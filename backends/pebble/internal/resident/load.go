@@ -1,0 +1,44 @@
+package resident
+
+import "github.com/pairdb/coordinator/coord/mutant"
+
+// Load fills a cache from a snapshot of the database, while commits continue.
+//
+// A key that was committed after the snapshot is in its shard, even if it was removed, so its
+// older record is ignored. That holds only until the shard evicts a key. It then leaves the load.
+type Load struct {
+	cache *Cache
+	id    uint64
+}
+
+// BeginLoad begins a load, and ends the previous one. No commit may happen between the snapshot and this call.
+func (c *Cache) BeginLoad() Load {
+	l := Load{c, c.loads.Add(1)}
+	c.each(func(s *shard) {
+		if !s.complete {
+			s.load = l.id
+		}
+	})
+	return l
+}
+
+// Add adds a record of the snapshot.
+func (l Load) Add(key []byte, r Record) {
+	s, hash := l.cache.lock(key)
+	defer s.mu.Unlock()
+	if s.load != l.id {
+		return
+	}
+	if _, found := s.find(key, hash); found == nil || mutant.Planted == mutant.LoadOverwrites {
+		s.put(key, hash, r)
+	}
+}
+
+// Finish must be called only after all records of the snapshot were added.
+func (l Load) Finish() {
+	l.cache.each(func(s *shard) {
+		if s.load == l.id {
+			s.load, s.complete = 0, true
+		}
+	})
+}

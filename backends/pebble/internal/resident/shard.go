@@ -1,0 +1,186 @@
+package resident
+
+import (
+	"bytes"
+	"hash/maphash"
+	"iter"
+	"sync"
+
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// shard is a hash table with linear probing. Keys leave it only when it is repacked.
+type shard struct {
+	seed  maphash.Seed
+	limit int // bytes of cells and slots
+
+	mu       sync.Mutex
+	cells    []byte // oldest first
+	slots    []slot
+	keys     int // slots in use
+	stamp    Stamp
+	load     uint64 // in which it takes part; 0: none
+	complete bool   // keys that it lacks are absent
+}
+
+// slot is 0, or has the position of a cell in its upper half, and bits of the key's hash in its lower
+// half. These save most comparisons of keys.
+type slot uint32
+
+const slotBytes = 4
+
+func newSlot(offset int, hash uint32) slot { return slot(offset/cellUnit+1)<<16 | slot(uint16(hash)) }
+
+func (s slot) offset() int { return (int(s>>16) - 1) * cellUnit }
+
+// find returns the slot of a key and its cell, or the free slot for it. Both are nil in an empty shard.
+func (s *shard) find(key []byte, hash uint32) (*slot, cell) {
+	if len(s.slots) == 0 {
+		return nil, nil
+	}
+	for i := int(uint64(hash) * uint64(len(s.slots)) >> 32); ; i++ {
+		if i == len(s.slots) {
+			i = 0
+		}
+		at := &s.slots[i]
+		if *at == 0 {
+			return at, nil
+		}
+		if uint16(*at) != uint16(hash) {
+			continue
+		}
+		if c := cell(s.cells[at.offset():]); !c.has(flagReplaced) && bytes.Equal(c.key(), key) {
+			return at, c
+		}
+	}
+}
+
+// put stores a record, in the key's cell if it fits there.
+func (s *shard) put(key []byte, hash uint32, r Record) {
+	largest := min(maxCell, s.limit/16)
+	if cellSize(len(key), len(r.Head), len(r.Value)) > largest {
+		r.Value = nil
+	}
+	size := cellSize(len(key), len(r.Head), len(r.Value))
+	at, old := s.find(key, hash)
+	if old != nil && old.size() >= size {
+		old.write(old.size(), key, r)
+		return
+	}
+	if old != nil {
+		old.mark(flagReplaced)
+	}
+	if size > largest {
+		s.loseKey()
+		return
+	}
+	if len(s.cells)+size > cap(s.cells) || old == nil && s.keys >= len(s.slots)*7/8 {
+		s.repack(size)
+		at, _ = s.find(key, hash)
+	}
+	if *at == 0 {
+		s.keys++
+	}
+	offset := len(s.cells)
+	s.cells, *at = s.cells[:offset+size], newSlot(offset, hash)
+	s.cells[offset] = 0
+	cell(s.cells[offset:]).write(size, key, r)
+}
+
+func (s *shard) loseKey() {
+	if mutant.Planted != mutant.EvictedIsAbsent {
+		s.load, s.complete = 0, false
+	}
+}
+
+// needed iterates over the cells that say something. A cell may be overwritten while it is visited.
+func (s *shard) needed() iter.Seq[cell] {
+	cells, complete := s.cells, s.complete
+	return func(yield func(cell) bool) {
+		for len(cells) > 0 {
+			c := cell(cells)
+			cells = cells[c.size():]
+			if !c.has(flagReplaced) && !(complete && len(c.head()) == 0) && !yield(c) {
+				return
+			}
+		}
+	}
+}
+
+// slotsFor returns the size of the table for a number of keys. It has room for a third more.
+func slotsFor(keys int) int { return keys*3/2 + 8 }
+
+// usage is the bytes of a shard's records, by whether they were used recently.
+type usage struct{ heads, values [2]int }
+
+const cold, hot = 0, 1
+
+func temperature(c cell) int {
+	if c.has(flagUsed) {
+		return hot
+	}
+	return cold
+}
+
+// surplus returns how much of each kind must go, so that most bytes remain.
+func (u usage) surplus(most int, allHeads bool) (drop usage) {
+	excess := u.heads[cold] + u.heads[hot] + u.values[cold] + u.values[hot] - most
+	take := func(bytes int) int {
+		bytes = max(min(bytes, excess), 0)
+		excess -= bytes
+		return bytes
+	}
+	drop.values[cold] = take(u.values[cold])
+	if allHeads && excess <= u.values[hot] {
+		drop.values[hot] = take(u.values[hot])
+	}
+	// The shard is not complete anyway, so a value in use is worth more than an idle head.
+	drop.heads[cold] = take(u.heads[cold])
+	drop.values[hot] += take(u.values[hot])
+	drop.heads[hot] = take(u.heads[hot])
+	return drop
+}
+
+// repack removes the cells that are not needed, and makes room for one of a size. At the limit it
+// frees an eighth of the shard, so that the work is amortised over many records.
+func (s *shard) repack(more int) {
+	var held usage
+	keys := 0
+	for c := range s.needed() {
+		head, value := c.sizes()
+		held.heads[temperature(c)] += head
+		held.values[temperature(c)] += value
+		keys++
+	}
+	if want := slotsFor(keys); want > len(s.slots) || want < len(s.slots)/2 {
+		s.slots = make([]slot, want)
+	}
+	clear(s.slots)
+	limit := s.limit - slotBytes*len(s.slots)
+	drop := held.surplus(limit-s.limit/8, s.complete || s.load != 0)
+
+	all := held.heads[cold] + held.heads[hot] + held.values[cold] + held.values[hot]
+	cells, packed := s.needed(), s.cells[:0]
+	if want := min(all+all/2+4*more, limit); want > cap(packed) || want < cap(packed)/2 || limit < cap(packed)-s.limit/64 {
+		packed = make([]byte, 0, want)
+	}
+	s.cells, s.keys = packed, 0
+	for c := range cells {
+		head, value := c.sizes()
+		key, r, t := c.key(), Record{c.head(), c.value()}, temperature(c)
+		if drop.values[t] > 0 {
+			drop.values[t], r.Value, value = drop.values[t]-value, nil, 0
+		}
+		if drop.heads[t] > 0 {
+			drop.heads[t] -= head
+			s.loseKey()
+			continue
+		}
+		hash, offset := uint32(maphash.Bytes(s.seed, key)), len(s.cells)
+		at, _ := s.find(key, hash)
+		s.cells, *at = s.cells[:offset+head+value], newSlot(offset, hash)
+		s.cells[offset] = 0
+		cell(s.cells[offset:]).write(head+value, key, r)
+		s.keys++
+	}
+}

@@ -1,0 +1,83 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Offer is a version for replicas that were not asked what they hold.
+type Offer struct {
+	coord.Position
+	Version coord.Version
+	Intent  coord.Intent
+	To      []*Peer // empty: it is not sent
+
+	Accepted bool // all of them hold exactly the version now
+	Stored   bool // one of them has stored it just now
+}
+
+// Offerer sends offers in one round, without retries, hedges or quorums. It is the fast path of bulk
+// work: the caller passes every key that was not accepted to a quorum operation.
+type Offerer struct {
+	epoch  uint64
+	clocks map[*Peer]NodeClock
+}
+
+// NewOfferer returns an Offerer for some peers of a view. It must be made before the versions are
+// read, so that nodes reject those that are older than coord.MessageLifetime.
+func NewOfferer(v *View, peers []*Peer) Offerer {
+	o := Offerer{v.Topology.Epoch, make(map[*Peer]NodeClock, len(peers))}
+	for _, p := range peers {
+		if clock := p.NodeClock(); clock.Incarnation != 0 {
+			o.clocks[p] = clock
+		}
+	}
+	return o
+}
+
+// Send sends all offers at once, and waits for their outcomes. It omits those for a node that is
+// unavailable or has recently kept it waiting.
+func (o Offerer) Send(offers []Offer, patience time.Duration) {
+	usable := make(map[*Peer]bool, len(o.clocks))
+	for p := range o.clocks {
+		usable[p] = p.Unavailable() == nil && p.Repairs.Waited() == 0 && p.questions.Waited() == 0
+	}
+	count := 0
+	for i := range offers {
+		offers[i].Accepted = len(offers[i].To) > 0 && !slices.ContainsFunc(offers[i].To, func(p *Peer) bool { return !usable[p] })
+		count += len(offers[i].To)
+	}
+	calls, out, deadline := make([]coord.Call, 0, count), NewCallGroup(), time.Now().Add(patience)
+	for i := range offers {
+		if offer := &offers[i]; offer.Accepted {
+			for _, p := range offer.To {
+				calls = append(calls, coord.Call{
+					Kind: coord.CallApply, Intent: offer.Intent, Keyspace: offer.Keyspace, Key: offer.Key, Token: offer.Token,
+					Epoch: o.epoch, Version: offer.Version, Deadline: deadline,
+					Incarnation: o.clocks[p].Incarnation, NodeClock: o.clocks[p].Clock, Generation: p.Disk.Generation(),
+				})
+				out.Start(p.Replica, &calls[len(calls)-1])
+			}
+		}
+	}
+	out.Wait()
+	late := !time.Now().Before(deadline)
+	for i := range offers {
+		offer := &offers[i]
+		if !offer.Accepted {
+			continue
+		}
+		for j, p := range offer.To {
+			call := &calls[j]
+			if late && errors.Is(call.Err, coord.ErrReplicaUnavailable) {
+				p.Repairs.Note(patience)
+			}
+			holds := call.Err == nil && call.Held.Compare(&offer.Version.Head) == 0
+			offer.Accepted, offer.Stored = offer.Accepted && holds, offer.Stored || holds && call.Age == 0
+		}
+		calls = calls[len(offer.To):]
+	}
+}

@@ -1,0 +1,85 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+var evictedKeysAreFound = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1, KeyCacheBytes: 4 << 10}, func(c *cluster.Cluster) {
+	expectValues(c, c.Fill("k", 200, "v"), "v")
+}}
+
+func TestEvictedKeysAreFound(t *testing.T) { evictedKeysAreFound.run(t) }
+
+// A node loads its cache in the background after a start, and pauses between parts of that.
+var loadYieldsToCommits = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
+	n := c.Node("n1")
+	c.Fill("k", 600, "old")
+	items := n.Contents()
+	last := items[len(items)-1]
+	n.Restart()
+	time.Sleep(time.Microsecond)
+	last.Head.Timestamp++
+	callDirectly(c, n, coord.CallApply, last.Position, coord.Version{Head: last.Head, Value: []byte("new")})
+	c.Until("the cache is complete", func() bool { return n.Store().Stats().KeyCacheComplete == 1 })
+	expect(c, "value", c.Get(last.Position.Key), "new")
+}}
+
+func TestCacheLoadYieldsToCommits(t *testing.T) { loadYieldsToCommits.run(t) }
+
+// A version on one replica is not committed, so a copy must not pass it over another one's promise.
+var copyHonoursPromises = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	c.Put("k", "old")
+	c.Converge()
+	item := c.Node("n1").Contents()[0]
+	lonely, promised := item.Head, item.Head
+	lonely.Timestamp++
+	promised.Timestamp += 2
+	callDirectly(c, c.Node("n1"), coord.CallApply, item.Position, coord.Version{Head: lonely, Value: []byte("new")})
+	callDirectly(c, c.Node("n2"), coord.CallPrepare, item.Position, coord.Version{Head: promised})
+	c.Node("n3").LoseDisk()
+	c.Await(c.Add(c.Node("n3")))
+	if held := c.Node("n2").Head("k"); held.Compare(&lonely) == 0 {
+		c.Errorf("n2 has accepted %s, below its promise", &held)
+	}
+}}
+
+func TestCopyHonoursPromises(t *testing.T) { copyHonoursPromises.run(t) }
+
+// Backups, restores and rebuilds of short values read no key by itself.
+func TestBulkWorkNeedsNoReads(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		const keys = 100
+		c.Fill("k", keys, "v")
+		c.Converge()
+		lookups := func(n *cluster.Node) uint64 { s := n.Store().Stats(); return s.KeyCacheHits + s.KeyCacheMisses }
+		n1 := c.Node("n1")
+		before := lookups(n1)
+		var versions []coord.KeyVersion
+		c.Must(c.Engine().Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(page coord.ExportPage) error {
+			versions = append(versions, page.Versions...)
+			return nil
+		}))
+		listed, err := c.Engine().Keys(c.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Limit: keys, Values: true})
+		c.Must(err)
+		expect(c, "listed values", len(listed.Values), keys)
+		c.Node("n3").LoseDisk()
+		c.Await(c.Add(c.Node("n3")))
+		expect(c, "keys on n3", len(c.Node("n3").Contents()), keys)
+		expect(c, "calls to n1", lookups(n1)-before, 0)
+
+		c.Refresh()
+		_, err = c.Engine().CreateTenant(c.Context(), "copy", 3)
+		c.Must(err)
+		for _, want := range []coord.ImportResult{{Written: keys}, {Kept: keys}} {
+			before = lookups(n1)
+			result, err := c.Engine().Import(c.Context(), "copy", versions)
+			c.Must(err)
+			expect(c, "result", result, want)
+			expect(c, "calls to n1 for a restore", lookups(n1)-before, keys)
+		}
+	}}.run(t)
+}
