@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -56,6 +58,12 @@ func (d *disk) resume() (changed bool) {
 	return true
 }
 
+func (d *disk) stalled() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.resumed != nil
+}
+
 // admit waits while the disk is stalled, if the access may read unsynced data.
 func (d *disk) admit(a access) {
 	for {
@@ -95,8 +103,12 @@ type logFile struct {
 	disk *disk
 }
 
+// Sync waits while the disk is stalled, except when the log is being closed. A manual compaction
+// does that under a mutex, on which the next commit would stop virtual time.
 func (f logFile) Sync() error {
-	f.disk.admit(access{everything: true})
+	if f.disk.stalled() && !bytes.Contains(debug.Stack(), []byte(").Close(")) {
+		f.disk.admit(access{everything: true})
+	}
 	return f.File.Sync()
 }
 
