@@ -183,7 +183,9 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		found := response{found: current, value: current.value, valued: current.known}
 		if staged {
 			found.value, found.valued = c.changes[at].value, true
-			if before := c.changes[at].before; mutant.Planted == mutant.PrepareFromDisk {
+			if mutant.Planted == mutant.PrepareFromDisk {
+				before := &entry{key: current.key}
+				_ = n.load(before, &c.key, wantedBytes(call))
 				found = response{found: before, value: before.value, valued: before.known}
 			}
 		}
