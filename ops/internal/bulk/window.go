@@ -2,7 +2,9 @@ package bulk
 
 import (
 	"context"
+	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -19,8 +21,9 @@ const (
 // syncs, but they would starve behind a tenant's limit. So the window opens while writes succeed,
 // and halves when one must be repeated, like that of TCP. It is safe for concurrent use.
 type writer struct {
-	conn *remote.Conn
-	most int
+	conn      *remote.Conn
+	most      int
+	succeeded atomic.Int64
 
 	mu           sync.Mutex
 	freed        sync.Cond
@@ -44,14 +47,23 @@ func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 	w.used += places
 	w.mu.Unlock()
 
-	attempts := 0
-	err := w.conn.Retry(ctx, func(ctx context.Context) error {
+	attempts, succeeded := 0, w.succeeded.Load()
+	err := w.conn.Resume(ctx, client.Temporary, func() (progressed bool, err error) {
 		if attempts++; attempts == 2 {
 			w.resize(0, func(window int) int { return window / 2 })
 		}
-		_, err := w.conn.Pipelined.Write(ctx, request)
-		return err
+		err = w.conn.Once(ctx, func(ctx context.Context) error {
+			_, err := w.conn.Pipelined.Write(ctx, request)
+			return err
+		})
+		// A write that has only lost the tenant's rate to the others keeps its attempts.
+		before := succeeded
+		succeeded = w.succeeded.Load()
+		return succeeded != before && errors.Is(err, client.ErrRateLimited), err
 	})
+	if err == nil || errors.Is(err, client.ErrConditionNotMet) {
+		w.succeeded.Add(1)
+	}
 	w.resize(places, func(window int) int {
 		if attempts == 1 {
 			return window + 1

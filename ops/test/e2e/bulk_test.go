@@ -5,6 +5,8 @@ package e2e
 import (
 	"flag"
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -38,4 +40,22 @@ func TestBulkLoadIsNotRejected(t *testing.T) {
 	}
 	all.Wait()
 	t.Logf("%d of %d writes failed", failed.Load(), *bulkKeys)
+}
+
+// A load competes with itself for the tenant's rate, and must not give up on any record because of that.
+func TestLoadKeepsToTheTenantsRate(t *testing.T) {
+	t.Parallel()
+	p, file := harness.StartDev(t), filepath.Join(t.TempDir(), "lines")
+	var lines []byte
+	for i := range 1500 {
+		lines = fmt.Appendf(lines, `{"key":"k%d","value":"v"}`+"\n", i)
+	}
+	if err := os.WriteFile(file, lines, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, command := range [][]string{{"tenant", "set-limits", "default", "-operations", "300"}, {"load", file}} {
+		if _, stderr, code := p.Command(command...); code != 0 {
+			t.Fatalf("%v: exit code %d: %s", command, code, stderr)
+		}
+	}
 }
