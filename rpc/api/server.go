@@ -27,6 +27,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
+// reusedGoroutines is how many calls run on goroutines that serve one after another. Each further
+// call starts its own.
+const reusedGoroutines = 256
+
 // stopGrace is how long health and reflection streams may continue after the last
 // request when the server stops.
 const stopGrace = time.Second
@@ -159,7 +163,7 @@ func New(opts Options) (*Server, error) {
 	if opts.Spans != nil {
 		settings = append(settings, grpc.StatsHandler(opts.Spans))
 	}
-	s.grpc = grpc.NewServer(settings...)
+	s.grpc = grpc.NewServer(append(settings, grpc.NumStreamWorkers(reusedGoroutines))...)
 	if err := errors.Join(s.register(coordinatorpb.CoordinatorService_ServiceDesc),
 		s.register(legacypb.CoordinatorService_ServiceDesc)); err != nil {
 		return nil, fmt.Errorf("gRPC server: %w", err)
