@@ -61,3 +61,10 @@ func TestMemTablesDiffer(t *testing.T) {
 		t.Errorf("20 stores have memtables of %d sizes", len(sizes))
 	}
 }
+
+func TestLargeCallJoinsSmallOnes(t *testing.T) {
+	q, large := newQueue(10, 1<<10), &coord.Call{Version: coord.Version{Value: make([]byte, 1<<20)}}
+	if small, first, second := q.push(&coord.Call{}), q.push(large), q.push(large); small != queued || first != queued || second != queueFull {
+		t.Errorf("got %d, %d and %d; want only the last one rejected", small, first, second)
+	}
+}
