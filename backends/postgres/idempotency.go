@@ -34,13 +34,14 @@ type IdempotencyOptions struct {
 // Idempotency stores idempotency records in Postgres. A change is on the server's disk
 // when the call returns, and on the disks of its synchronous standbys, so that a
 // failover to one of them loses nothing. Leases and the TTL end by the database's
-// clock. Each call is one round trip and one transaction, and works through any
+// clock. Concurrent calls share a round trip and a transaction, which works through any
 // connection pooler. Idempotency is safe for concurrent use.
 type Idempotency struct {
-	db   *database
-	own  bool // whether Close closes the pool
-	ttl  time.Duration
-	warn func(string)
+	db    *database
+	own   bool // whether Close closes the pool
+	ttl   time.Duration
+	warn  func(string)
+	group *groupCommit
 
 	stop      context.CancelFunc
 	cleanup   sync.WaitGroup
@@ -106,29 +107,42 @@ func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempoten
 		opts.Warn = func(string) {}
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	c := &Idempotency{db: db, own: own, ttl: opts.TTL, warn: opts.Warn, stop: stop}
+	c := &Idempotency{db: db, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
 	c.cleanup.Go(func() { c.cleanUp(ctx) })
 	return c, nil
 }
 
 const recordColumns = "state, level, fingerprint, attempt, minted"
 
-func scanRecord(row pgx.Row) (coord.IdempotencyRecord, error) {
-	var c coord.IdempotencyRecord
-	var state, level int16
-	var fingerprint, attempt, assigned []byte
-	if err := row.Scan(&state, &level, &fingerprint, &attempt, &assigned); err != nil {
-		return coord.IdempotencyRecord{}, err
+// recordRow contains the recordColumns of a row.
+type recordRow struct {
+	found                          bool
+	state, level                   int16
+	fingerprint, attempt, assigned []byte
+}
+
+func (r *recordRow) scan(row pgx.Row) error {
+	err := row.Scan(&r.state, &r.level, &r.fingerprint, &r.attempt, &r.assigned)
+	if r.found = err == nil; noRows(err) {
+		return nil
 	}
-	c.State, c.Level = coord.RecordState(state), coord.Level(level)
-	if copy(c.Fingerprint[:], fingerprint) != len(c.Fingerprint) || copy(c.Attempt[:], attempt) != len(c.Attempt) ||
-		c.State < coord.RecordReserved || c.State > coord.RecordDone || c.Level > coord.All {
-		return coord.IdempotencyRecord{}, fmt.Errorf("%w: idempotency record in state %d at level %d", coord.ErrCorrupt, state, level)
-	}
-	if c.State == coord.RecordReserved {
+	return err
+}
+
+// record returns the zero IdempotencyRecord if there was no row.
+func (r *recordRow) record() (c coord.IdempotencyRecord, err error) {
+	if !r.found {
 		return c, nil
 	}
-	return c, idempotency.DecodeAssigned(&c, assigned)
+	c.State, c.Level = coord.RecordState(r.state), coord.Level(r.level)
+	if copy(c.Fingerprint[:], r.fingerprint) != len(c.Fingerprint) || copy(c.Attempt[:], r.attempt) != len(c.Attempt) ||
+		c.State < coord.RecordReserved || c.State > coord.RecordDone || c.Level > coord.All {
+		return c, fmt.Errorf("%w: idempotency record in state %d at level %d", coord.ErrCorrupt, r.state, r.level)
+	}
+	if c.State != coord.RecordReserved {
+		err = idempotency.DecodeAssigned(&c, r.assigned)
+	}
+	return c, err
 }
 
 // versionID returns the same bytes for two heads exactly if they are of the same
@@ -139,18 +153,16 @@ func versionID(h *coord.Head) []byte {
 	return append(b, h.Writer.ID...)
 }
 
-// Reserve implements coord.Idempotency. The first statement locks the record even
-// if it does not change it, so that it still exists when the second one reads it.
+// Reserve implements coord.Idempotency. The statement locks the record even
+// if it does not change it, so that it still exists when it is read.
 func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
-	id := idempotency.Hash(&key)
-	return c.step(ctx, "reserve", func(b *pgx.Batch) {
-		b.Queue(`INSERT INTO idempotency_records AS record (id, state, level, fingerprint, attempt, ends)
-			VALUES ($1, 1, 0, $2, $3, clock_timestamp() + $4::interval)
-			ON CONFLICT (id) DO UPDATE SET state = 1, level = 0, fingerprint = excluded.fingerprint, attempt = excluded.attempt,
-			version = NULL, minted = NULL, ends = clock_timestamp() + $4::interval
-			WHERE record.ends <= clock_timestamp()`, id[:], fp[:], attempt[:], lease)
-		b.Queue("SELECT "+recordColumns+" FROM idempotency_records WHERE id = $1", id[:])
-	})
+	const reserve = `INSERT INTO idempotency_records AS record (id, state, level, fingerprint, attempt, ends)
+		VALUES ($1, 1, 0, $2, $3, clock_timestamp() + $4::interval)
+		ON CONFLICT (id) DO UPDATE SET state = 1, level = 0, fingerprint = excluded.fingerprint, attempt = excluded.attempt,
+		version = NULL, minted = NULL, ends = clock_timestamp() + $4::interval
+		WHERE record.ends <= clock_timestamp() RETURNING ` + recordColumns
+	const read = "SELECT " + recordColumns + " FROM idempotency_records WHERE id = $1"
+	return c.changeOrRead(ctx, "reserve", &key, reserve, read, fp[:], attempt[:], lease)
 }
 
 // AssignVersion implements coord.Idempotency.
@@ -159,13 +171,10 @@ func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentReq
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	id := idempotency.Hash(&key)
-	return c.step(ctx, "assign version in", func(b *pgx.Batch) {
-		b.Queue(`UPDATE idempotency_records SET state = 2, version = $3, minted = $4, ends = clock_timestamp() + $5::interval
-			WHERE id = $1 AND attempt = $2 AND state = 1 AND ends > clock_timestamp()`,
-			id[:], attempt[:], versionID(&version), assigned, c.ttl)
-		b.Queue("SELECT "+recordColumns+" FROM idempotency_records WHERE id = $1 AND ends > clock_timestamp()", id[:])
-	})
+	const assign = `UPDATE idempotency_records SET state = 2, version = $3, minted = $4, ends = clock_timestamp() + $5::interval
+		WHERE id = $1 AND attempt = $2 AND state = 1 AND ends > clock_timestamp() RETURNING ` + recordColumns
+	const read = "SELECT " + recordColumns + " FROM idempotency_records WHERE id = $1 AND ends > clock_timestamp()"
+	return c.changeOrRead(ctx, "assign version in", &key, assign, read, attempt[:], versionID(&version), assigned, c.ttl)
 }
 
 // Complete implements coord.Idempotency.
@@ -173,57 +182,52 @@ func (c *Idempotency) Complete(ctx context.Context, key coord.IdempotentRequest,
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
-	id := idempotency.Hash(&key)
-	_, err := c.step(ctx, "complete", func(b *pgx.Batch) {
-		b.Queue(`UPDATE idempotency_records SET state = 3, level = $3
-			WHERE id = $1 AND version = $2 AND state >= 2 AND level < $3 AND ends > clock_timestamp()`,
-			id[:], versionID(&version), int16(level))
-	})
-	return err
+	return c.change(ctx, "complete", &key, `UPDATE idempotency_records SET state = 3, level = $3
+		WHERE id = $1 AND version = $2 AND state >= 2 AND level < $3 AND ends > clock_timestamp()`, versionID(&version), int16(level))
 }
 
 // Release implements coord.Idempotency.
 func (c *Idempotency) Release(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID) error {
-	id := idempotency.Hash(&key)
-	_, err := c.step(ctx, "release", func(b *pgx.Batch) {
-		b.Queue("DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND state = 1", id[:], attempt[:])
-	})
-	return err
+	return c.change(ctx, "release", &key, "DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND state = 1", attempt[:])
 }
 
 // Retract implements coord.Idempotency.
 func (c *Idempotency) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
-	id := idempotency.Hash(&key)
-	_, err := c.step(ctx, "retract", func(b *pgx.Batch) {
-		b.Queue("DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND version = $3 AND state = 2", id[:], attempt[:], versionID(&version))
-	})
-	return err
+	return c.change(ctx, "retract", &key, "DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND version = $3 AND state = 2",
+		attempt[:], versionID(&version))
 }
 
-// step runs one or two statements as one transaction. The second one, if any, reads
-// the record; step returns the zero IdempotencyRecord if there is none. Repeating a step
-// changes nothing.
-func (c *Idempotency) step(ctx context.Context, what string, queue func(*pgx.Batch)) (record coord.IdempotencyRecord, err error) {
-	err = c.db.retrying(ctx, func(ctx context.Context) error {
-		var b pgx.Batch
-		queue(&b)
-		results := c.db.pool.SendBatch(ctx, &b)
-		defer results.Close()
-		if _, err := results.Exec(); err != nil {
-			return err
-		}
-		if b.Len() > 1 {
-			var err error
-			if record, err = scanRecord(results.QueryRow()); err != nil && !noRows(err) {
-				return err
-			}
-		}
-		return results.Close() // the commit
-	})
-	if err != nil {
-		return coord.IdempotencyRecord{}, sqlstore.Unavailable(ctx, coord.ErrIdempotencyUnavailable, what+" idempotency record", err)
+// change runs a statement whose first parameter is the record's id.
+func (c *Idempotency) change(ctx context.Context, what string, key *coord.IdempotentRequest, statement string, args ...any) error {
+	id := idempotency.Hash(key)
+	return failure(ctx, what, c.group.do(ctx, id[:], func(b *pgx.Batch) { b.Queue(statement, append([]any{id[:]}, args...)...) }))
+}
+
+// changeOrRead is change for a statement that returns the record if it changes it, as it does for
+// the first attempt at a request. Otherwise it is repeated in one transaction with the read.
+func (c *Idempotency) changeOrRead(ctx context.Context, what string, key *coord.IdempotentRequest, statement, read string, args ...any) (coord.IdempotencyRecord, error) {
+	id := idempotency.Hash(key)
+	args = append([]any{id[:]}, args...)
+	var row recordRow
+	err := c.group.do(ctx, id[:], func(b *pgx.Batch) { b.Queue(statement, args...).QueryRow(row.scan) })
+	if err == nil && !row.found {
+		err = c.group.do(ctx, id[:], func(b *pgx.Batch) {
+			b.Queue(statement, args...)
+			b.Queue(read, id[:]).QueryRow(row.scan)
+		})
 	}
-	return record, nil
+	if err != nil {
+		return coord.IdempotencyRecord{}, failure(ctx, what, err)
+	}
+	record, err := row.record()
+	return record, failure(ctx, what, err)
+}
+
+func failure(ctx context.Context, what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return sqlstore.Unavailable(ctx, coord.ErrIdempotencyUnavailable, what+" idempotency record", err)
 }
 
 // Ping implements coord.Idempotency.

@@ -175,6 +175,59 @@ func TestIdempotencyAfterClose(t *testing.T) {
 	}
 }
 
+func numbered(i int) coord.IdempotentRequest {
+	return coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: fmt.Sprint(i)}
+}
+
+func TestWaitingStepsShareATransaction(t *testing.T) {
+	t.Parallel()
+	const steps = 20
+	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
+	c.group.commits = maxCommits // as if these were in flight
+	var all sync.WaitGroup
+	for i := range steps {
+		all.Go(func() {
+			attempt := coord.AttemptID{byte(i)}
+			if record, err := c.Reserve(t.Context(), numbered(i), coord.Fingerprint{}, attempt, time.Hour); err != nil || record.Attempt != attempt {
+				t.Errorf("step %d got %+v, %v; want its own reservation", i, record, err)
+			}
+		})
+	}
+	eventually(t, "all steps wait", func() bool {
+		c.group.mu.Lock()
+		defer c.group.mu.Unlock()
+		return len(c.group.waiting) == steps
+	})
+	c.group.run()
+	all.Wait()
+	var transactions int
+	if err := c.db.pool.QueryRow(t.Context(), "SELECT count(DISTINCT xmin::text) FROM idempotency_records").Scan(&transactions); err != nil || transactions != 1 {
+		t.Errorf("%d transactions wrote the records, %v; want 1", transactions, err)
+	}
+}
+
+func TestLockedRecordDoesNotStopLaterSteps(t *testing.T) {
+	t.Parallel()
+	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t), StatementTimeout: time.Hour}, IdempotencyOptions{})
+	must(c.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
+	tx := must(c.db.pool.Begin(t.Context()))(t)
+	must(tx.Exec(t.Context(), "SELECT FROM idempotency_records FOR UPDATE"))(t)
+	var blocked sync.WaitGroup
+	defer blocked.Wait()
+	defer tx.Rollback(t.Context())
+	for i := range maxCommits {
+		blocked.Go(func() { _ = c.Release(t.Context(), someKey, someTry) })
+		eventually(t, "the step waits for the lock", func() bool {
+			var waiting int
+			err := c.db.pool.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'").Scan(&waiting)
+			return err == nil && waiting == i+1
+		})
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	must(c.Reserve(ctx, numbered(1), coord.Fingerprint{}, someTry, time.Hour))(t)
+}
+
 func BenchmarkIdempotentRequest(b *testing.B) {
 	url := postgrestest.Shared(b).Database(b)
 	c, err := OpenIdempotency(b.Context(), Options{URL: url}, IdempotencyOptions{})

@@ -1,0 +1,111 @@
+package postgres
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+const (
+	// maxCommits is how many transactions are in flight: one runs while the other waits for the disk.
+	maxCommits = 2
+	// slowCommit is the time after which a transaction no longer counts as one of these, so
+	// that a silent connection or a locked row delays only the steps that share it.
+	slowCommit = 50 * time.Millisecond
+	// maxSteps bounds the steps of a transaction.
+	maxSteps = 256
+)
+
+// step changes one row. Repeating it must change nothing.
+type step struct {
+	row []byte // the primary key
+	// queue adds the statements. Their callbacks may run more than once, and after do has failed.
+	queue func(*pgx.Batch)
+
+	ctx  context.Context
+	done chan error
+}
+
+// groupCommit runs concurrent steps as one transaction, so that they share a round trip and
+// a flush of the log. A group forms while others are in flight; a single step is sent at once.
+type groupCommit struct {
+	db   *database
+	life context.Context // ends the transactions in flight
+
+	mu      sync.Mutex
+	waiting []*step
+	commits int
+}
+
+// do returns when the step is committed. After an error it may have taken effect.
+func (g *groupCommit) do(ctx context.Context, row []byte, queue func(*pgx.Batch)) error {
+	ctx, cancel := context.WithTimeout(ctx, g.db.timeout)
+	defer cancel()
+	s := &step{row: row, queue: queue, ctx: ctx, done: make(chan error, 1)}
+	g.mu.Lock()
+	g.waiting = append(g.waiting, s)
+	if g.commits < maxCommits {
+		g.commits++
+		go g.run()
+	}
+	g.mu.Unlock()
+	select {
+	case err := <-s.done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// run commits groups until no step waits, or until another goroutine has taken its place.
+func (g *groupCommit) run() {
+	for group := g.take(); group != nil; group = g.take() {
+		successor := time.AfterFunc(slowCommit, g.run)
+		err := g.commit(group)
+		for _, s := range group {
+			s.done <- err
+		}
+		if !successor.Stop() {
+			return
+		}
+	}
+}
+
+// take returns the oldest steps whose callers still wait. If there is none, it gives up the caller's place.
+func (g *groupCommit) take() []*step {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.waiting = slices.DeleteFunc(g.waiting, func(s *step) bool { return s.ctx.Err() != nil })
+	n := min(len(g.waiting), maxSteps)
+	if n == 0 {
+		g.commits--
+		return nil
+	}
+	group := slices.Clone(g.waiting[:n])
+	g.waiting = slices.Delete(g.waiting, 0, n)
+	return group
+}
+
+func (g *groupCommit) commit(group []*step) error {
+	// All transactions lock rows in the same order, so they cannot deadlock.
+	slices.SortStableFunc(group, func(a, b *step) int { return bytes.Compare(a.row, b.row) })
+	var latest time.Time
+	for _, s := range group {
+		if deadline, _ := s.ctx.Deadline(); deadline.After(latest) {
+			latest = deadline
+		}
+	}
+	ctx, cancel := context.WithDeadline(g.life, latest)
+	defer cancel()
+	return retryWhileUnreachable(ctx, func(ctx context.Context) error {
+		var b pgx.Batch
+		for _, s := range group {
+			s.queue(&b)
+		}
+		return g.db.pool.SendBatch(ctx, &b).Close()
+	})
+}
