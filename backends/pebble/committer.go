@@ -74,14 +74,14 @@ func (c *committer) run() {
 			c.progress()
 			rest = c.step(rest)
 		}
-		c.node.commitBegan.Store(0)
+		c.node.lastProgress.Store(0)
 		clear(c.calls)
 	}
 }
 
 // progress restarts the time after which the disk counts as frozen. A frozen disk may hold up a
 // lookup before any commit begins.
-func (c *committer) progress() { c.node.commitBegan.Store(max(int64(time.Since(c.node.opened)), 1)) }
+func (c *committer) progress() { c.node.lastProgress.Store(max(int64(time.Since(c.node.opened)), 1)) }
 
 // step processes the calls up to the first one that needs a commit of its own: a task, or
 // a call of a higher epoch. It returns the calls that are left.

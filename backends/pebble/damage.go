@@ -22,7 +22,7 @@ const stalledAfter = 5 * time.Second
 
 // stalled returns how long the commit in progress has taken, or 0 if that is not unusual.
 func (n *Node) stalled() time.Duration {
-	if began := n.commitBegan.Load(); began != 0 {
+	if began := n.lastProgress.Load(); began != 0 {
 		if took := time.Since(n.opened) - time.Duration(began); took >= stalledAfter {
 			return took
 		}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	iofs "io/fs"
-	"math/bits"
-	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strings"
@@ -16,58 +14,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/compaction"
 	"github.com/pairdb/coordinator/coord"
 )
 
 // formatMajorVersion is the format of Pebble's files. A directory with an older format is
 // upgraded when it is opened; earlier releases then cannot open it.
 const formatMajorVersion = pebble.FormatTableFormatV6
-
-const (
-	// DefaultMemoryBytes is the default of NodeOptions.MemoryBytes.
-	DefaultMemoryBytes = 64 << 20
-	// MinMemoryBytes is the least that NodeOptions.MemoryBytes may be.
-	MinMemoryBytes = 16 << 20
-)
-
-// memTables is how many memtables there may be: one is filled while others are flushed.
-const memTables = 4
-
-// workingBytes is the part of NodeOptions.MemoryBytes that memtables, queues and the hash tree
-// get shares of. Larger ones would mainly need more disk space and a longer recovery.
-const workingBytes = 512 << 20
-
-// memory divides NodeOptions.MemoryBytes.
-type memory struct {
-	memTable    uint64 // size of each of memTables; the block cache uses those that do not exist
-	blockCache  int64
-	keyCache    int64
-	writeQueue  int64 // for waiting writes
-	readQueue   int64 // for waiting reads
-	treeEntries int
-}
-
-func divideMemory(total int64) memory {
-	working := min(total, workingBytes)
-	rest := total - working
-	return memory{
-		memTable:    uint64(working / 4 / memTables),
-		blockCache:  working/32 + rest/4,
-		keyCache:    working/2 + rest/4*3,
-		writeQueue:  max(working/8, MinMemoryBytes/4),
-		readQueue:   working / 16,
-		treeEntries: int(working / 32 / leafEntryBytes),
-	}
-}
-
-// treeBits makes as many leaves as there are entries for 16 tenants in each.
-func (m memory) treeBits() uint8 { return uint8(bits.Len(uint(m.treeEntries / 16))) }
-
-// randomMemTable is between 60 and 100 % of the size. Replicas get the same writes: with
-// memtables of one size, all of them would flush at the same moment.
-func (m memory) randomMemTable() uint64 {
-	return uint64((0.6 + 0.4*rand.Float64()) * float64(m.memTable))
-}
 
 // options are Pebble's, for the database of a node.
 func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options {
@@ -112,7 +65,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*pebble
 	o.Lock = lock
 	// Pebble would create a new database if it does not find the manifest, and remove the tables.
 	o.ErrorIfNotExists = slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") })
-	scheduler := newCompactionScheduler(log.paused)
+	scheduler := compaction.NewScheduler(log.paused)
 	o.Experimental.CompactionScheduler = scheduler
 	db, err := pebble.Open(dir, o)
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
@@ -20,106 +19,6 @@ import (
 
 // ErrInUse is returned if another store has the data directory open.
 var ErrInUse = errors.New("data directory is in use")
-
-// NodeOptions configure a storage node. Zero values select the defaults.
-type NodeOptions struct {
-	ID  string // of the node; must stay the same for a directory
-	Dir string // created if it does not exist
-	// Sync makes each commit wait for the disk. Without it, an acknowledged write
-	// survives a crash of the process, but not a crash of the machine.
-	Sync bool
-	// MemoryBytes limits the memory for caches, memtables and waiting calls;
-	// default DefaultMemoryBytes.
-	MemoryBytes int64
-	// KeyCacheBytes replaces the share of MemoryBytes for heads and short values, unless it is 0.
-	KeyCacheBytes int64
-	// MaxOpenFiles is how many files the node keeps open, approximately; default 1000.
-	MaxOpenFiles int
-	// MinFreeBytes is the free disk space below which writes are rejected with
-	// coord.ErrDiskFull; default: twice MemoryBytes, at most 1 GiB.
-	MinFreeBytes uint64
-	// MaxQueuedCalls limits the calls that wait, for reads and for writes separately;
-	// default 16,384.
-	MaxQueuedCalls int
-	// MaxChangeBytes limits the change logs (see coord.Replica.Changes) of all keyspaces
-	// together, approximately; default: MemoryBytes.
-	MaxChangeBytes int64
-	// MaxClockOffset is how far the timestamp of a new write may be ahead of Wall;
-	// default coord.DefaultMaxClockOffset.
-	MaxClockOffset time.Duration
-
-	// ScrubPeriod is how often each table is read and checked; default: a week.
-	ScrubPeriod time.Duration
-
-	// Wall is the wall clock; default time.Now.
-	Wall func() time.Time
-	// Clock counts from the opening of the node and never falls; default: the
-	// monotonic clock of the machine.
-	Clock func() time.Duration
-	// FS is the file system; default: the operating system's.
-	FS vfs.FS
-
-	// Warn is called with problems of background work, one line each. It may be called
-	// from any goroutine and must not call the node.
-	Warn func(message string)
-}
-
-const (
-	defaultQueuedCalls = 16 << 10
-	maxScans           = 4 // at the same time; others wait
-	readers            = 8
-)
-
-func (o NodeOptions) withDefaults() NodeOptions {
-	if o.MemoryBytes == 0 {
-		o.MemoryBytes = DefaultMemoryBytes
-	}
-	if o.MinFreeBytes == 0 {
-		o.MinFreeBytes = 2 * uint64(min(o.MemoryBytes, workingBytes))
-	}
-	if o.MaxQueuedCalls == 0 {
-		o.MaxQueuedCalls = defaultQueuedCalls
-	}
-	if o.MaxChangeBytes == 0 {
-		o.MaxChangeBytes = o.MemoryBytes
-	}
-	if o.MaxClockOffset == 0 {
-		o.MaxClockOffset = coord.DefaultMaxClockOffset
-	}
-	if o.ScrubPeriod == 0 {
-		o.ScrubPeriod = 7 * 24 * time.Hour
-	}
-	if o.Wall == nil {
-		o.Wall = time.Now
-	}
-	if o.Clock == nil {
-		opened := time.Now()
-		o.Clock = func() time.Duration { return time.Since(opened) }
-	}
-	if o.FS == nil {
-		o.FS = vfs.Default
-	}
-	if o.Warn == nil {
-		o.Warn = func(string) {}
-	}
-	return o
-}
-
-func (o *NodeOptions) check() error {
-	switch {
-	case !validID(o.ID):
-		return fmt.Errorf("the id has %d bytes, want 1 to %d", len(o.ID), maxIDBytes)
-	case o.Dir == "":
-		return errors.New("no data directory is given")
-	case o.MemoryBytes < MinMemoryBytes:
-		return fmt.Errorf("MemoryBytes is %d, want at least %d", o.MemoryBytes, MinMemoryBytes)
-	case o.MaxQueuedCalls < 0, o.MaxClockOffset < 0:
-		return errors.New("limits must not be negative")
-	case o.ScrubPeriod < time.Second:
-		return fmt.Errorf("ScrubPeriod is %v, want at least a second", o.ScrubPeriod)
-	}
-	return nil
-}
 
 // Node is a storage node on a directory. It implements coord.Replica.
 type Node struct {
@@ -148,7 +47,7 @@ type Node struct {
 	unindexed     atomic.Bool // the indexes lack entries
 	indexed       []byte      // the record at which the committer continues to add them
 	opened        time.Time
-	commitBegan   atomic.Int64 // or the committer's last lookup, after opened; 0: it is idle
+	lastProgress  atomic.Int64 // when the committer began its current commit or lookup, after opened; 0: it is idle
 
 	// content is held to read from the database, and by clear. It protects uuid.
 	content sync.RWMutex

@@ -1,4 +1,5 @@
-package pebble
+// Package compaction schedules the compactions of a Pebble database.
+package compaction
 
 import (
 	"sync"
@@ -7,10 +8,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// compactionScheduler lets Pebble run as many compactions as it wants to, except while
+// Scheduler lets Pebble run as many compactions as it wants to, except while
 // paused reports true. Pebble's own scheduler would repeat a failed compaction at once, and
 // forever if a table is damaged.
-type compactionScheduler struct {
+type Scheduler struct {
 	paused func() bool
 
 	db      pebble.DBForCompaction
@@ -22,24 +23,25 @@ type compactionScheduler struct {
 	running int
 }
 
-func newCompactionScheduler(paused func() bool) *compactionScheduler {
-	return &compactionScheduler{paused: paused, stop: make(chan struct{}), wake: make(chan struct{}, 1)}
+// NewScheduler returns a scheduler for one database. Paused is called from any goroutine.
+func NewScheduler(paused func() bool) *Scheduler {
+	return &Scheduler{paused: paused, stop: make(chan struct{}), wake: make(chan struct{}, 1)}
 }
 
 // Register implements pebble.CompactionScheduler.
-func (s *compactionScheduler) Register(_ int, db pebble.DBForCompaction) {
+func (s *Scheduler) Register(_ int, db pebble.DBForCompaction) {
 	s.db = db
 	s.stopped.Go(s.run)
 }
 
 // Unregister implements pebble.CompactionScheduler.
-func (s *compactionScheduler) Unregister() {
+func (s *Scheduler) Unregister() {
 	close(s.stop)
 	s.stopped.Wait()
 }
 
 // TrySchedule implements pebble.CompactionScheduler.
-func (s *compactionScheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
+func (s *Scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.paused() || s.running >= s.db.GetAllowedWithoutPermission() {
@@ -50,7 +52,7 @@ func (s *compactionScheduler) TrySchedule() (bool, pebble.CompactionGrantHandle)
 }
 
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
-func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() {
+func (s *Scheduler) UpdateGetAllowedWithoutPermission() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -58,7 +60,7 @@ func (s *compactionScheduler) UpdateGetAllowedWithoutPermission() {
 }
 
 // run starts the compactions that had to wait.
-func (s *compactionScheduler) run() {
+func (s *Scheduler) run() {
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	for {
@@ -73,7 +75,7 @@ func (s *compactionScheduler) run() {
 	}
 }
 
-func (s *compactionScheduler) startWaiting() bool {
+func (s *Scheduler) startWaiting() bool {
 	allowed, grant := s.TrySchedule()
 	if !allowed {
 		return false
@@ -85,23 +87,23 @@ func (s *compactionScheduler) startWaiting() bool {
 	return false
 }
 
-func (s *compactionScheduler) end() {
+func (s *Scheduler) end() {
 	s.mu.Lock()
 	s.running--
 	s.mu.Unlock()
 }
 
 // Done implements pebble.CompactionGrantHandle.
-func (s *compactionScheduler) Done() {
+func (s *Scheduler) Done() {
 	s.end()
 	s.UpdateGetAllowedWithoutPermission()
 }
 
 // Started implements pebble.CompactionGrantHandle.
-func (*compactionScheduler) Started() {}
+func (*Scheduler) Started() {}
 
 // MeasureCPU implements pebble.CompactionGrantHandle.
-func (*compactionScheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
+func (*Scheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
 
 // CumulativeStats implements pebble.CompactionGrantHandle.
-func (*compactionScheduler) CumulativeStats(pebble.CompactionGrantHandleStats) {}
+func (*Scheduler) CumulativeStats(pebble.CompactionGrantHandleStats) {}
