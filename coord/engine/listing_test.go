@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -200,5 +201,29 @@ func TestListingOfManyNodes(t *testing.T) {
 		}
 		failing.Store(true)
 		list()
+	})
+}
+
+func TestListedValuesAreBounded(t *testing.T) {
+	run(t, func(t *testing.T) {
+		const keys, most = 400, 512<<10 + coord.ShortValueBytes
+		e, value := start(newCluster(t, 3), nil), strings.Repeat("v", coord.ShortValueBytes)
+		for i := range keys {
+			put(t, e, fmt.Sprint(i), value, coord.All)
+		}
+		values := 0
+		for request := (coord.KeysRequest{Tenant: cluster.Tenant, Limit: keys, Values: true}); ; {
+			page, err := e.Keys(t.Context(), request)
+			if bytes := len(page.Values) * len(value); err != nil || bytes > most {
+				t.Fatalf("a page has values of %d bytes, want at most %d: %v", bytes, most, err)
+			}
+			values += len(page.Values)
+			if request.After = page.Next; page.Next == nil {
+				break
+			}
+		}
+		if values != keys {
+			t.Errorf("the pages have %d values, want %d", values, keys)
+		}
 	})
 }

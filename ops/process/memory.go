@@ -57,7 +57,7 @@ func setGCPercent() {
 const programBytes = 32 << 20
 
 // budgetMemory keeps a storage node's process within a budget, and returns how much of it the store
-// gets. The rest is for requests and garbage. A budget of 0 selects the default.
+// gets. The rest is for requests and garbage. A budget of 0 selects the default. GOMEMLIMIT can lower it.
 func budgetMemory(log hclog.Logger, budget int64) (total, store int64) {
 	setGCPercent()
 	if budget == 0 {
@@ -68,7 +68,7 @@ func budgetMemory(log hclog.Logger, budget int64) (total, store int64) {
 		heap = min(heap, debug.SetMemoryLimit(-1))
 	}
 	debug.SetMemoryLimit(heap)
-	return budget, max(heap/4*3, pebble.MinMemoryBytes)
+	return heap + programBytes, max(heap/4*3, pebble.MinMemoryBytes)
 }
 
 // defaultBudget leaves a part of a cgroup to the kernel's buffers, and most of a machine to the

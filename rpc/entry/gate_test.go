@@ -5,7 +5,9 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -158,4 +160,41 @@ func TestRejectionsAreCounted(t *testing.T) {
 	if want := []rejections.Reason{"FORBIDDEN", "INVALID_REQUEST", "OVERLOADED", "TENANT_NOT_FOUND"}; !slices.Equal(got, want) {
 		t.Errorf("counted %v, want %v", got, want)
 	}
+}
+
+// silentStore is an engine whose lookups of tenants wait.
+type silentStore struct {
+	instant
+	lookups atomic.Int32
+	respond chan struct{}
+}
+
+func (e *silentStore) Tenant(context.Context, string) (coord.Tenant, error) {
+	e.lookups.Add(1)
+	<-e.respond
+	return coord.Tenant{}, coord.ErrTenantNotFound
+}
+
+func TestRequestsShareTheLookupOfATenant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		engine := &silentStore{respond: make(chan struct{})}
+		g, err := New(Options{Engine: engine})
+		if err != nil {
+			t.Fatal(err)
+		}
+		leaving, leave := context.WithCancel(t.Context())
+		results := make(chan error)
+		for _, ctx := range []context.Context{leaving, t.Context()} {
+			go func() { results <- g.learnTenant(ctx, "t") }()
+			synctest.Wait()
+		}
+		leave()
+		if err := <-results; !errors.Is(err, context.Canceled) {
+			t.Errorf("the request that left got %v", err)
+		}
+		close(engine.respond)
+		if err := <-results; !errors.Is(err, coord.ErrTenantNotFound) || engine.lookups.Load() != 1 {
+			t.Errorf("the other request got %v after %d lookups, want ErrTenantNotFound after 1", err, engine.lookups.Load())
+		}
+	})
 }

@@ -48,7 +48,7 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 		return nil
 	}
 	// No limit has admitted the request yet, so all requests of a tenant share one lookup.
-	_, err, _ := g.learning.Do(id, func() (any, error) {
+	learned := g.learning.DoChan(id, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.opts.ReadTimeout)
 		defer cancel()
 		t, err := g.engine.Tenant(ctx, id)
@@ -57,7 +57,12 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 		}
 		return nil, err
 	})
-	return err
+	select {
+	case result := <-learned:
+		return result.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // Tenants returns a page of the tenants, ordered by id, and the token of the next

@@ -49,6 +49,10 @@ func TestMemoryLimit(t *testing.T) {
 			t.Errorf("%s: with GOMEMLIMIT=300MiB the limit is %g bytes", name, limit)
 		}
 	}
+	p := harness.StartStorage(t, "s1", t.TempDir(), "-memory", "1GiB")
+	if budget := harness.Metric(t, p, "storage_memory_budget_bytes"); budget > 400<<20 {
+		t.Errorf("with GOMEMLIMIT=300MiB the reported budget is %g bytes", budget)
+	}
 }
 
 func TestStorageMemoryBudget(t *testing.T) {
