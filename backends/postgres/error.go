@@ -28,6 +28,7 @@ const (
 	classShutdown         = "57P"
 	codeProtocolViolation = "08P01"
 	codeReadOnly          = "25006"
+	codeLockTimeout       = "55P03"
 )
 
 // code returns the server's SQLSTATE, or "" if err is not the server's.

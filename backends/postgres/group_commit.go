@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -14,8 +15,10 @@ const (
 	// maxCommits is how many transactions are in flight: one runs while the other waits for the disk.
 	maxCommits = 2
 	// slowCommit is the time after which a transaction no longer counts as one of these, so
-	// that a silent connection or a locked row delays only the steps that share it.
+	// that a silent connection delays only the steps that share it.
 	slowCommit = 50 * time.Millisecond
+	// shareLockTimeout is how long a transaction of several steps waits for a row. Each then tries alone.
+	shareLockTimeout = "100ms"
 	// maxSteps bounds the steps of a transaction.
 	maxSteps = 256
 )
@@ -55,7 +58,7 @@ func (g *groupCommit) do(ctx context.Context, row []byte, queue func(*pgx.Batch)
 	g.mu.Unlock()
 	select {
 	case err := <-s.done:
-		return err
+		return cmp.Or(err, ctx.Err()) // a step is omitted once its context has ended
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -67,7 +70,11 @@ func (g *groupCommit) run() {
 		successor := time.AfterFunc(slowCommit, g.run)
 		err := g.commit(group)
 		for _, s := range group {
-			s.done <- err
+			if len(group) > 1 && code(err) == codeLockTimeout {
+				go func() { s.done <- g.commit([]*step{s}) }()
+			} else {
+				s.done <- err
+			}
 		}
 		if !successor.Stop() {
 			return
@@ -103,8 +110,13 @@ func (g *groupCommit) commit(group []*step) error {
 	defer cancel()
 	return retryWhileUnreachable(ctx, func(ctx context.Context) error {
 		var b pgx.Batch
+		if len(group) > 1 {
+			b.Queue("SELECT set_config('lock_timeout', '" + shareLockTimeout + "', true)")
+		}
 		for _, s := range group {
-			s.queue(&b)
+			if s.ctx.Err() == nil {
+				s.queue(&b)
+			}
 		}
 		return g.db.pool.SendBatch(ctx, &b).Close()
 	})

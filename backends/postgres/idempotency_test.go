@@ -179,44 +179,74 @@ func numbered(i int) coord.IdempotentRequest {
 	return coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: fmt.Sprint(i)}
 }
 
-func TestWaitingStepsShareATransaction(t *testing.T) {
-	t.Parallel()
-	const steps = 20
-	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
+// reserveTogether starts reservations of numbered records as one group, and returns their errors by number.
+func reserveTogether(t *testing.T, c *Idempotency, steps int) []chan error {
 	c.group.commits = maxCommits // as if these were in flight
-	var all sync.WaitGroup
-	for i := range steps {
-		all.Go(func() {
+	results := make([]chan error, steps)
+	for i := range results {
+		results[i] = make(chan error, 1)
+		go func() {
 			attempt := coord.AttemptID{byte(i)}
-			if record, err := c.Reserve(t.Context(), numbered(i), coord.Fingerprint{}, attempt, time.Hour); err != nil || record.Attempt != attempt {
-				t.Errorf("step %d got %+v, %v; want its own reservation", i, record, err)
+			record, err := c.Reserve(t.Context(), numbered(i), coord.Fingerprint{}, attempt, time.Hour)
+			if err == nil && record.Attempt != attempt {
+				err = fmt.Errorf("step %d got %+v, want its own reservation", i, record)
 			}
-		})
+			results[i] <- err
+		}()
 	}
 	eventually(t, "all steps wait", func() bool {
 		c.group.mu.Lock()
 		defer c.group.mu.Unlock()
 		return len(c.group.waiting) == steps
 	})
-	c.group.run()
-	all.Wait()
+	go c.group.run()
+	return results
+}
+
+func TestWaitingStepsShareATransaction(t *testing.T) {
+	t.Parallel()
+	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
+	for _, result := range reserveTogether(t, c, 20) {
+		if err := <-result; err != nil {
+			t.Error(err)
+		}
+	}
 	var transactions int
 	if err := c.db.pool.QueryRow(t.Context(), "SELECT count(DISTINCT xmin::text) FROM idempotency_records").Scan(&transactions); err != nil || transactions != 1 {
 		t.Errorf("%d transactions wrote the records, %v; want 1", transactions, err)
 	}
 }
 
-func TestLockedRecordDoesNotStopLaterSteps(t *testing.T) {
-	t.Parallel()
-	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t), StatementTimeout: time.Hour}, IdempotencyOptions{})
-	must(c.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
-	tx := must(c.db.pool.Begin(t.Context()))(t)
+// lockedRecord returns a store in which another transaction has locked record 0 until the test ends.
+func lockedRecord(t *testing.T) *Idempotency {
+	url := postgrestest.Shared(t).Database(t)
+	other := openedIdempotency(t, Options{URL: url, StatementTimeout: time.Hour}, IdempotencyOptions{})
+	must(other.Reserve(t.Context(), numbered(0), coord.Fingerprint{}, someTry, time.Hour))(t)
+	tx := must(other.db.pool.Begin(t.Context()))(t)
 	must(tx.Exec(t.Context(), "SELECT FROM idempotency_records FOR UPDATE"))(t)
-	var blocked sync.WaitGroup
-	defer blocked.Wait()
-	defer tx.Rollback(t.Context())
+	t.Cleanup(func() { _ = tx.Rollback(context.Background()) })
+	return openedIdempotency(t, Options{URL: url, StatementTimeout: time.Hour, LockTimeout: time.Hour}, IdempotencyOptions{})
+}
+
+func TestLockedRecordDoesNotStopItsGroup(t *testing.T) {
+	t.Parallel()
+	for _, result := range reserveTogether(t, lockedRecord(t), 4)[1:] {
+		select {
+		case err := <-result:
+			if err != nil {
+				t.Error(err)
+			}
+		case <-time.After(30 * time.Second):
+			t.Fatal("a step waits for the lock of another one")
+		}
+	}
+}
+
+func TestSlowTransactionsDoNotStopLaterSteps(t *testing.T) {
+	t.Parallel()
+	c := lockedRecord(t)
 	for i := range maxCommits {
-		blocked.Go(func() { _ = c.Release(t.Context(), someKey, someTry) })
+		go c.Release(t.Context(), numbered(0), someTry)
 		eventually(t, "the step waits for the lock", func() bool {
 			var waiting int
 			err := c.db.pool.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'").Scan(&waiting)
