@@ -18,8 +18,9 @@ import (
 const (
 	// exportBytes is the size of values at which a page of an export ends.
 	exportBytes = 1 << 20
-	// exportPage is the maximum number of keys in a page.
-	exportPage = 1000
+	// exportPage is the maximum number of keys in a page, and busyExportPage that while clients wait.
+	exportPage     = 1000
+	busyExportPage = 250
 	// A window is the number of keys that are read or written at the same
 	// time. The window of an export grows while values are small and shrinks
 	// while they are large, because all values of a window are in memory.
@@ -43,7 +44,11 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 		x.salvage = &salvage{failed: map[string]error{}}
 	}
 	for {
+		began := s.cluster.Now()
 		page, err := x.page(ctx)
+		if err == nil && page.After != nil && s.cluster.Yield(ctx, began) {
+			x.limit = min(x.limit, busyExportPage)
+		}
 		if err == nil && page.After == nil {
 			err = x.stillThere(ctx)
 		}

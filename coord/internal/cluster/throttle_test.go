@@ -30,3 +30,23 @@ func TestThrottleIsAtMostOneSecondAhead(t *testing.T) {
 		})
 	}
 }
+
+func TestBulkWorkYieldsToBusyClients(t *testing.T) {
+	for _, c := range []struct {
+		operations   int64
+		work, wanted time.Duration
+	}{
+		{busyOperations - 1, time.Second, 0},
+		{busyOperations, 10 * time.Millisecond, 20 * time.Millisecond},
+		{busyOperations, time.Minute, maxYield},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := &Cluster{origin: time.Now().Add(-c.work)}
+			cluster.active.Store(c.operations)
+			began := time.Now()
+			if busy := cluster.Yield(t.Context(), 0); time.Since(began) != c.wanted || busy != (c.wanted > 0) {
+				t.Errorf("%+v: it rests for %v, busy: %t", c, time.Since(began), busy)
+			}
+		})
+	}
+}

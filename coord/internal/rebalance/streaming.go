@@ -60,9 +60,11 @@ func (cp *streaming) run(ctx context.Context) error {
 			after = nil
 		}
 		for more := true; more; {
+			began := cp.r.cluster.Now()
 			if after, err = cp.page(ctx, s, after); err != nil {
 				return err
 			}
+			cp.r.cluster.Yield(ctx, began)
 			more = after != nil
 			// The remaining keys of the span come after this position.
 			cp.After = after
