@@ -52,6 +52,7 @@ func CorrectClock(own, low, high int64) int64 {
 // were compared last.
 type nodeClocks struct {
 	due       atomic.Int64 // instant of the next comparison
+	agreed    atomic.Bool  // with the coordinator's own clock
 	low, high atomic.Int64 // at instant 0; unlimited if most nodes are not heard
 }
 
@@ -60,15 +61,16 @@ func (k *nodeClocks) init() {
 	k.high.Store(math.MaxInt64)
 }
 
-// at returns the clocks at an instant.
-func (k *nodeClocks) at(now protocol.Instant) (low, high int64) {
-	if low = k.low.Load(); low != math.MinInt64 {
+// correct returns the time to use instead of a reading of the own clock at an instant.
+func (k *nodeClocks) correct(own time.Time, now protocol.Instant) int64 {
+	low, high := k.low.Load(), k.high.Load()
+	if low != math.MinInt64 {
 		low += int64(now)
 	}
-	if high = k.high.Load(); high != math.MaxInt64 {
+	if high != math.MaxInt64 {
 		high += int64(now)
 	}
-	return low, high
+	return CorrectClock(own.UnixNano(), low, high)
 }
 
 // Wall returns the time by the wall clock, corrected if necessary.
@@ -81,8 +83,12 @@ func (c *Cluster) WallAt(now protocol.Instant) time.Time {
 		c.compareClocks(now)
 	}
 	own := c.options.Wall()
-	low, high := k.at(now)
-	if corrected := CorrectClock(own.UnixNano(), low, high); corrected != own.UnixNano() {
+	corrected := k.correct(own, now)
+	if corrected != own.UnixNano() && k.agreed.Load() { // the own clock has jumped, and the others may have, too
+		c.compareClocks(now)
+		corrected = k.correct(own, now)
+	}
+	if corrected != own.UnixNano() {
 		return time.Unix(0, corrected)
 	}
 	return own
@@ -117,7 +123,7 @@ func wallsAt(members []*Peer, at time.Time) []int64 {
 }
 
 func (c *Cluster) compareClocks(now protocol.Instant) {
-	members := c.view.Load().Members
+	members, own := c.view.Load().Members, c.options.Wall()
 	walls := wallsAt(members, c.TimeOf(now))
 	for i := range walls {
 		walls[i] -= int64(now)
@@ -125,6 +131,7 @@ func (c *Cluster) compareClocks(now protocol.Instant) {
 	low, high := Middle(walls, len(members))
 	c.clocks.low.Store(low)
 	c.clocks.high.Store(high)
+	c.clocks.agreed.Store(c.clocks.correct(own, now) == own.UnixNano())
 	if low == math.MinInt64 { // nodes may be heard at any moment
 		c.clocks.due.Store(int64(now))
 	}
