@@ -35,6 +35,11 @@ type Options struct {
 	IdempotencyTTL time.Duration
 	Lost           func(message string)
 
+	// InMemory keeps SQLite and Badger in memory, without files.
+	InMemory bool
+	// Wall is the clock by which Badger's records expire; default time.Now.
+	Wall func() time.Time
+
 	// NodeID is the node id to take; coord.AutoNodeID takes a free one.
 	NodeID string
 	// Opening is called when a store is about to be opened. Ping fails unless the store
@@ -90,7 +95,7 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		s.mu.Unlock()
 		waiting(doing, err)
 	}
-	if o.Badger != nil {
+	if o.Badger != nil && !o.InMemory {
 		// SQLite waits on a full disk, and would hide this error.
 		if err := badger.CheckSpace(*o.Badger); err != nil {
 			return err
@@ -120,7 +125,7 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		return fmt.Errorf("open the idempotency store: %w", err)
 	}
 	s.Watched = rollback.Watch(rollback.Options{
-		Store: s.Idempotency, TTL: o.IdempotencyTTL, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID, Warn: o.Lost,
+		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID, Warn: o.Lost,
 	})
 	s.mu.Lock()
 	s.open.idempotency = s.Watched
@@ -149,6 +154,11 @@ var ErrNoStore = errors.New("no store is configured")
 func (o *Options) openMetadata(ctx context.Context) (Metadata, error) {
 	var err error
 	switch {
+	case o.SQLite != nil && o.InMemory:
+		var store *sqlite.Memory
+		if store, err = sqlite.OpenMemory(ctx); err == nil {
+			return store, nil
+		}
 	case o.SQLite != nil:
 		var store *sqlite.Store
 		if store, err = sqlite.Open(ctx, *o.SQLite); err == nil {
@@ -170,7 +180,9 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 	switch {
 	case o.Badger != nil:
 		options := *o.Badger
-		options.Checkpoints = metadata
+		if options.Wall, options.InMemory = o.Wall, o.InMemory; !o.InMemory {
+			options.Checkpoints = metadata
+		}
 		var store *badger.Idempotency
 		if store, err = badger.OpenIdempotency(options); err == nil {
 			return store, nil

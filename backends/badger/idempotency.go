@@ -22,6 +22,8 @@ import (
 type IdempotencyOptions struct {
 	Dir string        // the data directory, created if needed
 	TTL time.Duration // of records from RecordAssigned on; default coord.DefaultIdempotencyTTL
+	// InMemory keeps the records in up to 1 GiB of memory instead of Dir, until Close.
+	InMemory bool
 	// Sync makes each change wait for the disk. Without it, a change survives a crash of the
 	// process, but not of the machine.
 	Sync bool
@@ -55,6 +57,7 @@ type Idempotency struct {
 	failed func() error // replaces commits in tests
 
 	deferred deferred
+	maxBatch int // calls in a transaction
 
 	directory directory
 	changed   bool           // a record has changed since the generation was raised
@@ -77,6 +80,9 @@ const (
 	// Badger, which permits a fraction of the memtable.
 	maxCallBatch        = 256
 	idempotencyMemTable = 16 << 20
+	// inMemoryDivisor makes both smaller for IdempotencyOptions.InMemory, which runs many times in a process.
+	inMemoryDivisor = 8
+	inMemoryBytes   = 1 << 30
 	// closingBytes is the space for what Badger writes when it is closed: the memtable.
 	closingBytes = 2 * idempotencyMemTable
 
@@ -126,16 +132,32 @@ func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 	if opts.Space == nil {
 		opts.Space = diskSpace
 	}
-	if opts.Dir == "" || opts.TTL < 0 {
+	if opts.Dir == "" && !opts.InMemory || opts.TTL < 0 {
 		return nil, errors.New("want a data directory, and a TTL that is not negative")
 	}
-	return &Idempotency{
+	c := &Idempotency{
 		opts:     opts,
+		maxBatch: maxCallBatch,
 		deferred: deferred{map[recordKey]storedRecord{}, map[recordKey]storedRecord{}},
 		disk:     &diskGuard{dir: opts.Dir, probe: opts.Space, minFree: opts.MinFreeBytes},
 		calls:    make(chan *recordCall, maxWaitingCalls),
 		ended:    make(chan error, 1),
-	}, os.MkdirAll(opts.Dir, 0o700)
+	}
+	if opts.InMemory {
+		c.maxBatch, c.disk.probe = maxCallBatch/inMemoryDivisor, c.memorySpace
+		return c, nil
+	}
+	return c, os.MkdirAll(opts.Dir, 0o700)
+}
+
+func (c *Idempotency) memorySpace(string) (DiskSpace, error) {
+	used := int64(0)
+	if c.db != nil {
+		for _, level := range c.db.Levels() {
+			used += level.Size
+		}
+	}
+	return DiskSpace{Free: uint64(max(inMemoryBytes-used, 0)), Total: inMemoryBytes}, nil
 }
 
 // CheckSpace fails if the disk has too little space for OpenIdempotency.
@@ -185,7 +207,7 @@ func (c *Idempotency) open() error {
 		return err
 	}
 	_ = c.closeDB()
-	db, err := badger.Open(badger.DefaultOptions(c.opts.Dir).
+	o := badger.DefaultOptions(c.opts.Dir).
 		WithSyncWrites(c.opts.Sync).
 		WithDetectConflicts(false). // there is one writer
 		WithMemTableSize(idempotencyMemTable).
@@ -194,7 +216,12 @@ func (c *Idempotency) open() error {
 		WithBlockCacheSize(0).
 		WithMetricsEnabled(false).
 		WithExternalMagic(idempotencyFormat).
-		WithLogger(badgerLog{c.opts.Warn}))
+		WithLogger(badgerLog{c.opts.Warn})
+	if c.opts.InMemory {
+		const small = idempotencyMemTable / inMemoryDivisor
+		o = o.WithDir("").WithValueDir("").WithInMemory(true).WithMemTableSize(small).WithValueThreshold(small / 16)
+	}
+	db, err := badger.Open(o)
 	if err != nil {
 		return err
 	}
@@ -321,7 +348,7 @@ func (c *Idempotency) run() {
 				return
 			}
 			batch := []*recordCall{call}
-			for range min(len(c.calls), maxCallBatch-1) {
+			for range min(len(c.calls), c.maxBatch-1) {
 				batch = append(batch, <-c.calls)
 			}
 			c.handle(batch)
@@ -354,7 +381,7 @@ func (c *Idempotency) handle(batch []*recordCall) {
 				changed = changed || changes
 			}
 		}
-		if changed || len(c.deferred.completed) >= maxCallBatch {
+		if changed || len(c.deferred.completed) >= c.maxBatch {
 			err = c.commitWith(txn, c.deferred.completed)
 		}
 		txn.Discard()

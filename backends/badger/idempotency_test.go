@@ -46,6 +46,15 @@ func newWall() *wall {
 func (w *wall) now() time.Time          { return time.Unix(0, w.nanos.Load()) }
 func (w *wall) advance(d time.Duration) { w.nanos.Add(int64(d)) }
 
+func TestConformanceInMemory(t *testing.T) {
+	conformance.Idempotency(t, conformance.IdempotencySuite{
+		Open: func(t *testing.T, ttl time.Duration) (coord.Idempotency, func(time.Duration)) {
+			clock := newWall()
+			return openTestIdempotency(t, IdempotencyOptions{InMemory: true, TTL: ttl, Wall: clock.now}), clock.advance
+		},
+	})
+}
+
 func TestIdempotencyConformance(t *testing.T) {
 	for name, sync := range map[string]bool{"without sync": false, "with sync": true} {
 		t.Run(name, func(t *testing.T) {

@@ -317,7 +317,7 @@ func (c *committer) commit() {
 	for i := range c.changes {
 		created += c.write(b, &c.changes[i])
 	}
-	n.changes.trim(b, c.now.clock)
+	n.changes.trim(b, time.Since(n.opened))
 	if created != 0 {
 		b.setNumber(keyCountKey, uint64(n.keys.Load()+created))
 	}

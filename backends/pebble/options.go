@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/memdisk"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -49,6 +50,8 @@ type NodeOptions struct {
 	Clock func() time.Duration
 	// FS is the file system; default: the operating system's.
 	FS vfs.FS
+	// InMemory replaces FS by 1 GiB of the process's memory.
+	InMemory bool
 
 	// Warn is called with problems of background work, one line each. It may be called
 	// from any goroutine and must not call the node.
@@ -87,7 +90,9 @@ func (o NodeOptions) withDefaults() NodeOptions {
 		opened := time.Now()
 		o.Clock = func() time.Duration { return time.Since(opened) }
 	}
-	if o.FS == nil {
+	if o.InMemory {
+		o.FS = memdisk.New(1 << 30)
+	} else if o.FS == nil {
 		o.FS = vfs.Default
 	}
 	if o.Warn == nil {

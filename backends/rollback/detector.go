@@ -21,11 +21,13 @@ const (
 	callTimeout = time.Second
 )
 
-// Options configure a Detector. All fields except TTL are required.
+// Options configure a Detector. All fields except TTL and Wall are required.
 type Options struct {
 	Store coord.Idempotency
 	// TTL is how long Store keeps records. Default coord.DefaultIdempotencyTTL.
 	TTL time.Duration
+	// Wall is the clock by which it does. Default time.Now.
+	Wall func() time.Time
 	// Checkpoints keeps samples for the next process with the same NodeID.
 	Checkpoints Checkpoints
 	NodeID      string
@@ -54,6 +56,9 @@ type Detector struct {
 // Watch starts a Detector. Closing it closes the store.
 func Watch(opts Options) *Detector {
 	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
+	if opts.Wall == nil {
+		opts.Wall = time.Now
+	}
 	shard := func(coord.IdempotentRequest) int { return 0 }
 	if store, ok := opts.Store.(sharded); ok {
 		shard = store.Shard
@@ -70,7 +75,7 @@ func (d *Detector) Losses() uint64 { return d.losses.Load() }
 // AssignVersion implements coord.Idempotency.
 func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	// The store's clock may be faster. It is a wall clock, which continues while a machine sleeps.
-	until := time.Now().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
+	until := d.opts.Wall().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
 	record, err := d.Idempotency.AssignVersion(ctx, key, attempt, version, response)
 	if s := (sample{key: key, attempt: attempt, confirmed: time.Now(), until: until}); err == nil && s.matches(&record) {
 		d.samples.assigned(s, &version)
@@ -135,7 +140,7 @@ func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sam
 			found = &s
 		default:
 			d.samples.remove(s)
-			if time.Now().Before(s.until) {
+			if d.opts.Wall().Before(s.until) {
 				lost = append(lost, s)
 			}
 		}

@@ -88,13 +88,15 @@ func (s *Store) lockFreeID(ctx context.Context) (nodeID string, lock *flock.Floc
 		if err := ctx.Err(); err != nil {
 			return "", nil, err
 		}
-		nodeID = fmt.Sprintf("coordinator-%d", n)
+		nodeID = numberedID(n)
 		lock = flock.New(s.identityPath(nodeID))
 		if locked, err := lock.TryLock(); locked || err != nil {
 			return nodeID, lock, err
 		}
 	}
 }
+
+func numberedID(n int) string { return fmt.Sprintf("coordinator-%d", n) }
 
 // identityPath returns the lock file of a node id. Its name has a hash, because an
 // id may hold any character and be longer than a file name.
