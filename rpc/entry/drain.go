@@ -13,7 +13,6 @@ import (
 type traffic struct {
 	requests atomic.Int64
 	streams  atomic.Int64 // that carry many requests each
-	opened   atomic.Bool  // there is an engine
 	draining atomic.Bool
 	serving  context.Context // ends when draining begins
 	drain    context.CancelFunc
@@ -79,7 +78,7 @@ func (g *Gate) Closed() error {
 	switch {
 	case g.traffic.draining.Load():
 		return coord.ErrShuttingDown
-	case !g.traffic.opened.Load():
+	case !g.IsOpen():
 		return fmt.Errorf("%w: %s", errStarting, g.opts.Starting())
 	}
 	return nil

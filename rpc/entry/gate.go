@@ -3,6 +3,7 @@ package entry
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -100,7 +101,7 @@ func (o Options) withDefaults() (Options, error) {
 type Gate struct {
 	learning  singleflight.Group // of tenants that are not cached
 	opts      Options
-	engine    Engine // set by Open
+	opened    atomic.Pointer[Engine] // by Open
 	limiter   *limit.Limiter
 	traffic   traffic
 	audit     audit
@@ -117,7 +118,7 @@ func New(opts Options) (*Gate, error) {
 	g.limiter = limit.New(limit.Options{
 		MaxInFlight: opts.MaxInFlight, MaxBytes: opts.MaxHeldBytes, Tenant: opts.TenantLimits, MaxTenants: opts.MaxTenants,
 		Of: func(id string) (coord.TenantLimits, bool) {
-			t, known := g.engine.KnownTenant(id)
+			t, known := g.engine().KnownTenant(id)
 			return t.Limits, known
 		},
 		Stored: g.storedSizes,
@@ -131,14 +132,16 @@ func New(opts Options) (*Gate, error) {
 	return g, nil
 }
 
-// Open lets requests pass to the engine. It is called at most once.
+// Open lets requests pass to an engine. Another call replaces it, and forgets the limits of its tenants.
 func (g *Gate) Open(e Engine) {
-	g.engine = e
-	g.traffic.opened.Store(true)
+	g.opened.Store(&e)
+	g.limiter.Forget()
 }
 
 // IsOpen reports whether there is an engine.
-func (g *Gate) IsOpen() bool { return g.traffic.opened.Load() }
+func (g *Gate) IsOpen() bool { return g.opened.Load() != nil }
+
+func (g *Gate) engine() Engine { return *g.opened.Load() }
 
 // Limiter returns the limiter that admits operations.
 func (g *Gate) Limiter() *limit.Limiter { return g.limiter }

@@ -39,9 +39,9 @@ func (g *Gate) AddNode(ctx context.Context, n NodeToAdd) (migration, message str
 			return "", "", err
 		}
 	}
-	begun, err := g.engine.AddNode(ctx, node)
+	begun, err := g.engine().AddNode(ctx, node)
 	if err == nil && n.AcceptDataLoss {
-		begun, err = g.engine.AcceptLostDisks(ctx, n.ID)
+		begun, err = g.engine().AcceptLostDisks(ctx, n.ID)
 	}
 	if err != nil {
 		return "", "", err
@@ -68,7 +68,7 @@ func (g *Gate) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bo
 	if acceptLoss {
 		return fmt.Errorf("%w, which accept_data_loss needs", errNoAdmin)
 	}
-	members, err := g.engine.Nodes(ctx)
+	members, err := g.engine().Nodes(ctx)
 	for _, m := range members {
 		if m.ID == n.ID && m.Address() != n.Address() && m.Unavailable == nil {
 			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s", errNoAdmin, n.ID, m.Address())
@@ -103,7 +103,7 @@ func (n *NodeToAdd) check() (coord.StorageNode, error) {
 // unfinished returns the id of a node's migration that is waiting or in progress.
 // It is empty if there is none, and if the metadata store does not respond.
 func (g *Gate) unfinished(ctx context.Context, node string) string {
-	all, err := g.engine.Migrations(ctx)
+	all, err := g.engine().Migrations(ctx)
 	if err != nil {
 		return ""
 	}
@@ -122,7 +122,7 @@ func (g *Gate) RemoveNode(ctx context.Context, n NodeToRemove) (migration, messa
 	if err != nil {
 		return "", "", err
 	}
-	begun, err := g.engine.RemoveNode(ctx, n.ID, how)
+	begun, err := g.engine().RemoveNode(ctx, n.ID, how)
 	if err != nil {
 		return "", "", err
 	}
@@ -156,7 +156,7 @@ func (g *Gate) AcceptOlder(ctx context.Context, ids []string) ([]string, error) 
 			return nil, err
 		}
 	}
-	return g.engine.AcceptOlder(ctx, ids)
+	return g.engine().AcceptOlder(ctx, ids)
 }
 
 // Recover fills an empty or older metadata store from storage nodes, of which only Host and
@@ -170,13 +170,13 @@ func (g *Gate) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool
 			return coord.Recovery{}, err
 		}
 	}
-	return g.engine.Recover(ctx, nodes, plan)
+	return g.engine().Recover(ctx, nodes, plan)
 }
 
 // ApplyZones spreads replicas over the recorded zones. It returns the id of the
 // migration, which is empty if none is needed.
 func (g *Gate) ApplyZones(ctx context.Context) (migration string, err error) {
-	begun, err := g.engine.ApplyZones(ctx)
+	begun, err := g.engine().ApplyZones(ctx)
 	return begun.ID, err
 }
 
@@ -213,21 +213,21 @@ func (g *Gate) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, error
 	if given != 1 {
 		return coord.Plan{}, fmt.Errorf("%w: want one of add, remove and zones", coord.ErrInvalidRequest)
 	}
-	return g.engine.Plan(ctx, plan)
+	return g.engine().Plan(ctx, plan)
 }
 
 // Nodes returns the registered storage nodes, ordered by id.
-func (g *Gate) Nodes(ctx context.Context) ([]coord.NodeState, error) { return g.engine.Nodes(ctx) }
+func (g *Gate) Nodes(ctx context.Context) ([]coord.NodeState, error) { return g.engine().Nodes(ctx) }
 
 // Status returns the state of this coordinator, and the state that each storage node reports.
 func (g *Gate) Status(ctx context.Context) (coord.Status, []coord.NodeState, error) {
-	nodes, err := g.engine.Nodes(ctx)
-	return g.engine.Status(ctx), nodes, err
+	nodes, err := g.engine().Nodes(ctx)
+	return g.engine().Status(ctx), nodes, err
 }
 
 // Coordinators returns the running coordinators, ordered by node id.
 func (g *Gate) Coordinators(ctx context.Context) ([]coord.RunningCoordinator, error) {
-	return g.engine.Coordinators(ctx)
+	return g.engine().Coordinators(ctx)
 }
 
 // Migration returns the state of a migration.
@@ -235,12 +235,12 @@ func (g *Gate) Migration(ctx context.Context, id string) (coord.MigrationState, 
 	if err := checkMigrationID(id); err != nil {
 		return coord.MigrationState{}, err
 	}
-	return g.engine.Migration(ctx, id)
+	return g.engine().Migration(ctx, id)
 }
 
 // Migrations returns the state of all known migrations.
 func (g *Gate) Migrations(ctx context.Context) ([]coord.MigrationState, error) {
-	return g.engine.Migrations(ctx)
+	return g.engine().Migrations(ctx)
 }
 
 // CancelMigration cancels a migration.
@@ -248,5 +248,5 @@ func (g *Gate) CancelMigration(ctx context.Context, id string) error {
 	if err := checkMigrationID(id); err != nil {
 		return err
 	}
-	return g.engine.CancelMigration(ctx, id)
+	return g.engine().CancelMigration(ctx, id)
 }

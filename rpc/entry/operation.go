@@ -60,7 +60,7 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	write, err := g.checkWrite(r, o.Began)
 	if g.start(ctx, o, r, write.Level, write.Deadline, parent, w, err) {
 		write.Trace = o.Trace
-		g.engine.StartWrite(write, o)
+		g.engine().StartWrite(write, o)
 	}
 }
 
@@ -71,7 +71,7 @@ func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxVa
 	read, err := g.checkRead(r, o.Began)
 	if g.start(ctx, o, r, read.Level, read.Deadline, parent, w, err) {
 		read.Trace = o.Trace
-		g.engine.StartRead(read, o)
+		g.engine().StartRead(read, o)
 	}
 }
 

@@ -82,7 +82,7 @@ func (g *Gate) Rewrite(ctx context.Context, tenant string, versions []coord.KeyV
 func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, opts RewriteOptions) (rewriting, error) {
 	decide := rewriteAs(&v.Version, opts.OnlyAbsent)
 	if opts.Plan {
-		found, err := g.engine.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: v.Key, Level: coord.Quorum})
+		found, err := g.engine().Read(ctx, coord.ReadRequest{Tenant: tenant, Key: v.Key, Level: coord.Quorum})
 		absent := errors.Is(err, coord.ErrKeyNotFound)
 		if err != nil && !absent {
 			return rewriteSkip, err
@@ -90,7 +90,7 @@ func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, 
 		_, response := decide(coord.State{Exists: !absent, Value: found.Value, Expires: found.Expires}, time.Now())
 		return response.(rewriting), nil
 	}
-	result, err := g.engine.Update(ctx, coord.UpdateRequest{
+	result, err := g.engine().Update(ctx, coord.UpdateRequest{
 		Tenant: tenant, Key: v.Key, Update: g.withinLimits(tenant, v.Key, 0, decide), NeedsValue: true, Level: coord.Quorum,
 	})
 	if err == nil {

@@ -19,7 +19,7 @@ func (g *Gate) CreateTenant(ctx context.Context, id string, replicationFactor in
 	if err := checkReplicationFactor("replication_factor", replicationFactor); err != nil {
 		return coord.Tenant{}, err
 	}
-	return g.engine.CreateTenant(ctx, id, int(replicationFactor))
+	return g.engine().CreateTenant(ctx, id, int(replicationFactor))
 }
 
 // SetReplicationFactor returns the tenant as it was before the change, and the
@@ -31,7 +31,7 @@ func (g *Gate) SetReplicationFactor(ctx context.Context, id string, replicationF
 	if err := checkReplicationFactor("new_replication_factor", replicationFactor); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}
-	return g.engine.SetReplicationFactor(ctx, id, int(replicationFactor))
+	return g.engine().SetReplicationFactor(ctx, id, int(replicationFactor))
 }
 
 // Tenant returns a tenant.
@@ -39,19 +39,19 @@ func (g *Gate) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	if err := checkTenant(id); err != nil {
 		return coord.Tenant{}, err
 	}
-	return g.engine.Tenant(ctx, id)
+	return g.engine().Tenant(ctx, id)
 }
 
 // learnTenant tells the limiter the limits of a tenant that is not cached.
 func (g *Gate) learnTenant(ctx context.Context, id string) error {
-	if _, known := g.engine.KnownTenant(id); known {
+	if _, known := g.engine().KnownTenant(id); known {
 		return nil
 	}
 	// No limit has admitted the request yet, so all requests of a tenant share one lookup.
 	learned := g.learning.DoChan(id, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.opts.ReadTimeout)
 		defer cancel()
-		t, err := g.engine.Tenant(ctx, id)
+		t, err := g.engine().Tenant(ctx, id)
 		if err == nil {
 			g.limiter.Learn(id, t.Limits)
 		}
@@ -77,7 +77,7 @@ func (g *Gate) Tenants(ctx context.Context, pageSize int32, token string) (page 
 		return nil, "", err
 	}
 	// One more than the page shows whether there is a next one.
-	tenants, err := g.engine.Tenants(ctx, after, limit+1)
+	tenants, err := g.engine().Tenants(ctx, after, limit+1)
 	if err != nil || len(tenants) <= limit {
 		return tenants, "", err
 	}
@@ -89,7 +89,7 @@ func (g *Gate) DeleteTenant(ctx context.Context, id string) error {
 	if err := checkTenant(id); err != nil {
 		return err
 	}
-	return g.engine.DeleteTenant(ctx, id)
+	return g.engine().DeleteTenant(ctx, id)
 }
 
 // SetTenantLimits changes a tenant's own limits, and returns the tenant with them.
@@ -108,7 +108,7 @@ func (g *Gate) SetTenantLimits(ctx context.Context, id string, change coord.Limi
 			return coord.Tenant{}, err
 		}
 	}
-	return g.engine.SetTenantLimits(ctx, id, change)
+	return g.engine().SetTenantLimits(ctx, id, change)
 }
 
 // LimitsInForce returns the limits that apply to a tenant with these own limits.
@@ -118,7 +118,7 @@ func (g *Gate) LimitsInForce(own coord.TenantLimits) coord.TenantLimits {
 
 // StoredBytes returns how much a tenant stores.
 func (g *Gate) StoredBytes(ctx context.Context, t coord.Tenant) (int64, error) {
-	sizes, err := g.engine.StoredSizes(ctx, []coord.Tenant{t})
+	sizes, err := g.engine().StoredSizes(ctx, []coord.Tenant{t})
 	if err != nil {
 		return 0, err
 	}
@@ -130,11 +130,11 @@ func (g *Gate) storedSizes(ctx context.Context, ids []string) (coord.StoredSizes
 	var known []coord.Tenant
 	var at []int
 	for i, id := range ids {
-		if t, ok := g.engine.KnownTenant(id); ok {
+		if t, ok := g.engine().KnownTenant(id); ok {
 			known, at = append(known, t), append(at, i)
 		}
 	}
-	found, err := g.engine.StoredSizes(ctx, known)
+	found, err := g.engine().StoredSizes(ctx, known)
 	if err != nil {
 		return coord.StoredSizes{}, err
 	}

@@ -41,7 +41,7 @@ func (g *Gate) BeginBackup(ctx context.Context, previous []byte) (mark []byte, s
 	if err != nil {
 		return nil, start, err
 	}
-	if start, err = g.engine.BeginBackup(ctx, earlier); err != nil {
+	if start, err = g.engine().BeginBackup(ctx, earlier); err != nil {
 		return nil, start, err
 	}
 	mark, err = encodeMark(&start.Mark)
@@ -81,7 +81,7 @@ func (g *Gate) Export(ctx context.Context, r ExportRequest, send func(part []coo
 	}
 	defer func() { <-g.transfers.exports }()
 	req := coord.ExportRequest{Tenant: r.Tenant, Keyspace: cmp.Or(keyspace, r.Keyspace), After: after, Since: mark, Cluster: r.Cluster, AcceptLoss: r.AcceptLoss}
-	return g.engine.Export(ctx, req, func(page coord.ExportPage) error {
+	return g.engine().Export(ctx, req, func(page coord.ExportPage) error {
 		if err := g.Closed(); err != nil {
 			return err
 		}
@@ -125,7 +125,7 @@ func (g *Gate) Import(ctx context.Context, tenant string, versions []coord.KeyVe
 	if err := g.limiter.Store(tenant, stores); err != nil {
 		return coord.ImportResult{}, err
 	}
-	return g.engine.Import(ctx, tenant, versions)
+	return g.engine().Import(ctx, tenant, versions)
 }
 
 // beginImport checks an import and waits until it may begin. The caller calls end.
@@ -181,7 +181,7 @@ func (g *Gate) Repair(ctx context.Context, tenant string, first, last uint64, pr
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(g.traffic.serving, func() { cancel(coord.ErrShuttingDown) })()
-	err := g.engine.Repair(ctx, coord.RepairRequest{Tenant: tenant, Span: span}, progress)
+	err := g.engine().Repair(ctx, coord.RepairRequest{Tenant: tenant, Span: span}, progress)
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, coord.ErrShuttingDown) {
 		return cause
 	}

@@ -112,7 +112,7 @@ func (g *Gate) update(ctx context.Context, r *KeyRequest, update coord.UpdateReq
 // updateAdmitted is update for an operation that the limiter has accepted.
 func (g *Gate) updateAdmitted(ctx context.Context, pass limit.Pass, update coord.UpdateRequest) (result coord.UpdateResult, err error) {
 	defer func() { g.limiter.Leave(pass, 0, err) }()
-	if result, err = g.engine.Update(ctx, update); err == nil {
+	if result, err = g.engine().Update(ctx, update); err == nil {
 		err, _ = result.Response.(error)
 	}
 	return result, err
@@ -140,7 +140,7 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
 	if g.start(ctx, o, r, update.Level, update.Deadline, parent, w, err) {
 		update.Trace = o.Trace
-		g.engine.StartUpdate(update, o.updated)
+		g.engine().StartUpdate(update, o.updated)
 	}
 }
 

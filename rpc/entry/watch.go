@@ -63,7 +63,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(g.traffic.serving, func() { cancel(coord.ErrShuttingDown) })()
-	err := g.engine.Watch(ctx, r, func(u coord.WatchUpdate) error {
+	err := g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
 		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
 			return ErrNoMemory // the client continues later

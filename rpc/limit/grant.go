@@ -75,6 +75,16 @@ func (l *Limiter) Learn(id string, own coord.TenantLimits) {
 	}
 }
 
+// Forget treats all tenants as new ones from now on. Operations in flight keep what they were granted.
+func (l *Limiter) Forget() {
+	l.tenants.Range(func(id, t any) bool {
+		if l.tenants.CompareAndDelete(id, t) {
+			l.count.Add(-1)
+		}
+		return true
+	})
+}
+
 // checkDuration rejects operations that take longer than the timeout at the tenant's rate.
 func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration) error {
 	now := l.now()

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 )
@@ -43,13 +44,19 @@ func New(changed func(name string, err error)) *Health {
 	return &Health{changed: changed, now: time.Now}
 }
 
-// Check adds a dependency. Probe returns nil if the dependency works. Its
+// Check adds a dependency, or replaces the one with its name. Probe returns nil if the dependency works. Its
 // context ends after a second. It is called from its own goroutine, never
 // twice at once.
 func (h *Health) Check(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.checks = append(h.checks, &check{name: name, probe: probe, changed: h.changed, now: h.now})
+	c := &check{name: name, probe: probe, changed: h.changed, now: h.now}
+	h.checks = slices.Clone(h.checks) // readers use it without the lock
+	if at := slices.IndexFunc(h.checks, func(c *check) bool { return c.name == name }); at >= 0 {
+		h.checks[at] = c
+	} else {
+		h.checks = append(h.checks, c)
+	}
 }
 
 // Require is like Check, for something without which the process is not ready.
