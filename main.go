@@ -25,7 +25,7 @@ func main() {
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, IsTerminal: isTerminal,
 		Version: process.Version(), Commit: process.Commit(),
 		Coordinator: func(ctx context.Context, source config.Source) error {
-			return process.RunCoordinator(ctx, source, os.Stdout, os.Stderr)
+			return process.RunCoordinator(ctx, source, os.Stdin, os.Stdout, os.Stderr)
 		},
 		Storage: func(ctx context.Context, opts config.StorageProcess) error {
 			return process.RunStorage(ctx, opts, os.Stderr)

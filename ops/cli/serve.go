@@ -22,6 +22,7 @@ func (in *invocation) coordinatorCommand() *cli.Command {
 		UsageText: "coordinator -dev | -config FILE | COMMAND [flags] [arguments]",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "dev", Local: true, Destination: &s.Dev, Usage: "run a whole cluster in this process, without external dependencies"},
+			&cli.BoolFlag{Name: "test", Local: true, Destination: &s.Test, Usage: "with -dev, for the tests of applications: keep the data in memory, listen on free ports, print them as one line of JSON, and end when standard input closes"},
 			&cli.StringFlag{Name: "config", Local: true, Destination: &s.Path, Usage: "configuration `FILE` (HCL)"},
 			&cli.StringFlag{Name: "data", Local: true, Destination: &s.Flags.DataDir, Usage: "data directory `DIR`; default with -dev: a temporary directory"},
 			&cli.StringFlag{Name: "listen", Local: true, Destination: &s.Flags.Listen, Usage: "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port"},
@@ -40,6 +41,8 @@ func (in *invocation) coordinatorCommand() *cli.Command {
 			switch {
 			case version:
 				return printVersion(ctx, in)
+			case s.Test && !s.Dev:
+				return wrongUsage("-test needs -dev")
 			case !s.Dev && s.Path == "":
 				return wrongUsage("-dev, -config FILE or a command is required")
 			}

@@ -22,6 +22,8 @@ type Source struct {
 	// Dev selects defaults for a process without external dependencies: embedded
 	// storage nodes, SQLite and Badger in the data directory.
 	Dev bool
+	// Test, with Dev, selects free ports and a quiet log.
+	Test bool
 }
 
 // maxFileBytes limits the size of a configuration file.
@@ -71,6 +73,10 @@ func parse(src Source, text []byte) (*Config, error) {
 	}
 
 	c := defaults(src.Dev)
+	if src.Test {
+		const free = "127.0.0.1:0"
+		c.Server.Listen, c.Metrics.Listen, c.Redis.Listen, c.HTTP.Listen, c.Logging.Level = free, free, free, free, "warn"
+	}
 	address := top.file(c)
 	d.stores(c, present, src, end)
 	if src.Env != nil {

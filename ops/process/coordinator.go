@@ -2,64 +2,105 @@ package process
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
+	"sync"
+	"sync/atomic"
 
-	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/console"
+	"github.com/pairdb/coordinator/ops/internal/faults"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/web"
+	"github.com/pairdb/coordinator/rpc/storage"
 )
 
 // coordinator is a coordinator's process. Its fields are set in this order.
 type coordinator struct {
 	*process
-	cfg                *config.Config
+	configured         *config.Config // as it was loaded
+	cfg                *config.Config // with the temporary data directory, if there is one
+	dev, inMemory      bool
 	clients, operators net.Addr // where it listens
-	dev                bool
+	addresses          Addresses
 	guard              *guard
 	metrics            *metrics.Set
 	requests           *requestLog
 	traces             *tracing.Tracing // nil: nothing is traced
 	gate               *entry.Gate      // it rejects requests until the engine is ready
 	console            *console.Console
-	stores             *backends.Stores
-	nodes              embedded
-	engine             *engine.Coordinator
+	server             *api.Server
+	stopOthers         func(context.Context) error
+	messages           storage.Messages
+
+	core      atomic.Pointer[core]
+	replacing sync.Mutex // held to replace or close the core
 }
 
-// RunCoordinator runs a coordinator until ctx ends, and then lets its requests
-// end. In dev mode it prints its addresses to stdout.
-func RunCoordinator(ctx context.Context, source config.Source, stdout, stderr io.Writer) error {
+func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) {
 	cfg, err := config.Load(source)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	log, err := logging.New(logging.Options{Level: cfg.Logging.Level, Format: cfg.Logging.Format, Output: stderr})
+	log, err := logging.New(logging.Options{Level: cfg.Logging.Level, Format: cfg.Logging.Format, Output: logs})
+	if err != nil {
+		return nil, err
+	}
+	c := &coordinator{process: newProcess(log), configured: cfg, cfg: cfg, dev: source.Dev, inMemory: source.Test && disposable(cfg)}
+	c.test = source.Test
+	return c, nil
+}
+
+// RunCoordinator runs a coordinator until ctx ends, and then lets its requests end. In dev
+// mode it prints its addresses to stdout. With source.Test, it also ends when stdin does.
+func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, stdout, stderr io.Writer) error {
+	c, err := newCoordinator(source, stderr)
 	if err != nil {
 		return err
 	}
-	limitMemory(log)
-	c := &coordinator{process: newProcess(log), cfg: cfg, dev: source.Dev}
-	return c.close(c.start(c.handleSignals(ctx, c.dev), stdout))
+	limitMemory(c.log)
+	if ctx = c.handleSignals(ctx, c.dev); source.Test {
+		ctx = untilClosed(ctx, stdin)
+	}
+	switch err := c.start(ctx); {
+	case errors.Is(err, errInterrupted):
+		return c.close(nil)
+	case err != nil:
+		return c.close(err)
+	case source.Test:
+		c.fail(json.NewEncoder(stdout).Encode(c.addresses))
+	case c.dev:
+		banner(stdout, c.addresses, c.cfg.DataDir)
+	}
+	return c.serveUntil(ctx)
 }
 
-// start opens everything in the order in which it is needed, and serves.
-func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
+var errInterrupted = errors.New("shutdown requested during startup")
+
+// serveUntil waits until ctx ends or something fails, and closes everything.
+func (c *coordinator) serveUntil(ctx context.Context) error {
+	return c.close(c.run(ctx, c.cfg.Server.ShutdownTimeout, func(ctx context.Context) error {
+		return errors.Join(c.server.Stop(ctx), c.stopOthers(ctx))
+	}))
+}
+
+// start opens everything in the order in which it is needed. It returns when the coordinator is ready.
+func (c *coordinator) start(ctx context.Context) error {
 	if err := c.makeDataDir(); err != nil {
 		return err
 	}
+	k := c.newCore(c.cfg)
+	c.core.Store(k)
 	for _, warning := range c.cfg.Warnings {
 		c.log.Warn(warning)
 	}
@@ -76,6 +117,7 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 		return err
 	}
 	c.clients, c.operators = clients.Addr(), operators.Addr()
+	c.addresses = Addresses{GRPC: addressOf(clients), HTTP: addressOf(others.http), Redis: addressOf(others.redis), Ops: addressOf(operators)}
 	if c.guard, err = openGuard(c.cfg, c.reloads()); err != nil {
 		return err
 	}
@@ -90,50 +132,52 @@ func (c *coordinator) start(ctx context.Context, stdout io.Writer) error {
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {
 		return err
 	}
+	var stopped func() map[string]bool
+	if c.dev {
+		stopped = controls{c}.stopped
+	}
 	c.console = console.New(console.Options{
 		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent, Rejections: &c.rejections,
 		Stores: products(c.cfg), TenantLimits: coord.TenantLimits(c.cfg.Limits.Tenant), TraceMessage: api.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev, Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
+		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
 	})
 	c.serveOps(operators, c.opsOptions())
-	server, err := c.serveClients(clients)
-	if err != nil {
+	if c.server, err = c.serveClients(clients); err != nil {
 		return err
 	}
-	stopOthers, err := c.serveOthers(others)
-	if err != nil {
+	if c.stopOthers, err = c.serveOthers(others); err != nil {
 		return err
 	}
-	if err := c.openStores(ctx); err != nil {
+	c.onClose("state", c.closeCore)
+	if err := c.openStores(ctx, k, c.health.Check); err != nil {
 		if ctx.Err() != nil {
-			c.log.Info("shutdown requested during startup", "waited_for", err)
-			return nil
+			c.log.Info(errInterrupted.Error(), "waited_for", err)
+			return errInterrupted
 		}
 		return err
 	}
-	if err := c.startEngine(ctx, server); err != nil {
+	if err := c.startFirstCore(ctx, k); err != nil {
+		if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+			return errInterrupted
+		}
 		return err
 	}
-	server.Ready()
-	where := []any{"node_id", c.stores.Identity.Writer.ID, "grpc", clients.Addr().String(), "ops", operators.Addr().String(), "version", Version()}
+	c.server.Ready()
+	where := []any{"node_id", k.stores.Identity.Writer.ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
 	if others.redis != nil {
-		where = append(where, "redis", others.redis.Addr().String())
+		where = append(where, "redis", c.addresses.Redis)
 	}
 	if others.http != nil {
-		where = append(where, "http", others.http.Addr().String())
+		where = append(where, "http", c.addresses.HTTP)
 	}
 	c.log.Info("serving", where...)
-	if c.dev {
-		banner(stdout, clients.Addr().String(), operators.Addr().String(), c.cfg.DataDir, others)
-	}
-	return c.run(ctx, c.cfg.Server.ShutdownTimeout, func(ctx context.Context) error {
-		return errors.Join(server.Stop(ctx), stopOthers(ctx))
-	})
+	return nil
 }
 
 // makeDataDir makes a temporary data directory in dev mode, if none was chosen.
 func (c *coordinator) makeDataDir() error {
-	if !c.dev || c.cfg.DataDir != "" {
+	if !c.dev || c.inMemory || c.cfg.DataDir != "" {
 		return nil
 	}
 	dir, err := os.MkdirTemp("", "coordinator-dev-")
@@ -169,6 +213,12 @@ func (c *coordinator) opsOptions() opsOptions {
 		o.AuthorizePProf = c.authorizeOperator()
 		o.Browsers.Tokens = o.AuthorizePProf != nil
 	}
+	if c.dev {
+		o.Dev = faults.Routes(controls{c})
+		if authorize := c.authorizeOperator(); authorize != nil {
+			o.Dev = authorize(o.Dev)
+		}
+	}
 	if c.cfg.Metrics.Enabled {
 		o.Metrics, o.MetricsPath = c.metrics, c.cfg.Metrics.Path
 	}
@@ -189,24 +239,8 @@ func (c *coordinator) serveClients(l net.Listener) (*api.Server, error) {
 	}
 	measureServer(c.metrics, server)
 	c.serve(func() error { return server.Serve(l) })
-	c.onCloseWithin(c.cfg.Server.ShutdownTimeout, "gRPC server", server.Stop) // for a start that fails
+	c.onCloseWithin(c.cfg.Server.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // for a start that fails
 	return server, nil
-}
-
-// openStores opens the metadata and idempotency stores. It waits for stores that
-// do not respond.
-func (c *coordinator) openStores(ctx context.Context) error {
-	c.stores = new(backends.Stores)
-	c.onClose("stores", c.stores.Close)
-	options := storeOptions(c.cfg, c.guard, c.health, c.log)
-	if options.Badger != nil {
-		options.Badger.AcceptOlder = c.dev // the data directory may be a copy
-	}
-	if err := c.stores.Open(ctx, options); err != nil {
-		return err
-	}
-	measureStores(c.metrics, c.stores)
-	return nil
 }
 
 // requestOptions apply to client requests of all protocols.

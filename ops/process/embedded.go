@@ -11,41 +11,55 @@ import (
 )
 
 // embedded are the storage nodes that run in this process, by id.
-type embedded map[string]*pebble.Node
+type embedded map[string]coord.Replica
 
 // embeddedHost stands for the address in the registration of an embedded node.
 const embeddedHost = "embedded"
 
-func embeddedID(i int) string { return fmt.Sprintf("storage-%d", i+1) }
+func embeddedIDs(cfg *config.Config) (ids []string) {
+	for i := range cfg.Storage.Embedded {
+		ids = append(ids, fmt.Sprintf("storage-%d", i+1))
+	}
+	return ids
+}
 
 // openEmbedded opens the embedded storage nodes that the configuration asks for.
-func (p *process) openEmbedded(cfg *config.Config, sync bool) (embedded, error) {
-	nodes := embedded{}
-	for i := range cfg.Storage.Embedded {
-		id := embeddedID(i)
-		node, err := pebble.OpenNode(pebble.NodeOptions{
-			ID: id, Dir: filepath.Join(cfg.DataDir, id), Sync: sync, MemoryBytes: storeMemory(cfg.Storage.Embedded),
-			MaxOpenFiles: min(maxTables, p.descriptors.tables/cfg.Storage.Embedded),
-			Warn:         func(message string) { p.log.Warn(message, "node_id", id) },
-		})
-		if err != nil {
-			return nil, fmt.Errorf("open embedded storage node %s: %w", id, err)
+func (c *coordinator) openEmbedded(k *core) error {
+	k.nodes = embedded{}
+	ids := embeddedIDs(k.cfg)
+	for _, id := range ids {
+		o := pebble.NodeOptions{
+			ID: id, Dir: filepath.Join(k.cfg.DataDir, id), Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
+			MaxOpenFiles: min(maxTables, c.descriptors.tables/len(ids)),
+			Warn:         func(message string) { c.log.Warn(message, "node_id", id) },
 		}
-		p.onClose("embedded storage node "+id, node.Close)
-		p.watch(node.Failed())
-		nodes[id] = node
+		if !c.inMemory {
+			o.MemoryBytes = storeMemory(len(ids))
+		}
+		if k.faults != nil {
+			o.Clock = k.faults.Clock
+		}
+		node, err := pebble.OpenNode(o)
+		if err != nil {
+			return fmt.Errorf("open embedded storage node %s: %w", id, err)
+		}
+		k.onClose("embedded storage node "+id, node.Close)
+		k.watch(node.Failed())
+		if k.nodes[id] = (borrowed{node}); k.faults != nil {
+			k.nodes[id] = k.faults.Replica(id, borrowed{node})
+		}
 	}
-	if len(nodes) > 0 && !sync {
-		p.log.Info("embedded storage nodes do not sync: acknowledged writes survive a crash of this process, but not of the machine")
+	if len(ids) > 0 && c.dev && !c.inMemory {
+		c.log.Info("embedded storage nodes do not sync: acknowledged writes survive a crash of this process, but not of the machine")
 	}
-	return nodes, nil
+	return nil
 }
 
 // connect opens the connection to a registered storage node. The options are
 // for nodes in other processes.
 func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Replica, error) {
 	if node := e[n.ID]; node != nil {
-		return borrowed{node}, nil
+		return node, nil
 	}
 	remote.Address, remote.NodeID, remote.UUID, remote.Synced = n.Address(), n.ID, n.UUID, n.Synced
 	return storage.Dial(remote)

@@ -16,22 +16,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
-// In dev mode this tenant is created. It is the tenant of clients that name none.
-const (
-	devTenant            = "default"
-	devReplicationFactor = 3
-)
-
-// startEngine opens the embedded storage nodes, starts the engine and registers
-// the storage nodes of the configuration. The process is ready afterwards.
-func (c *coordinator) startEngine(ctx context.Context, server *api.Server) error {
-	messages := new(storage.Messages)
-	measureMessages(&c.metrics.Page, "coordinator", messages)
-	var err error
-	if c.nodes, err = c.openEmbedded(c.cfg, !c.dev); err != nil {
+// startEngine opens the embedded storage nodes, and starts the engine on the open stores.
+func (c *coordinator) startEngine(ctx context.Context, k *core) error {
+	if err := c.openEmbedded(k); err != nil {
 		return err
 	}
-	remote := storage.Options{TLS: c.guard.Storage, Messages: messages}
+	remote := storage.Options{TLS: c.guard.Storage, Messages: &c.messages}
 	if c.traces != nil {
 		remote.StatsHandler = c.traces.ClientHandler()
 	}
@@ -45,12 +35,12 @@ func (c *coordinator) startEngine(ctx context.Context, server *api.Server) error
 		return err
 	}
 	options := engine.Options{
-		Identity:         c.stores.Identity,
+		Identity:         k.stores.Identity,
 		AutoNodeID:       c.cfg.NodeID == coord.AutoNodeID,
-		Metadata:         c.stores.Metadata,
-		Idempotency:      c.stores.Watched,
-		Hints:            c.stores.Metadata,
-		Connect:          func(n coord.StorageNode) (coord.Replica, error) { return c.nodes.connect(n, remote) },
+		Metadata:         k.stores.Metadata,
+		Idempotency:      k.stores.Watched,
+		Hints:            k.stores.Metadata,
+		Connect:          func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) },
 		Zone:             c.cfg.Zone,
 		Version:          Version(),
 		GRPCAddress:      clients,
@@ -68,25 +58,37 @@ func (c *coordinator) startEngine(ctx context.Context, server *api.Server) error
 		HintLifetime:     c.cfg.Maintenance.HintLifetime,
 		IdempotencyTTL:   c.cfg.Idempotency.TTL,
 		TombstoneGrace:   c.cfg.Maintenance.TombstoneGrace,
-		Events:           c.engineEvents(server),
+		Wall:             k.wall,
+		Events:           c.engineEvents(c.server),
 	}
 	// The metadata store may be gone again since it was opened.
-	waiting := waitingFor(c.health, c.log)
-	c.engine, err = backends.Retry(ctx, waiting, "load the topology", func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
+	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), "load the topology", func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
 	if err != nil {
 		return err
 	}
-	c.onCloseWithin(c.cfg.Server.ShutdownTimeout, "engine", c.engine.Close)
-	c.watch(c.engine.Failed())
-	c.metrics.ReportStatus(func() coord.Status { return c.engine.Status(context.Background()) })
-	c.metrics.Engine(c.engine.Counters)
-	c.metrics.Migrations(c.runningMigrations)
-	c.console.Attach(c.engine)
-	if _, err := backends.Retry(ctx, waiting, "register storage nodes", func() (struct{}, error) { return struct{}{}, c.register(ctx) }); err != nil {
+	k.onCloseWithin(c.cfg.Server.ShutdownTimeout, "engine", k.engine.Close)
+	k.watch(k.engine.Failed())
+	return nil
+}
+
+// startFirstCore starts the engine and registers the storage nodes of the configuration. The
+// process is ready afterwards.
+func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
+	measureStores(c.metrics, func() *backends.Stores { return &c.core.Load().stores })
+	measureMessages(&c.metrics.Page, "coordinator", &c.messages)
+	if err := c.startEngine(ctx, k); err != nil {
 		return err
 	}
-	c.engine.AwaitNodes(ctx)
-	c.gate.Open(c.engine)
+	c.metrics.ReportStatus(func() coord.Status { return c.core.Load().engine.Status(context.Background()) })
+	c.metrics.Engine(func() coord.Counters { return c.core.Load().engine.Counters() })
+	c.metrics.Migrations(c.runningMigrations)
+	c.console.Attach(k.engine)
+	register := func() (struct{}, error) { return struct{}{}, c.register(ctx, k) }
+	if _, err := backends.Retry(ctx, waitingFor(c.health, c.log), "register storage nodes", register); err != nil {
+		return err
+	}
+	k.engine.AwaitNodes(ctx)
+	c.use(k)
 	c.health.RingLoaded()
 	return nil
 }
@@ -134,7 +136,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 // runningMigrations returns the topology change in progress, if there is one.
 // It must not be called before the engine is started.
 func (c *coordinator) runningMigrations() []metrics.Migration {
-	m, ok := c.engine.RunningMigration()
+	m, ok := c.core.Load().engine.RunningMigration()
 	if !ok {
 		return nil
 	}
@@ -143,29 +145,29 @@ func (c *coordinator) runningMigrations() []metrics.Migration {
 
 // register adds the embedded storage nodes and those of the configuration to
 // the cluster. In dev mode it creates the tenant default.
-func (c *coordinator) register(ctx context.Context) error {
-	embedded := make([]coord.StorageNode, len(c.nodes))
-	for i := range embedded {
-		embedded[i] = coord.StorageNode{ID: embeddedID(i), Host: embeddedHost, VirtualNodes: c.cfg.HashRing.VirtualNodes}
+func (c *coordinator) register(ctx context.Context, k *core) error {
+	var embedded []coord.StorageNode
+	for _, id := range embeddedIDs(k.cfg) {
+		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.HashRing.VirtualNodes})
 	}
 	for _, n := range embedded {
-		_, err := c.engine.AddNode(ctx, n)
+		_, err := k.engine.AddNode(ctx, n)
 		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // no operator can name these nodes
-			if _, failed := c.engine.Recover(ctx, embedded, false); failed == nil {
-				_, err = c.engine.AddNode(ctx, n)
+			if _, failed := k.engine.Recover(ctx, embedded, false); failed == nil {
+				_, err = k.engine.AddNode(ctx, n)
 			}
 		}
 		if err != nil {
 			return fmt.Errorf("register embedded storage node %s: %w", n.ID, err)
 		}
 	}
-	if c.dev && len(c.nodes) > 0 { // the data directory may be a copy
-		if _, err := c.engine.AcceptOlder(ctx, slices.Collect(maps.Keys(c.nodes))); err != nil {
+	if c.dev && !c.inMemory && len(k.nodes) > 0 { // the data directory may be a copy
+		if _, err := k.engine.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
 		}
 	}
 	for _, n := range c.cfg.StorageNodes {
-		member, err := c.engine.RegisterNode(ctx, coord.StorageNode{ID: n.ID, Host: n.Host, Port: n.Port, VirtualNodes: n.VirtualNodes})
+		member, err := k.engine.RegisterNode(ctx, coord.StorageNode{ID: n.ID, Host: n.Host, Port: n.Port, VirtualNodes: n.VirtualNodes})
 		if errors.Is(err, coord.ErrDiverged) { // the way out needs a coordinator that has started
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 			break
@@ -180,9 +182,5 @@ func (c *coordinator) register(ctx context.Context) error {
 	if !c.dev {
 		return nil
 	}
-	rf := min(devReplicationFactor, len(c.nodes))
-	if _, err := c.engine.CreateTenant(ctx, devTenant, rf); err != nil && !errors.Is(err, coord.ErrTenantExists) {
-		return fmt.Errorf("create tenant %q: %w", devTenant, err)
-	}
-	return nil
+	return k.createDevTenant(ctx)
 }

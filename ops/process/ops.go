@@ -29,7 +29,7 @@ func (p *process) serveOps(l net.Listener, o opsOptions) {
 	})
 	server := newOpsServer(o)
 	p.serve(func() error { return server.Serve(l) })
-	p.onCloseWithin(opsShutdownTimeout, "ops server", server.Shutdown)
+	p.onCloseWithin(opsShutdownTimeout, "ops server", p.graceful(server.Shutdown))
 }
 
 // protect keeps certificates and keys current until the process ends.

@@ -34,6 +34,7 @@ type opsOptions struct {
 	// AuthorizePProf wraps the handlers of profiles. If it is nil, everyone gets them.
 	AuthorizePProf func(http.Handler) http.Handler
 	Console        http.Handler // at / and under /console/; nil: a page with links at /
+	Dev            http.Handler // under /dev/; nil: none
 	OnShutdown     func()       // called at the beginning of Shutdown, to end streams; may be nil
 	ErrorLog       *log.Logger  // nil: errors of the server are not logged
 	// Connections is the pool of the server. Only connections with a request in flight have a place.
@@ -120,6 +121,9 @@ func opsRoutes(o opsOptions) http.Handler {
 			mux.HandleFunc("GET /debug/pprof/"+path, profile)
 		}
 		links = append(links, "/debug/pprof/")
+	}
+	if o.Dev != nil {
+		mux.Handle("/dev/", o.Dev)
 	}
 	if o.Console != nil {
 		mux.Handle("/{$}", o.Console)

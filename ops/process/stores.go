@@ -21,7 +21,6 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 	warn := func(message string) { log.Warn(message, "store", "idempotency") }
 	o := backends.Options{
 		NodeID:  cfg.NodeID,
-		Opening: state.Check,
 		Waiting: waitingFor(state, log),
 
 		IdempotencyTTL: cfg.Idempotency.TTL,
@@ -94,19 +93,21 @@ func waitingFor(state *health.Health, log hclog.Logger) func(what string, err er
 }
 
 // measureStores adds the use of the stores' connections to the metrics.
-func measureStores(page *metrics.Set, s *backends.Stores) {
+// Current returns those in use; their kinds never change.
+func measureStores(page *metrics.Set, current func() *backends.Stores) {
+	s := current()
 	pool := func(name string, stats func() postgres.PoolStats) {
 		page.Pool(name, func() metrics.Pool { return metrics.Pool(stats()) })
 	}
 	page.Counter("coordinator_metadata_transactions_total", "Transactions in the metadata store.", func() uint64 {
-		transactions, _ := s.Metadata.Traffic()
+		transactions, _ := current().Metadata.Traffic()
 		return uint64(transactions)
 	})
 	page.Counter("coordinator_metadata_topology_bytes_total", "Bytes of topologies read from the metadata store and written to it.", func() uint64 {
-		_, bytes := s.Metadata.Traffic()
+		_, bytes := current().Metadata.Traffic()
 		return uint64(bytes)
 	})
-	page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", s.Watched.Losses)
+	page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		pool("metadata", store.PoolStats)
 	}

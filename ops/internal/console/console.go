@@ -73,6 +73,12 @@ type Options struct {
 	ShowKeys  bool
 	// Insecure reports that others may connect without TLS and tokens.
 	Insecure bool
+
+	// Redis and HTTP are the addresses of these protocols; empty: none.
+	Redis, HTTP string
+	// Stopped returns the storage nodes that the routes under /dev/nodes/ can stop and
+	// start, and whether they are stopped. It may be nil.
+	Stopped func() map[string]bool
 }
 
 // Console serves the page. Close it before its server is
@@ -111,6 +117,7 @@ var files = map[string]string{
 	"/console/login.js":  "login.js",
 	"/console/ring.js":   "ring.js",
 	"/console/trace.js":  "trace.js",
+	"/console/faults.js": "faults.js",
 	"/console/dom.js":    "dom.js",
 	"/console/style.css": "style.css",
 	"/console/uplot.js":  "uplot/uPlot.js",
@@ -154,16 +161,19 @@ func serveFile(name string) http.HandlerFunc {
 	if err != nil {
 		panic(err) // it is embedded
 	}
-	var packed bytes.Buffer
-	zip := gzip.NewWriter(&packed)
-	_, _ = zip.Write(text) // a buffer accepts everything
-	_ = zip.Close()
+	packed := sync.OnceValue(func() []byte {
+		var b bytes.Buffer
+		zip := gzip.NewWriter(&b)
+		_, _ = zip.Write(text) // a buffer accepts everything
+		_ = zip.Close()
+		return b.Bytes()
+	})
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", contentTypes[path.Ext(name)])
 		body := text
 		if acceptsGzip(r) {
 			w.Header().Set("Content-Encoding", "gzip")
-			body = packed.Bytes()
+			body = packed()
 		}
 		_, _ = w.Write(body) // it fails only if the browser is gone
 	}

@@ -17,6 +17,9 @@ type state struct {
 	StartedMillis int64              `json:"started_at"`
 	InFlight      int                `json:"in_flight"`
 	ShowsKeys     bool               `json:"shows_keys"`
+	Redis         string             `json:"redis"`
+	HTTP          string             `json:"http"`
+	Stopped       map[string]bool    `json:"stopped,omitempty"` // see Options.Stopped
 	Stores        []shownStore       `json:"stores"`
 	Nodes         []shownNode        `json:"nodes"`
 	Coordinators  []shownCoordinator `json:"coordinators"`
@@ -131,7 +134,10 @@ func (s *received) next(now time.Time) state {
 	c := s.console
 	recent := c.watcher.look(now)
 	e := describeState(recent, c.watcher.known(), &c.options)
-	e.ShowsKeys = c.options.showsKeys()
+	e.ShowsKeys, e.Redis, e.HTTP = c.options.showsKeys(), c.options.Redis, c.options.HTTP
+	if c.options.Stopped != nil {
+		e.Stopped = c.options.Stopped()
+	}
 	e.Points, s.points, e.Events, s.events = c.watcher.since(s.points, s.events)
 	if c.options.Requests != nil {
 		s.requests, e.Requests = c.options.Requests.since(s.requests)

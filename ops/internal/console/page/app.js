@@ -1,6 +1,7 @@
 // The console reads a stream of states and shows them.
 import { $, bytes, clock, duration, element, line, number, row } from '/console/dom.js';
 import { addPoints } from '/console/chart.js';
+import { showFaults } from '/console/faults.js';
 import { showTenantNames } from '/console/key.js';
 import { askForToken, headers } from '/console/login.js';
 
@@ -26,6 +27,8 @@ function show(s) {
   once(showFindings, s.findings);
   $('about').textContent = [s.version, s.started_at > 0 && `up ${duration((s.at - s.started_at) / 1000)}`,
     ...s.stores.map((d) => `${d.name} ${d.up ? duration(d.took_ms / 1000) : 'down'}`)].filter(Boolean).join(' · ');
+  once(showAddresses, [['gRPC', s.coordinators?.find((c) => c.id === s.node_id)?.grpc], ['Redis', s.redis], ['HTTP', s.http]]);
+  once(showFaults, s.stopped || {});
   showTiles(s);
   if (fresh || s.points) addPoints(s.points || [], fresh);
   if (fresh) $('events').replaceChildren();
@@ -49,6 +52,10 @@ const withCommands = (text) => text.split('`').map((part, i) => (i % 2 ? element
 function showFindings(findings) {
   $('verdict').replaceChildren(...findings.map((f) => element('div', { class: `finding ${severities[f.severity]}` },
     element('h2', {}, f.what), element('p', {}, f.means), f.do && element('p', { class: 'do' }, ...withCommands(f.do)))));
+}
+
+function showAddresses(all) {
+  $('addresses').textContent = all.filter(([, address]) => address).map((pair) => pair.join(' ')).join(' · ');
 }
 
 function showTiles(s) {

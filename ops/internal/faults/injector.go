@@ -1,0 +1,114 @@
+// Package faults injects faults into a cluster that runs in one process, for the tests of
+// applications: storage nodes stop, responses get lost, and time jumps forward.
+//
+// The engine and the stores are unchanged. An Injector only wraps what passes between them: the
+// calls to storage nodes, the responses of the engine, and the readings of clocks.
+package faults
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+var (
+	// ErrArgument is the kind of errors that say what an argument should have been.
+	ErrArgument = errors.New("invalid argument")
+	// ErrUnsupported is the kind of errors that say why a cluster cannot have a fault.
+	ErrUnsupported = errors.New("not possible with this cluster")
+)
+
+// maxOffset keeps the clock, and the longest TTL after it, within 64 bits of nanoseconds.
+const maxOffset = 100 * 365 * 24 * time.Hour
+
+// Injector contains the faults of one cluster. It is safe for concurrent use.
+type Injector struct {
+	started time.Time
+	offset  atomic.Int64 // of all clocks, in nanoseconds
+	losses  atomic.Int64 // responses that are still to be lost
+	stopped map[string]*atomic.Bool
+
+	advancing sync.Mutex
+	life      context.Context
+	end       context.CancelFunc
+}
+
+// New returns an Injector without faults, for storage nodes with these ids.
+func New(nodes []string) *Injector {
+	f := &Injector{started: time.Now(), stopped: map[string]*atomic.Bool{}}
+	f.life, f.end = context.WithCancel(context.Background())
+	for _, id := range nodes {
+		f.stopped[id] = new(atomic.Bool)
+	}
+	return f
+}
+
+// Close ends the watches of the wrapped engine with coord.ErrShuttingDown. It starts all nodes,
+// so that no operation that waits for one delays the end of the engine.
+func (f *Injector) Close() {
+	f.end()
+	for _, stopped := range f.stopped {
+		stopped.Store(false)
+	}
+}
+
+// SetStopped makes a storage node unreachable, or reachable again. It keeps its data.
+func (f *Injector) SetStopped(id string, stopped bool) error {
+	node := f.stopped[id]
+	if node == nil {
+		return fmt.Errorf("%w: node is %.100q, want one of the embedded storage nodes [%s]", ErrArgument, id, strings.Join(slices.Sorted(maps.Keys(f.stopped)), ", "))
+	}
+	node.Store(stopped)
+	return nil
+}
+
+// Stopped returns for each storage node whether it is stopped.
+func (f *Injector) Stopped() map[string]bool {
+	all := map[string]bool{}
+	for id, stopped := range f.stopped {
+		all[id] = stopped.Load()
+	}
+	return all
+}
+
+// LoseResponses makes the next writes that take effect fail as coord.InDoubt. It replaces an earlier count.
+func (f *Injector) LoseResponses(count int) error {
+	if count < 0 {
+		return fmt.Errorf("%w: count is %d, want 0 or more", ErrArgument, count)
+	}
+	f.losses.Store(int64(count))
+	return nil
+}
+
+// Advance moves Wall and Clock forward.
+func (f *Injector) Advance(by time.Duration) error {
+	f.advancing.Lock()
+	defer f.advancing.Unlock()
+	if left := maxOffset - f.Offset(); by < 0 || by > left {
+		return fmt.Errorf("%w: advance is %v, want 0s to %v: clocks only move forward, by at most 100 years in all", ErrArgument, by, left)
+	}
+	f.offset.Add(int64(by))
+	return nil
+}
+
+// Offset returns how far the clocks are ahead of the machine's.
+func (f *Injector) Offset() time.Duration { return time.Duration(f.offset.Load()) }
+
+// Wall is the wall clock of the cluster.
+func (f *Injector) Wall() time.Time { return time.Now().Round(0).Add(f.Offset()) }
+
+// Clock is the running time of the storage nodes, by which leases age.
+func (f *Injector) Clock() time.Duration { return time.Since(f.started) + f.Offset() }
+
+// Replica wraps one of the storage nodes.
+func (f *Injector) Replica(id string, r coord.Replica) coord.Replica {
+	return &node{r, f.stopped[id]}
+}

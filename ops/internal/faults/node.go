@@ -1,0 +1,103 @@
+package faults
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// node is a storage node that rejects all calls while it is stopped, like one that refuses
+// connections. It does not embed the replica, so that a new method cannot bypass that.
+type node struct {
+	replica coord.Replica
+	stopped *atomic.Bool
+}
+
+// stoppedError means that a call has had no effect, and may be sent again.
+type stoppedError struct{}
+
+func (stoppedError) Error() string { return "stopped on request" }
+func (stoppedError) Unwrap() []error {
+	return []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable}
+}
+
+func (n *node) Unavailable() error {
+	if n.stopped.Load() {
+		return stoppedError{}
+	}
+	return n.replica.Unavailable()
+}
+
+func (n *node) Do(call *coord.Call) {
+	if n.stopped.Load() {
+		call.Finish(stoppedError{})
+		return
+	}
+	// A jump of the node's clock must not make a call look old. Within one process,
+	// the deadline is the stricter bound anyway.
+	if !call.Deadline.IsZero() && time.Until(call.Deadline) < coord.MessageLifetime {
+		call.Incarnation = 0
+	}
+	n.replica.Do(call)
+}
+
+func (n *node) Heartbeat() coord.Heartbeat { return n.replica.Heartbeat() }
+
+func (n *node) Close() error { return n.replica.Close() }
+
+func ask[T any](n *node, call func() (T, error)) (result T, err error) {
+	if n.stopped.Load() {
+		return result, stoppedError{}
+	}
+	return call()
+}
+
+func (n *node) Describe(ctx context.Context) (coord.NodeDescription, error) {
+	return ask(n, func() (coord.NodeDescription, error) { return n.replica.Describe(ctx) })
+}
+
+func (n *node) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
+	return ask(n, func() ([]int64, error) { return n.replica.Sizes(ctx, keyspaces) })
+}
+
+func (n *node) Strip(ctx context.Context, before int64) (bool, error) {
+	return ask(n, func() (bool, error) { return n.replica.Strip(ctx, before) })
+}
+
+func (n *node) Catalog(ctx context.Context, r coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return ask(n, func() (coord.CatalogResponse, error) { return n.replica.Catalog(ctx, r) })
+}
+
+func (n *node) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
+	return ask(n, func() (coord.ScanPage, error) { return n.replica.Scan(ctx, r) })
+}
+
+func (n *node) Checksums(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+	return ask(n, func() ([]coord.SpanChecksums, error) { return n.replica.Checksums(ctx, r) })
+}
+
+func (n *node) Changes(ctx context.Context, r coord.ChangesRequest) (coord.ChangesPage, error) {
+	return ask(n, func() (coord.ChangesPage, error) { return n.replica.Changes(ctx, r) })
+}
+
+func (n *node) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+	return ask(n, func() ([]coord.LowWaterMark, error) { return n.replica.LowWaterMarks(ctx, epoch, generation, raise) })
+}
+
+func (n *node) Advance(ctx context.Context, known, least uint64) (uint64, error) {
+	return ask(n, func() (uint64, error) { return n.replica.Advance(ctx, known, least) })
+}
+
+func (n *node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+	return ask(n, func() (bool, error) { return n.replica.Clear(ctx, below, uuid) })
+}
+
+func (n *node) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+	if n.stopped.Load() {
+		return stoppedError{}
+	}
+	return n.replica.Discard(ctx, epoch, spans)
+}

@@ -1,0 +1,97 @@
+package faults
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+)
+
+// Cluster is what the routes control. Each method returns when its effect is there.
+type Cluster interface {
+	StopNode(id string) error
+	StartNode(id string) error
+	LoseResponses(count int) error
+	Advance(by time.Duration) error
+	Reset() error
+}
+
+// Routes returns the handler of all paths under /dev/. The server must protect it with a web.Guard.
+func Routes(c Cluster) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/dev/nodes/{id}/stop", route{do: func(r *http.Request, _ string) error { return c.StopNode(r.PathValue("id")) }})
+	mux.Handle("/dev/nodes/{id}/start", route{do: func(r *http.Request, _ string) error { return c.StartNode(r.PathValue("id")) }})
+	mux.Handle("/dev/reset", route{do: func(*http.Request, string) error { return c.Reset() }})
+	mux.Handle("/dev/lose-responses", route{"count", func(_ *http.Request, text string) error {
+		count, err := strconv.Atoi(text)
+		if err != nil {
+			return fmt.Errorf("%w: count is %.100q, want a number in the query, such as ?count=1", ErrArgument, text)
+		}
+		return c.LoseResponses(count)
+	}})
+	mux.Handle("/dev/clock", route{"advance", func(_ *http.Request, text string) error {
+		by, err := time.ParseDuration(text)
+		if err != nil {
+			return fmt.Errorf("%w: advance is %.100q, want a duration in the query, such as ?advance=90s; the units are ms, s, m and h", ErrArgument, text)
+		}
+		return c.Advance(by)
+	}})
+	mux.HandleFunc("/dev/", func(w http.ResponseWriter, _ *http.Request) {
+		fail(w, http.StatusNotFound, errors.New("no such route; want /dev/nodes/ID/stop, /dev/nodes/ID/start, /dev/lose-responses, /dev/clock or /dev/reset"))
+	})
+	return mux
+}
+
+// route is a POST with at most one query parameter.
+type route struct {
+	parameter string
+	do        func(r *http.Request, value string) error
+}
+
+func (t route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		w.Header().Set("Allow", http.MethodPost)
+		fail(w, http.StatusMethodNotAllowed, fmt.Errorf("the method is %.20s, want POST", r.Method))
+		return
+	}
+	value, err := t.argument(r.URL.RawQuery)
+	if err == nil {
+		err = t.do(r, value)
+	}
+	switch {
+	case err == nil:
+		w.WriteHeader(http.StatusNoContent)
+	case errors.Is(err, ErrArgument):
+		fail(w, http.StatusBadRequest, err)
+	case errors.Is(err, ErrUnsupported):
+		fail(w, http.StatusConflict, err)
+	default:
+		fail(w, http.StatusServiceUnavailable, err)
+	}
+}
+
+// argument rejects other parameters, because a test that ignores one proves less than it seems to.
+func (t route) argument(rawQuery string) (string, error) {
+	query, err := url.ParseQuery(rawQuery)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrArgument, err)
+	}
+	for name, values := range query {
+		if t.parameter == "" {
+			return "", fmt.Errorf("%w: the query has the parameter %.100q, want none", ErrArgument, name)
+		}
+		if name != t.parameter || len(values) > 1 {
+			return "", fmt.Errorf("%w: the query is %.100q, want only %s, once", ErrArgument, rawQuery, t.parameter)
+		}
+	}
+	return query.Get(t.parameter), nil
+}
+
+func fail(w http.ResponseWriter, status int, err error) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(map[string]string{"error": err.Error()}) // the client has gone
+}

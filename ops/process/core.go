@@ -1,0 +1,89 @@
+package process
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/backends"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/faults"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// core is everything of a coordinator that has state: the stores, the embedded storage nodes
+// and the engine. In dev mode, a reset replaces it while the servers keep their connections.
+type core struct {
+	*scope
+	cfg    *config.Config
+	faults *faults.Injector // nil outside dev mode
+	wall   func() time.Time
+	stores backends.Stores
+	nodes  embedded
+	engine *engine.Coordinator
+}
+
+// newCore returns a core without open parts. Its files belong into the data directory of cfg.
+func (c *coordinator) newCore(cfg *config.Config) *core {
+	k := &core{scope: newScope(c.log, c.fail), cfg: cfg, wall: time.Now}
+	if c.dev {
+		k.faults = faults.New(embeddedIDs(cfg))
+		k.wall = k.faults.Wall
+	}
+	return k
+}
+
+// openStores opens the metadata and idempotency stores, and waits for those that do not
+// respond. Opening receives the health check of each.
+func (c *coordinator) openStores(ctx context.Context, k *core, opening func(store string, ping func(context.Context) error)) error {
+	k.onClose("stores", k.stores.Close)
+	options := storeOptions(k.cfg, c.guard, c.health, c.log)
+	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory
+	if options.Badger != nil {
+		options.Badger.AcceptOlder = c.dev // the data directory may be a copy
+	}
+	return k.stores.Open(ctx, options)
+}
+
+// use lets requests, the console and the metrics use a core whose engine has started.
+func (c *coordinator) use(k *core) {
+	c.core.Store(k)
+	c.console.Attach(k.engine)
+	var served entry.Engine = k.engine
+	if k.faults != nil {
+		served = k.faults.Engine(served)
+		k.onClose("faults", func() error { k.faults.Close(); return nil })
+	}
+	c.gate.Open(served)
+}
+
+// closeCore closes the core in use, after a reset in progress.
+func (c *coordinator) closeCore() error {
+	c.replacing.Lock()
+	defer c.replacing.Unlock()
+	return c.core.Load().close(nil)
+}
+
+// replaceCore opens an empty core, and then closes the previous one. The caller holds c.replacing.
+func (c *coordinator) replaceCore(cfg *config.Config) error {
+	ctx, cancel := context.WithTimeout(context.Background(), cfg.Server.ShutdownTimeout)
+	defer cancel()
+	old, k := c.core.Load(), c.newCore(cfg)
+	pings := map[string]func(context.Context) error{}
+	err := c.openStores(ctx, k, func(store string, ping func(context.Context) error) { pings[store] = ping })
+	if err == nil {
+		err = c.startEngine(ctx, k)
+	}
+	if err == nil {
+		err = c.register(ctx, k)
+	}
+	if err != nil {
+		return fmt.Errorf("open an empty cluster: %w", k.close(err))
+	}
+	c.use(k)
+	for store, ping := range pings {
+		c.health.Check(store, ping)
+	}
+	return old.close(nil)
+}

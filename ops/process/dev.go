@@ -1,0 +1,137 @@
+package process
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/faults"
+)
+
+// In dev mode this tenant is created. It is the tenant of clients that name none.
+const (
+	devTenant            = "default"
+	devReplicationFactor = 3
+)
+
+// joinPoll is how often dev mode without embedded storage nodes looks whether enough have joined.
+const joinPoll = 50 * time.Millisecond
+
+// createDevTenant creates the tenant default, or leaves that to the background until enough
+// storage nodes have joined.
+func (k *core) createDevTenant(ctx context.Context) error {
+	rf := min(cmp.Or(len(k.nodes), devReplicationFactor), devReplicationFactor)
+	create := func(ctx context.Context) error {
+		if _, err := k.engine.CreateTenant(ctx, devTenant, rf); err != nil && !errors.Is(err, coord.ErrTenantExists) {
+			return fmt.Errorf("create tenant %q: %w", devTenant, err)
+		}
+		return nil
+	}
+	if err := create(ctx); err == nil || len(k.nodes) > 0 {
+		return err
+	}
+	k.log.Info("waiting for storage nodes to join; the tenant default is created then", "nodes", rf)
+	ctx, stop := context.WithCancel(context.Background())
+	var waiting sync.WaitGroup
+	waiting.Go(func() {
+		for create(ctx) != nil {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(joinPoll):
+			}
+		}
+		k.log.Info("the tenant default is ready")
+	})
+	k.onClose("wait for storage nodes", func() error { stop(); waiting.Wait(); return nil })
+	return nil
+}
+
+// disposable reports whether a configuration of dev mode names nothing that outlives the process.
+func disposable(cfg *config.Config) bool {
+	metadata, records := cfg.Metadata.SQLite, cfg.Idempotency.Badger
+	return cfg.DataDir == "" && len(cfg.StorageNodes) == 0 && metadata != nil && metadata.Path == "" && records != nil && records.Path == ""
+}
+
+// Addresses are where a coordinator listens, as HOST:PORT. They are empty where it does not.
+type Addresses struct {
+	GRPC  string `json:"grpc"`
+	HTTP  string `json:"http"`
+	Redis string `json:"redis"`
+	Ops   string `json:"ops"`
+}
+
+func addressOf(l net.Listener) string {
+	if l == nil {
+		return ""
+	}
+	return l.Addr().String()
+}
+
+// defaultAddress is where the command line looks for a coordinator.
+const defaultAddress = "127.0.0.1:50051"
+
+// banner prints the addresses of a coordinator in dev mode, and commands to try.
+func banner(w io.Writer, at Addresses, dir string) {
+	target := ""
+	if at.GRPC != defaultAddress {
+		target = " -addr " + at.GRPC
+	}
+	host, port, _ := net.SplitHostPort(at.Redis)
+	fmt.Fprintf(w, `grpc %s
+ops http://%s
+data %s
+redis %[6]s
+http http://%[9]s
+
+Try:
+  %[4]s put%[5]s greeting hello
+  %[4]s get%[5]s greeting
+  %[4]s status%[5]s
+  redis-cli -h %[7]s -p %[8]s get greeting
+  curl http://%[9]s/v1/tenants/default/keys/greeting
+`, at.GRPC, at.Ops, dir, os.Args[0], target, at.Redis, host, port, at.HTTP)
+}
+
+// untilClosed returns a context that ends with a stream. The operating system closes
+// a pipe even if the process at its other end is killed.
+func untilClosed(ctx context.Context, r io.Reader) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		_, _ = io.Copy(io.Discard, r) // an error is an end, too
+	}()
+	return ctx
+}
+
+// TestCluster is the coordinator of -dev -test inside another program. It leaves the
+// program's signals, environment and garbage collector alone.
+type TestCluster struct {
+	faults.Cluster
+	Addresses Addresses
+	// Close returns when everything has ended, with the failure that has ended it early, if any.
+	Close func() error
+}
+
+// StartTestCluster returns a cluster that can serve. It writes its log to logs until it is closed.
+func StartTestCluster(logs io.Writer) (*TestCluster, error) {
+	c, err := newCoordinator(config.Source{Dev: true, Test: true, Flags: config.Flags{LogLevel: "info"}}, logs)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.start(context.Background()); err != nil {
+		return nil, c.close(err)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- c.serveUntil(ctx) }()
+	return &TestCluster{controls{c}, c.addresses, sync.OnceValue(func() error { stop(); return <-ended })}, nil
+}

@@ -1,0 +1,32 @@
+package console
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+func TestButtonStopsAndStartsANode(t *testing.T) {
+	grpc, ops, redis := freeAddress(t), freeAddress(t), freeAddress(t)
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", redis, "-http-listen", "127.0.0.1:0")
+	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
+	allIsWell(t, ctx)
+	if shown := evaluate[string](t, ctx, `document.getElementById('addresses').textContent`); !strings.Contains(shown, "Redis "+redis+" · HTTP 127.0.0.1:") {
+		t.Errorf("the addresses are %q", shown)
+	}
+	press := func(action string) {
+		t.Helper()
+		if err := chromedp.Run(ctx, chromedp.Click(`#faults button[data-node="storage-2"][data-action="`+action+`"]`, chromedp.ByQuery)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	press("stop")
+	verdict(t, ctx, "warn", "1 of 3 storage nodes is down: storage-2.")
+	client(t, "put", "-addr", grpc, "greeting", "hello")
+	verdict(t, ctx, "warn", "1 write waits for it.")
+	inspect(t, ctx, "stopped")
+	press("start")
+	allIsWell(t, ctx)
+	waitFor(t, ctx, `document.querySelector('[data-total="delivered"]').textContent === '1'`)
+}
