@@ -58,6 +58,20 @@ var languages = []language{
 	},
 }
 
+// install prepares a directory for examples, and returns the interpreter.
+func (l *language) install(t *testing.T, dir string) string {
+	t.Helper()
+	harness.CopyFile(t, "../../../rpc/coordinatorpb/coordinator.proto", filepath.Join(dir, "coordinator.proto"))
+	interpreter, err := l.prepare(dir)
+	if err != nil {
+		if os.Getenv("CI") == "true" {
+			t.Fatalf("CI needs %s: %v", l.needs, err)
+		}
+		t.Skipf("NOT CHECKED: this needs %s: %v", l.needs, err)
+	}
+	return interpreter
+}
+
 func runIn(dir, name string, args ...string) error {
 	cmd := exec.Command(name, args...)
 	cmd.Dir = dir
@@ -91,16 +105,9 @@ func TestClientsPage(t *testing.T) {
 				t.Fatalf("%d code blocks, want a program with the line %q and what replaces it", len(code), l.plain)
 			}
 			dir := t.TempDir()
-			harness.CopyFile(t, "../../../rpc/coordinatorpb/coordinator.proto", filepath.Join(dir, "coordinator.proto"))
 			harness.CopyFile(t, ca, filepath.Join(dir, "ca.pem"))
 			harness.CopyFile(t, bearer, filepath.Join(dir, "token"))
-			interpreter, err := l.prepare(dir)
-			if err != nil {
-				if os.Getenv("CI") == "true" {
-					t.Fatalf("CI needs %s: %v", l.needs, err)
-				}
-				t.Skipf("NOT CHECKED: this needs %s: %v", l.needs, err)
-			}
+			interpreter := l.install(t, dir)
 			for address, program := range map[string]string{
 				plain.GRPC: code[0], secure.GRPC: strings.Replace(code[0], l.plain, code[1], 1),
 			} {
