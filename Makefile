@@ -145,7 +145,7 @@ scale: build ## topology changes, lost disks, repairs and tombstones at full siz
 bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another build, BENCH=-h lists all flags
 	$(GO) run ./ops/test/bench $(BENCH)
 
-many: ## what 200 storage nodes and 10,000 tenants cost, compared with 3 nodes; MANY=-h lists all flags
+many: ## what 200 storage nodes cost, compared with 3 nodes; MANY=-h lists all flags
 	$(GO) run ./ops/test/bench many $(MANY)
 
 clean:

@@ -13,8 +13,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"text/tabwriter"
 	"time"
 
@@ -84,7 +82,7 @@ func parseMany(args []string) (*manyOptions, error) {
 		}
 		return nil
 	})
-	fs.IntVar(&o.load.Tenants, "tenants", 10_000, "number of tenants")
+	fs.IntVar(&o.load.Tenants, "tenants", 100, "number of tenants")
 	fs.IntVar(&o.count, "keys", 200_000, "number of keys of all tenants together")
 	fs.DurationVar(&o.length, "length", 10*time.Second, "length of one measurement")
 	fs.DurationVar(&o.idle, "idle", 20*time.Second, "how long the cluster is watched while it is idle")
@@ -250,22 +248,14 @@ func (c *manyCluster) addNode(ctx context.Context, i int) (migration string, err
 	return a.GetMigrationId(), nil
 }
 
+// createTenants creates one at a time, because each asks all storage nodes at once.
 func (o *manyOptions) createTenants(ctx context.Context, c *cluster) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var next atomic.Int64
-	var workers sync.WaitGroup
-	for w := range o.load.Workers {
-		workers.Go(func() {
-			for i := int(next.Add(1)) - 1; i < o.load.Tenants && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				if _, err := c.clients[w%len(c.clients)].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: o.load.TenantOf(i), ReplicationFactor: storageNodes}); err != nil {
-					cancel(fmt.Errorf("create tenant: %w", err))
-				}
-			}
-		})
+	for i := range o.load.Tenants {
+		if _, err := c.clients[0].CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: o.load.TenantOf(i), ReplicationFactor: storageNodes}); err != nil {
+			return fmt.Errorf("create tenant: %w", err)
+		}
 	}
-	workers.Wait()
-	return context.Cause(ctx)
+	return nil
 }
 
 // repair compares all replicas, and returns how many ranges it had to skip.
