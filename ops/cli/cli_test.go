@@ -158,7 +158,7 @@ func (s *server) start(t *testing.T) string {
 	go func() { served <- g.Serve(l) }()
 	t.Cleanup(func() {
 		g.Stop()
-		if err := <-served; err != nil {
+		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) { // Stop may come first
 			t.Error(err)
 		}
 	})

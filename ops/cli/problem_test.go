@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -64,7 +65,7 @@ func secureServer(t *testing.T) (addr string, files certs.Dev) {
 	go func() { served <- g.Serve(l) }()
 	t.Cleanup(func() {
 		g.Stop()
-		if err := <-served; err != nil {
+		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) { // Stop may come first
 			t.Error(err)
 		}
 	})

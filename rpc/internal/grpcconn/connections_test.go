@@ -2,6 +2,7 @@ package grpcconn
 
 import (
 	"context"
+	"errors"
 	"net"
 	"testing"
 	"time"
@@ -37,7 +38,7 @@ func startHealth(t *testing.T, lis net.Listener, connections *Connections, more 
 	go func() { served <- server.Serve(connections.Limit(lis)) }()
 	t.Cleanup(func() {
 		server.Stop()
-		if err := <-served; err != nil {
+		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) { // Stop may come first
 			t.Error(err)
 		}
 	})

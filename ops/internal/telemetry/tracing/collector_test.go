@@ -2,6 +2,7 @@ package tracing
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"testing"
@@ -36,7 +37,7 @@ func startCollector(t *testing.T) *collector {
 	go func() { served <- server.Serve(lis) }()
 	t.Cleanup(func() {
 		server.Stop()
-		if err := <-served; err != nil {
+		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) { // Stop may come first
 			t.Error(err)
 		}
 	})
