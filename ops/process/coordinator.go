@@ -72,7 +72,11 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	if ctx = c.handleSignals(ctx, c.dev); source.Test {
 		ctx = untilClosed(ctx, stdin)
 	}
-	switch err := c.start(ctx); {
+	starting := ctx
+	if c.inMemory {
+		starting = context.WithoutCancel(ctx) // it waits for nothing
+	}
+	switch err := c.start(starting); {
 	case errors.Is(err, errInterrupted):
 		return c.close(nil)
 	case err != nil:
