@@ -68,3 +68,19 @@ func TestLargeCallJoinsSmallOnes(t *testing.T) {
 		t.Errorf("got %d, %d and %d; want only the last one rejected", small, first, second)
 	}
 }
+
+func TestSmallCallsJoinALargeOne(t *testing.T) {
+	const limit, small = 400 * callOverhead, 100
+	q, large := newQueue(1000, limit), &coord.Call{Version: coord.Version{Value: make([]byte, limit)}}
+	for range 2 {
+		if q.push(large) != queued || q.push(large) != queueFull {
+			t.Fatal("want room for exactly one large call")
+		}
+		for i := range small + 1 {
+			if accepted := q.push(new(coord.Call)) == queued; accepted != (i < small) {
+				t.Fatalf("small call %d is accepted: %t, want %d of them", i+1, accepted, small)
+			}
+		}
+		q.take(nil, 1000, 2*limit)
+	}
+}
