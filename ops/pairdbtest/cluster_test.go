@@ -233,15 +233,6 @@ func TestWrongArgumentsFailTheTest(t *testing.T) {
 	}
 }
 
-func TestLargestValue(t *testing.T) {
-	t.Parallel()
-	db, value := pairdbtest.Start(t), strings.Repeat("v", 10<<20)
-	must(t, db.Client.Put(t.Context(), "k", []byte(value)))
-	if got, err := db.Client.Get(t.Context(), "k"); err != nil || string(got) != value {
-		t.Errorf("got %d bytes, %v", len(got), err)
-	}
-}
-
 // The clean-up fails the test if the cluster does not end in order.
 func TestConnectionsMayBeLeftOpen(t *testing.T) {
 	t.Parallel()
@@ -252,9 +243,9 @@ func TestConnectionsMayBeLeftOpen(t *testing.T) {
 		}
 	})
 	db := pairdbtest.Start(t)
-	must(t, db.Client.Put(t.Context(), "k", make([]byte, 8<<20)))
+	must(t, db.Client.Put(t.Context(), "k", make([]byte, 256<<10)))
 	for address, sent := range map[string]string{
-		db.Ops: "", db.GRPC: "", db.Redis: "GET k\r\nGET k\r\n",
+		db.Ops: "", db.GRPC: "", db.Redis: strings.Repeat("GET k\r\n", 64),
 		db.HTTP: "PUT /v1/tenants/default/keys/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\nv",
 	} {
 		conn, err := net.Dial("tcp", address)

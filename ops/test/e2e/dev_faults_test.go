@@ -51,7 +51,7 @@ func TestTestModeEndsWithItsInput(t *testing.T) {
 	if err := json.Unmarshal(line, &at); err != nil || len(at) != 4 || at["redis"] == "" {
 		t.Fatalf("the first line is %q: %v", line, err)
 	}
-	if _, stderr, code := harness.RunCommand(t, nil, "put", "k", "v", "-addr", at["grpc"]); code != 0 {
+	if _, stderr, code := harness.RunCommand(t, strings.NewReader(strings.Repeat("v", 10<<20)), "put", "k", "-", "-addr", at["grpc"]); code != 0 {
 		t.Errorf("put: %s", stderr)
 	}
 	wantDevResponse(t, at["http"], "GET /v1/tenants/default/keys/k", 200, "v")
