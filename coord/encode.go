@@ -11,12 +11,16 @@ import (
 //
 //	format (1 byte, 1) | flags (1 byte) | timestamp | writer id | incarnation |
 //	number of clock entries | per entry: id, counter, updated | history, with flagHistory |
-//	expires - timestamp, with flagExpires
+//	expires - timestamp, with flagExpires | lock, with flagLock
 //
 // A history is
 //
 //	part | timestamp of the newest plain write, or 0 | its writer id and incarnation, unless 0 |
 //	number of updates | per update: timestamp, hash of the writer (4 bytes)
+//
+// A lock is
+//
+//	transaction (16 bytes) | since | name of the record
 //
 // With a history, expires is stored as it is, because it may be before the timestamp.
 //
@@ -29,7 +33,8 @@ const (
 	flagExpires   = 1 << 1
 	flagHistory   = 1 << 2
 	flagStripped  = 1 << 3 // only with flagExpires
-	knownFlags    = flagTombstone | flagExpires | flagHistory | flagStripped
+	flagLock      = 1 << 4 // only with flagHistory
+	knownFlags    = flagTombstone | flagExpires | flagHistory | flagStripped | flagLock
 )
 
 // ErrCorrupt is wrapped by every decoding error.
@@ -50,6 +55,9 @@ func AppendHead(dst []byte, h *Head) []byte {
 	if h.Stripped {
 		flags |= flagStripped
 	}
+	if h.Lock != nil {
+		flags |= flagLock
+	}
 	dst = append(dst, headFormat, flags)
 	dst = binary.AppendUvarint(dst, uint64(h.Timestamp))
 	dst = appendString(dst, h.Writer.ID)
@@ -68,7 +76,15 @@ func AppendHead(dst []byte, h *Head) []byte {
 	} else if h.Expires != 0 {
 		dst = binary.AppendUvarint(dst, uint64(h.Expires-h.Timestamp))
 	}
+	if h.Lock != nil {
+		dst = AppendLock(dst, h.Lock)
+	}
 	return dst
+}
+
+// AppendLock appends the binary form of l to dst.
+func AppendLock(dst []byte, l *Lock) []byte {
+	return appendString(binary.AppendUvarint(append(dst, l.ID[:]...), uint64(l.Since)), l.Record)
 }
 
 // AppendHistory appends the binary form of h to dst.
@@ -144,6 +160,11 @@ func DecodeHead(b []byte, intern func([]byte) string) (h Head, rest []byte, err 
 	}
 	if h.Stripped = b[1]&flagStripped != 0; h.Stripped && h.Expires == 0 {
 		d.fail("stripped without an expiry")
+	}
+	if b[1]&flagLock != 0 {
+		if h.Lock = d.lock(); h.History == nil {
+			d.fail("lock without a history")
+		}
 	}
 	if d.err == nil && !h.Exists() {
 		d.fail("timestamp")
@@ -222,6 +243,29 @@ func (d *decoder) history(timestamp int64) *History {
 		h.Updates = append(h.Updates, e)
 	}
 	return h
+}
+
+// DecodeLock decodes a lock, which does not refer to b.
+func DecodeLock(b []byte) (*Lock, error) {
+	d := decoder{rest: b}
+	l := d.lock()
+	if len(d.rest) > 0 {
+		d.fail("lock")
+	}
+	return l, d.err
+}
+
+func (d *decoder) lock() *Lock {
+	l := new(Lock)
+	d.rest = d.rest[copy(l.ID[:], d.rest):]
+	l.Since = Since(d.int63("lock"))
+	size := d.uvarint("record of the lock")
+	if l.Since == 0 || size == 0 || size > min(MaxRecordNameBytes, uint64(len(d.rest))) {
+		d.fail("lock")
+		return nil
+	}
+	l.Record, d.rest = string(d.rest[:size]), d.rest[size:]
+	return l
 }
 
 func (d *decoder) id(field string) string {

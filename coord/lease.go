@@ -9,10 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// leasePrefix begins the keys of leases. Clients cannot use such keys, and no listing of
-// keys or backup contains them.
-const leasePrefix = "\x01lease\x02"
-
 // MaxLeaseNameBytes is the maximum size of a lease's name.
 const MaxLeaseNameBytes = MaxKeyBytes - len(leasePrefix)
 

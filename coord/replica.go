@@ -67,7 +67,8 @@ type Call struct {
 	Epoch    uint64        // of the ring that chose the replica; a replica with a higher one returns a *StaleRingError
 	Deadline time.Time     // after this the replica may drop the call, and its response is ignored
 	Version  Version       // for CallApply, and without value for CallDrop; the replica must not change its slices. For CallPrepare and CallRelease, its timestamp and writer are the ballot
-	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy
+	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy. With Claim: how long that lasts
+	Claim    Claim         // for CallHead and CallRead
 	Repeats  bool          // for CallPrepare: the ballot proposes no change, at most the version that it finds
 	Owned    bool          // the replica may keep the slices of Version; otherwise it must copy them
 	// MaxValue, unless it is 0, lets a replica omit a longer value from its response to CallRead.
@@ -105,6 +106,8 @@ type Call struct {
 	// timestamp of every earlier ballot that the replica has promised for a change of the key,
 	// and that was not released. Such a change may be in flight, or on other replicas.
 	Undecided int64
+	// Claimed is set in the same responses. It is the oldest claim of the key that has not ended.
+	Claimed Claim
 	// Err is why there is no response. It wraps ErrReplicaRejected if the call
 	// has had no effect and will have none, and ErrReplicaUnavailable if there
 	// may be a response later. It wraps both if the call may be sent again.
@@ -146,7 +149,7 @@ type Replica interface {
 	// Describe asks the node for its identity and how full it is.
 	Describe(context.Context) (NodeDescription, error)
 	// Sizes returns how many bytes the keys and values in each keyspace have,
-	// without tombstones and leases. A value stops counting within seconds after it has
+	// without tombstones and internal keys. A value stops counting within seconds after it has
 	// expired by the node's wall clock. It accepts at most MaxSizes keyspaces. It fails with
 	// ErrReplicaUnavailable while the node still counts, after its start.
 	Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
@@ -279,7 +282,8 @@ type ScanRequest struct {
 	// DeadFor limits the scan, unless it is 0, to tombstones and expired
 	// versions that the node has held for at least this long, by its own clock.
 	// The version's timestamp must also be before the node's wall clock. Leases
-	// that have run out are listed too, however recently.
+	// that have run out are listed too, however recently. So are all locked versions, and
+	// transaction records that the node has held for this long or for RecordLifetime.
 	DeadFor time.Duration
 	// Since limits the scan, unless it is zero, to versions that the node has
 	// stored after this moment. With Unchanged, the scan lists the others too,

@@ -1,6 +1,45 @@
 package coord
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
+
+// Level is a consistency level: how many replicas must respond before an
+// operation does.
+type Level uint8
+
+// One requires a single replica, Quorum a majority of the replication factor,
+// and All every replica. The zero Level means the coordinator's default.
+const (
+	LevelDefault Level = iota
+	One
+	Quorum
+	All
+)
+
+// ParseLevel parses one, quorum or all. The empty name is LevelDefault.
+func ParseLevel(name string) (Level, error) {
+	switch name {
+	case "":
+		return LevelDefault, nil
+	case "one":
+		return One, nil
+	case "quorum":
+		return Quorum, nil
+	case "all":
+		return All, nil
+	}
+	return LevelDefault, fmt.Errorf("%w: consistency %q is unknown, want one, quorum or all", ErrInvalidRequest, name)
+}
+
+func (l Level) String() string {
+	return [...]string{"default", "one", "quorum", "all"}[l]
+}
+
+// Majority returns the smallest number of n replicas that always includes a
+// member of every other majority.
+func Majority(n int) int { return n/2 + 1 }
 
 // WriteRequest asks the engine to write a value or, if Delete is set, to
 // delete a key. The caller must already have checked the sizes and characters
@@ -46,7 +85,7 @@ type ReadRequest struct {
 }
 
 // ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, it
-// has only Change, Now and Remembered.
+// has only Change, Now, Remembered, Lock and Claim.
 type ReadResult struct {
 	Value     []byte
 	Clock     Clock
@@ -57,11 +96,14 @@ type ReadResult struct {
 	// Remembered is set for an absent key. Until then, by the monotonic clock of this process,
 	// no tombstone that is written after the read is collected.
 	Remembered time.Time
+	// Lock and Claim are those of the key. The engine has waited for locks as far as necessary.
+	Lock  *Lock
+	Claim Claim
 }
 
 // State returns the result as an UpdateFunc would find it. Exists is false after ErrKeyNotFound.
 func (r *ReadResult) State(exists bool) State {
-	return State{Exists: exists, Value: r.Value, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered}
+	return State{Exists: exists, Value: r.Value, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered, Lock: r.Lock, Claim: r.Claim}
 }
 
 // KeysRequest asks for a page of a tenant's keys.
@@ -71,7 +113,7 @@ type KeysRequest struct {
 	After  *Position // Next of the previous page; nil: from the start
 	Limit  int       // maximum number of keys, 1 to MaxScanPage
 	Leases bool      // list the leases that are held instead; Prefix is that of their names
-	// Undecided also lists a dead key if its deletion or expiry may not be committed.
+	// Undecided also lists a dead key if it is locked, or its deletion or expiry may not be committed.
 	Undecided bool
 	Values    bool // fill in KeysPage.Values
 }

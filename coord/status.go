@@ -16,6 +16,7 @@ type Counters struct {
 	Watches        int64  // open now
 	Catalog        CatalogStats
 	WatchResyncs   uint64 // watches that sent all keys again, because changes may have been missed
+	Transactions   TransactionStats
 }
 
 // MaintenanceStats counts the maintenance work of this coordinator.

@@ -70,10 +70,12 @@ const (
 	TraceHint
 	// TraceResponse means that the result is known.
 	TraceResponse
+	// TraceTransaction is a phase of a transaction. It lasts for TraceStep.Took.
+	TraceTransaction
 )
 
 func (k TraceKind) String() string {
-	return [...]string{"skip", "send", "reply", "record", "recorded", "hint", "response"}[k]
+	return [...]string{"skip", "send", "reply", "record", "recorded", "hint", "response", "transaction"}[k]
 }
 
 // TraceStep is one step of an operation.
@@ -83,10 +85,10 @@ type TraceStep struct {
 	Node string // for a skip, send, reply or hint
 	// What is the part of the operation. For a call it is clocks, send, read,
 	// fetch or repair. For an idempotency record it is reserve, assign, complete,
-	// release or retract.
+	// release or retract. For a transaction it is open, collect, check, wait or commit.
 	What  string
 	Hedge bool          // for a send: an additional call, because another replica is slow
-	Took  time.Duration // for a reply
+	Took  time.Duration // for a reply or a transaction
 	Held  Head          // for a reply without Err: the version that the replica holds
 	Err   error         // for a skip, reply or recorded
 	Span  uint64        // for a send or reply: the span of the call, if the trace has a context

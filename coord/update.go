@@ -12,6 +12,9 @@ type State struct {
 	Age time.Duration
 	// Remembered is ReadResult.Remembered if a read has found the state, and zero otherwise.
 	Remembered time.Time
+	// Lock and Claim matter only to transactions (see UpdateRequest.Locking).
+	Lock  *Lock
+	Claim Claim
 }
 
 // Observation is what a read has found, kept to tell later whether the key has changed.
@@ -56,6 +59,10 @@ type Mutation struct {
 	Kind    MutationKind
 	Value   []byte // for MutationSet; it must not be changed afterwards
 	Expires int64  // for MutationSet, as in State
+	// Lock locks the key, and Unlock removes its lock. They need UpdateRequest.Locking. With
+	// MutationNone, the key keeps its value, its ChangeID and its clock.
+	Lock   *Lock
+	Unlock bool
 }
 
 // UpdateFunc decides how a key changes, depending on its value. Now is the coordinator's clock.
@@ -74,6 +81,10 @@ type UpdateRequest struct {
 	// NeedsValue is set if Update depends on State.Value. Otherwise a value of more
 	// than ShortValueBytes may be missing.
 	NeedsValue bool
+	// Locking is set by transactions: Update runs even if the key is locked or claimed. Other
+	// requests wait then. Since is 0 unless the request has waited before.
+	Locking bool
+	Since   Since
 	// Level is Quorum or All. Other levels mean Quorum.
 	Level Level
 	// IdempotencyKey makes the operation take effect at most once, as in WriteRequest.
@@ -99,4 +110,8 @@ type UpdateResult struct {
 	// Duplicate is set if the response is that of an earlier request with the same
 	// idempotency key.
 	Duplicate bool
+	// Blocked means that the UpdateFunc has not run, because the key is locked or claimed.
+	// The engine waits instead of returning this. Lock is zero for a claim.
+	Blocked bool
+	Lock    TransactionID
 }

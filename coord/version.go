@@ -44,6 +44,8 @@ type Head struct {
 	// History is set for versions that were written by conditional operations, and
 	// for plain ones that expire before their timestamp.
 	History *History
+	// Lock is set while a transaction may change the key. Only versions with a History have one.
+	Lock *Lock
 }
 
 // Version is a value or a deletion, as it was written. Nobody may change
@@ -94,7 +96,7 @@ func (h *Head) UpdatedAt() time.Time {
 }
 
 // String formats the head as in 17@c1/2{c1:4}, followed by a dagger for a
-// tombstone.
+// tombstone, and by the word locked.
 func (h *Head) String() string {
 	if !h.Exists() {
 		return "absent"
@@ -102,6 +104,9 @@ func (h *Head) String() string {
 	mark := ""
 	if h.Tombstone {
 		mark = "†"
+	}
+	if h.Lock != nil {
+		mark += " locked"
 	}
 	return fmt.Sprintf("%d@%s/%d%s%s", h.Timestamp, h.Writer.ID, h.Writer.Incarnation, h.Clock, mark)
 }

@@ -285,6 +285,9 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 	if call.Kind == coord.CallApply {
 		ch.after.held, ch.value = c.node.own(call), call.Version.Value
 		ch.reported = ch.reported || call.Intent.Reported()
+		if lock := current.head.Lock; lock != nil && call.Version.Lock == nil && call.Intent == coord.IntentPropose {
+			c.node.claims.End(&current.key, lock.Since) // the transaction has unlocked the key
+		}
 	} else if current.head.Tombstone || current.head.Expired(wall) {
 		ch.lowWater = max(ch.lowWater, current.head.Timestamp)
 	}
@@ -352,6 +355,7 @@ func (c *committer) commit() {
 				call.Held.Value = bytes.Clone(a.value)
 			}
 			call.LowWaterMark, call.Age = n.lowWaterMarks.of(call.Token), c.now.clock-a.found.changed
+			call.Claimed = n.claims.Meet(&a.found.key, coord.Claim{}, 0)
 		}
 		call.Finish(err)
 	}

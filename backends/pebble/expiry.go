@@ -243,10 +243,9 @@ func (c *committer) stageStrip(e expiry) error {
 }
 
 // strippable reports whether a record may lose its value, given that everything has expired
-// which ends at a time. It is the only place that decides this: whatever can make a value
-// outlive its expiry, such as the lock of a transaction, must be excluded here.
+// which ends at a time. A locked value gets its entry back when it is unlocked.
 func strippable(rec *record, expires int64) bool {
-	return expiring(&rec.head) && rec.head.Expires == expires
+	return expiring(&rec.head) && rec.head.Expires == expires && rec.head.Lock == nil
 }
 
 // stageStripped is stage for a stripped version from another replica. If that is the node's

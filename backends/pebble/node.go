@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/claims"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/coord"
@@ -36,6 +37,7 @@ type Node struct {
 	catalog       catalog
 	lowWaterMarks lowWaterMarks
 	promises      *coord.Promises
+	claims        claims.Table
 	promised      atomic.Int64 // all ballots that were promised before the current epoch are below it
 	generation    generation
 	synced        syncedCommits

@@ -97,6 +97,8 @@ func checkVersion(v *coord.Version) error {
 		return errors.New("the version is a tombstone with a value")
 	case v.Stripped && (v.Expires == 0 || len(v.Value) > 0):
 		return errors.New("the version is stripped, but has a value or no expiry")
+	case v.Lock != nil && (v.History == nil || v.Lock.Since <= 0 || v.Lock.Record == "" || len(v.Lock.Record) > coord.MaxRecordNameBytes):
+		return errors.New("the version's lock is malformed")
 	case v.Expires != 0 && (v.Tombstone || v.Expires <= v.Timestamp && v.History == nil):
 		return errors.New("the version expires before it was written, or is a tombstone that expires")
 	}

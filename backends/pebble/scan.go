@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -163,6 +164,10 @@ func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, least tim
 	switch h := &item.Head; {
 	case item.Lease != nil:
 		return max(-item.Lease.Left, 0), item.Lease.Left <= 0
+	case h.Lock != nil && mutant.Planted != mutant.CollectsLocks:
+		return 0, true
+	case coord.IsRecordKey(item.Position.Key) && !h.Tombstone:
+		return 0, held >= min(least, coord.RecordLifetime)
 	case h.Tombstone:
 		dead = held
 	case h.Expires != 0:

@@ -76,7 +76,7 @@ func keyBytes(tenant, key string, value int) int64 {
 
 // liveBytes is what a version counts in the size of its keyspace until it expires.
 func liveBytes(key string, h *coord.Head, value int) int64 {
-	if h.Tombstone || h.Stripped || !h.Exists() || coord.IsLeaseKey(key) {
+	if h.Tombstone || h.Stripped || !h.Exists() || coord.IsInternalKey(key) {
 		return 0
 	}
 	return int64(len(key) + value)

@@ -19,29 +19,40 @@ func (c *Coordinator) StartWrite(req coord.WriteRequest, w coord.Waiter) {
 
 // Read returns the value of a key, or ErrKeyNotFound.
 func (c *Coordinator) Read(ctx context.Context, req coord.ReadRequest) (coord.ReadResult, error) {
-	return c.kv.Read(ctx, req)
+	return c.txns.Read(ctx, req)
 }
 
 // StartRead starts a read and returns at once.
 func (c *Coordinator) StartRead(req coord.ReadRequest, w coord.Waiter) {
-	c.kv.StartRead(req, w)
+	c.txns.StartRead(req, w)
 }
 
 // Update changes a key depending on its value. Every error is a *coord.WriteError with the
 // outcome.
 func (c *Coordinator) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
-	return c.kv.Update(ctx, req)
+	return c.txns.Update(ctx, req)
 }
 
 // StartUpdate starts a conditional operation and returns at once. The callback must not block, and
 // may be called before StartUpdate has returned.
 func (c *Coordinator) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	c.kv.StartUpdate(req, callback)
+	c.txns.StartUpdate(req, callback)
+}
+
+// Transact reads and changes several keys at one moment. Every error is a *coord.WriteError with the
+// outcome.
+func (c *Coordinator) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
+	return c.txns.Transact(ctx, req)
+}
+
+// LockOf returns the lock of a key, or nil. It changes and repairs nothing.
+func (c *Coordinator) LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error) {
+	return c.txns.LockOf(ctx, tenant, key)
 }
 
 // Keys lists a page of a tenant's keys in the order of their tokens.
 func (c *Coordinator) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
-	return c.kv.Keys(ctx, req)
+	return c.kv.Keys(ctx, req, c.txns)
 }
 
 // Explain describes where a key is stored, and in which order its replicas would be asked

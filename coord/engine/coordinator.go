@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/repair"
+	"github.com/pairdb/coordinator/coord/internal/txn"
 	"github.com/pairdb/coordinator/coord/internal/watch"
 )
 
@@ -26,6 +27,7 @@ type Coordinator struct {
 	cluster    *cluster.Cluster
 	handoff    *handoff.Handoff
 	kv         *kv.Executor
+	txns       *txn.Manager
 	repairer   *repair.Repairer
 	rebalancer *rebalance.Rebalancer
 	collector  *gc.Collector
@@ -65,16 +67,20 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
 		TombstoneGrace: o.TombstoneGrace, Events: o.Events,
 	})
+	c.txns = txn.New(c.kv, txn.Options{
+		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, IdempotencyTTL: o.IdempotencyTTL,
+		NodeID: func() string { return state.Writer().ID }, Wall: state.Wall, Report: state.Report,
+	})
 	c.repairer = repair.New(state, c.kv, repair.Options{
 		Metadata: o.Metadata, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.rebalancer = rebalance.New(state, c.kv, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay})
-	c.collector = gc.New(state, o.Metadata, c.kv, gc.Options{
+	c.collector = gc.New(state, o.Metadata, c.kv, c.txns, gc.Options{
 		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})
-	c.watches = watch.New(state, c.kv)
-	c.backups = backup.New(state, c.kv, backup.Options{CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
+	c.watches = watch.New(state, c.kv, c.txns)
+	c.backups = backup.New(state, c.kv, c.txns, backup.Options{CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
@@ -84,7 +90,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, c.kv.Run, c.watches.Run, detector.Run, c.lease.run} {
+	for _, run := range []task{state.Run, hints.Run, c.kv.Run, c.txns.Run, c.watches.Run, detector.Run, c.lease.run} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
@@ -101,8 +107,10 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	if c.closed.Swap(true) {
 		return nil
 	}
-	// Operations may leave hints until they end, so the handoff stops after them.
-	err := c.cluster.Drain(ctx)
+	// Transactions need operations to unlock their keys. Operations may leave hints until they
+	// end, so the handoff stops after them.
+	err := c.txns.Drain(ctx)
+	err = errors.Join(err, c.cluster.Drain(ctx))
 	c.stop()
 	c.background.Wait()
 	return errors.Join(err, c.cluster.Disconnect(), c.cluster.ReleaseIdentity())

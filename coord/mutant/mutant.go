@@ -102,4 +102,45 @@ const (
 	LoadOverwrites
 	EvictedIsAbsent
 	MinorityIsCopied
+	LockRenames
+	LockTicksClock
+	BatchHidesLock
+	BatchIsNoAttempt
+	CopyDropsLock
+	KeepsLock
+	CollectsLocks
+	EditsThrough
+	ReadsUnder
+	ReadsAbsent
+	ReadsWhileOpen
+	ExpiryAfterWait
+	LocksFirst
+	TrustsLocks
+	TrustsReads
+	IgnoresLocks
+	AbsentIsSame
+	SameRecordAgain
+	NowAfterCheck
+	ChecksLate
+	CommitsAnyway
+	RetriesInDoubt
+	RollsBackInDoubt
+	UnlocksAny
+	AppliesAlways
+	NoAbort
+	AbortsCommitted
+	WaitsForever
+	LeavesEarly
+	RecordReadPerKey
+	ReusesEarly
+	DropsRecord
+	NoSweep
+	ReceiptAfter
+	HoldsOn
+	NoClaims
+	ShortClaims
+	WritesPushIn
+	OneWaitsLikeQuorum
+	TokenPassesLock
+	RestoreOverLock
 )

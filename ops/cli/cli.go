@@ -72,7 +72,7 @@ func (in *invocation) root() *cli.Command {
 	root := in.coordinatorCommand()
 	root.Commands = slices.Concat(
 		category("Cluster", in.statusCommand(), in.tenantCommands(), in.nodeCommands(), in.migrationCommands(), in.repairCommand(), in.recoverCommand()),
-		category("Data", in.putCommand(), in.getCommand(), in.deleteCommand(), in.incrementCommand(), in.keysCommand(), in.watchCommand(), in.explainCommand(), in.leaseCommands()),
+		category("Data", in.putCommand(), in.getCommand(), in.deleteCommand(), in.incrementCommand(), in.transactCommand(), in.keysCommand(), in.watchCommand(), in.explainCommand(), in.leaseCommands()),
 		category("Files", in.dumpCommand(), in.loadCommand(), in.backupCommand(), in.restoreCommand(), in.importCommands()),
 		category("Processes", in.storageCommand(), in.validateCommand(), in.healthCommand()),
 		category("Tools", in.benchCommand(), in.certsCommand(), in.tokenCommand(), in.versionCommand()),

@@ -21,6 +21,7 @@ func (in *invocation) explainCommand() *cli.Command {
 		Description: `Replicas are listed in the order in which they are asked. STANDING decides it:
 preferred, far (in another zone than the coordinator), slow (compared with the
 others), behind (it has missed writes; only at consistency one), silent, down.
+It also shows the lock of a transaction.
 Needs the admin role if tokens are required.`,
 		Flags: in.flags("tenant consistency"), Action: in.does(explainKey),
 	}
@@ -85,7 +86,24 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 			return err
 		}
 	}
+	if lock := a.GetLock(); lock != nil {
+		notes = append(notes, describeLock(lock))
+	}
 	return errors.Join(paragraphs(w, notes...), paragraphs(w, readPlan(a), writePlan(a)))
+}
+
+func describeLock(l *pb.ExplainedLock) string {
+	state := "cannot be read, so reads of the key fail"
+	switch l.GetState() {
+	case "open":
+		state = "is open: a read would wait, and abort the transaction after a second"
+	case "committed":
+		state = "is committed: a read would first apply its change"
+	case "aborted":
+		state = "shows that it was aborted: a read would first remove the lock"
+	}
+	return fmt.Sprintf("The key is locked by transaction %s, which began at %s. Its record %s %s.",
+		l.GetTransactionId(), time.UnixMilli(l.GetSinceMs()).UTC().Format(time.RFC3339), l.GetRecord(), state)
 }
 
 // readPlan and writePlan describe an operation. Replicas are in the order in which they are asked.

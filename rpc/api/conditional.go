@@ -2,11 +2,13 @@ package api
 
 import (
 	"context"
+	"strings"
 	"unsafe"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
 // conditionOf returns the condition of a write or delete. A condition that this
@@ -51,6 +53,18 @@ func (s *service) IncrementKeyValue(ctx context.Context, req *coordinatorpb.Incr
 	return &coordinatorpb.IncrementKeyValueResponse{
 		Success: true, Key: req.Key, Value: number, Version: result.Change.String(), IsDuplicate: result.Duplicate,
 	}, nil
+}
+
+func (s *service) Transact(ctx context.Context, req *coordinatorpb.TransactRequest) (*coordinatorpb.TransactResponse, error) {
+	req.TenantId = strings.Clone(req.TenantId) // see detachAbove
+	program, err := steps.Compile(s.gate, req)
+	if err != nil {
+		return nil, err
+	}
+	program.Trace = newTrace(ctx)
+	response, err := program.Execute(ctx)
+	sendTrace(ctx, program.Trace)
+	return response, err
 }
 
 func (s *service) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {

@@ -93,6 +93,10 @@ func (s *script) Update(_ context.Context, r coord.UpdateRequest) (coord.UpdateR
 func (s *script) StartUpdate(r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	go func() { callback(s.update(r)) }()
 }
+func (s *script) Transact(context.Context, coord.TransactionRequest) (coord.TransactionResult, error) {
+	return coord.TransactionResult{}, coord.ErrContention
+}
+func (s *script) LockOf(context.Context, string, string) (*coord.LockStatus, error) { return nil, nil }
 func (s *script) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 	return s.keys(r)
 }

@@ -2,12 +2,14 @@ package api
 
 import (
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
 // Limits of a message with many elements.
@@ -47,15 +49,17 @@ func checkOf(message any) func([]byte) error {
 		return atMost(maxPipelineMessage, "operations", 1)
 	case *coordinatorpb.BatchWriteRequest, *coordinatorpb.BatchReadRequest:
 		return atMost(entry.MaxBatchItems, "items", 3)
+	case *coordinatorpb.TransactRequest:
+		return atMost(3*steps.MaxElements, "comparisons and steps", 2, 3, 4)
 	case *coordinatorpb.ImportVersionsRequest:
 		return atMost(entry.MaxBatchItems, "versions", 2)
 	}
 	return nil
 }
 
-// atMost returns a check that a repeated field has no more than most elements. It
+// atMost returns a check that repeated fields have no more than most elements. It
 // accepts malformed messages, because decoding them fails.
-func atMost(most int, what string, field protowire.Number) func([]byte) error {
+func atMost(most int, what string, fields ...protowire.Number) func([]byte) error {
 	return func(raw []byte) error {
 		count := 0
 		for len(raw) > 0 {
@@ -63,7 +67,7 @@ func atMost(most int, what string, field protowire.Number) func([]byte) error {
 			if size < 0 {
 				return nil
 			}
-			if raw = raw[size:]; number == field {
+			if raw = raw[size:]; slices.Contains(fields, number) {
 				count++
 			}
 		}

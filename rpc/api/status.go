@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"strconv"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
@@ -55,7 +56,11 @@ func statusError(f *entry.Failure) error {
 
 func newStatusError(f *entry.Failure) error {
 	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: f.Reason}
-	for name, text := range map[string]string{"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder} {
+	step := ""
+	if f.Step != nil {
+		step = strconv.Itoa(*f.Step)
+	}
+	for name, text := range map[string]string{"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step} {
 		if text != "" {
 			if info.Metadata == nil {
 				info.Metadata = make(map[string]string, 2)

@@ -56,6 +56,9 @@ type cached struct {
 	expires time.Time // zero: never
 	version coord.ChangeID
 	written bool // by this client, and the watch has not reported it yet
+	// unversioned is set after a transaction, whose response has no versions. Until a read finds
+	// one, no report of the watch is known to be newer.
+	unversioned bool
 }
 
 func (e *cached) weight() int { return cachedWeight + len(e.key) + len(e.value) }
@@ -145,7 +148,7 @@ func (c *Cache) learn(read *cached) {
 		known := at.Value.(*cached)
 		read.written = known.written
 		if read.absent {
-			read.version = known.version
+			read.version, read.unversioned = known.version, known.unversioned
 		}
 	} else if read.absent {
 		return
@@ -188,7 +191,7 @@ func (c *Cache) update(u *WatchUpdate) {
 func (c *Cache) reset() {
 	for _, at := range c.entries {
 		if e := at.Value.(*cached); e.written {
-			c.store(&cached{key: e.key, version: e.version, written: true})
+			c.store(&cached{key: e.key, version: e.version, written: true, unversioned: e.unversioned})
 		} else {
 			c.remove(at)
 		}
@@ -203,9 +206,9 @@ func (c *Cache) change(k *Change) {
 	e := &cached{key: k.Key, value: k.Value, expires: k.ExpiresAt, version: changeOf(k.Version)}
 	at := c.entries[k.Key]
 	switch {
-	case at != nil && k.Version == "": // the key is absent, but this may be from before it was written
+	case at != nil && (k.Version == "" || at.Value.(*cached).unversioned): // this may be from before the key was written
 		known := at.Value.(*cached)
-		c.store(&cached{key: k.Key, version: known.version, written: known.written})
+		c.store(&cached{key: k.Key, version: known.version, written: known.written, unversioned: known.unversioned})
 	case at != nil && older(e.version, at.Value.(*cached).version):
 	case !k.Deleted:
 		c.store(e)
@@ -222,7 +225,7 @@ func (c *Cache) wrote(key, version string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.reads, key)
-	e := &cached{key: clone(key), version: changeOf(version), written: true}
+	e := &cached{key: clone(key), version: changeOf(version), written: true, unversioned: version == ""}
 	if at := c.entries[key]; at != nil && version != "" && !older(at.Value.(*cached).version, e.version) {
 		return // the watch was faster
 	}

@@ -41,7 +41,7 @@ type call struct {
 	done    chan struct{} // capacity 1
 }
 
-// request is an RPC that streams do not carry. It may be sent repeatedly.
+// request is an RPC that streams do not carry.
 type request interface {
 	send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error
 }
@@ -90,7 +90,9 @@ func (c *call) check() *Error {
 // is sent.
 func (c *call) repeatable() bool {
 	_, version := c.condition.GetTest().(*coordinatorpb.Condition_Version)
-	return c.idempotencyKey != "" || version || c.unary != nil
+	// Even with versions, a repeated transaction would not match, and that would pass for the response.
+	_, transaction := c.unary.(*commitCall)
+	return c.idempotencyKey != "" || version || c.unary != nil && !transaction
 }
 
 // movable reports whether the operation can be repeated elsewhere after it was sent.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -97,6 +98,9 @@ type Error struct {
 	Current *Current
 	// Holder is the holder of a lease that another one has.
 	Holder string
+	// Step is the index of the step that has ended a transaction with ErrOutOfBounds or
+	// ErrNotANumber. It is nil otherwise.
+	Step *int
 
 	kind   error // if Reason does not say it
 	cause  error // the error of a context that ended
@@ -166,6 +170,9 @@ func (e *Error) GRPCStatus() *status.Status {
 	if e.Holder != "" {
 		info.Metadata["holder"] = e.Holder
 	}
+	if e.Step != nil {
+		info.Metadata["step"] = strconv.Itoa(*e.Step)
+	}
 	details := []protoadapt.MessageV1{info}
 	if e.RetryDelay > 0 {
 		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(e.RetryDelay)})
@@ -212,6 +219,9 @@ func callError(err error, mutation bool) *Error {
 			if d.Domain == errorDomain {
 				e.Reason, e.Outcome, e.RequestID = d.Reason, outcomeOf(d.Metadata["outcome"]), d.Metadata["request_id"]
 				e.Holder = d.Metadata["holder"]
+				if step, err := strconv.Atoi(d.Metadata["step"]); err == nil {
+					e.Step = &step
+				}
 			}
 		case *coordinatorpb.CurrentValue:
 			e.Current = currentOf(d)

@@ -33,6 +33,61 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Step_Kind int32
+
+const (
+	Step_KIND_UNSPECIFIED Step_Kind = 0
+	Step_KIND_WRITE       Step_Kind = 1
+	Step_KIND_DELETE      Step_Kind = 2
+	Step_KIND_READ        Step_Kind = 3
+	Step_KIND_INCREMENT   Step_Kind = 4
+)
+
+// Enum value maps for Step_Kind.
+var (
+	Step_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_WRITE",
+		2: "KIND_DELETE",
+		3: "KIND_READ",
+		4: "KIND_INCREMENT",
+	}
+	Step_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_WRITE":       1,
+		"KIND_DELETE":      2,
+		"KIND_READ":        3,
+		"KIND_INCREMENT":   4,
+	}
+)
+
+func (x Step_Kind) Enum() *Step_Kind {
+	p := new(Step_Kind)
+	*p = x
+	return p
+}
+
+func (x Step_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Step_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_coordinatorpb_coordinator_proto_enumTypes[0].Descriptor()
+}
+
+func (Step_Kind) Type() protoreflect.EnumType {
+	return &file_coordinatorpb_coordinator_proto_enumTypes[0]
+}
+
+func (x Step_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Step_Kind.Descriptor instead.
+func (Step_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{14, 0}
+}
+
 type PipelineOperation_Kind int32
 
 const (
@@ -72,11 +127,11 @@ func (x PipelineOperation_Kind) String() string {
 }
 
 func (PipelineOperation_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_coordinatorpb_coordinator_proto_enumTypes[0].Descriptor()
+	return file_coordinatorpb_coordinator_proto_enumTypes[1].Descriptor()
 }
 
 func (PipelineOperation_Kind) Type() protoreflect.EnumType {
-	return &file_coordinatorpb_coordinator_proto_enumTypes[0]
+	return &file_coordinatorpb_coordinator_proto_enumTypes[1]
 }
 
 func (x PipelineOperation_Kind) Number() protoreflect.EnumNumber {
@@ -85,7 +140,7 @@ func (x PipelineOperation_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PipelineOperation_Kind.Descriptor instead.
 func (PipelineOperation_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{21, 0}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type VectorClockEntry struct {
@@ -1097,6 +1152,474 @@ func (x *IncrementKeyValueResponse) GetIsDuplicate() bool {
 	return false
 }
 
+// TransactRequest names at most 1000 keys, whose values have at most 32 MiB, and stores at most
+// 8 MiB. Each list has at most 4096 elements. If a step fails with OUT_OF_BOUNDS or NOT_A_NUMBER,
+// no step has an effect, and its index is "step" in the metadata of ErrorInfo.
+type TransactRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	TenantId  string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Compare   []*Comparison          `protobuf:"bytes,2,rep,name=compare,proto3" json:"compare,omitempty"`
+	Then      []*Step                `protobuf:"bytes,3,rep,name=then,proto3" json:"then,omitempty"`
+	Otherwise []*Step                `protobuf:"bytes,4,rep,name=otherwise,proto3" json:"otherwise,omitempty"`
+	// Requests with the same key take effect at most once, and get the same response. It belongs to
+	// the whole tenant. It is ignored if no step changes a key.
+	IdempotencyKey string `protobuf:"bytes,5,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *TransactRequest) Reset() {
+	*x = TransactRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactRequest) ProtoMessage() {}
+
+func (x *TransactRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
+func (*TransactRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *TransactRequest) GetTenantId() string {
+	if x != nil {
+		return x.TenantId
+	}
+	return ""
+}
+
+func (x *TransactRequest) GetCompare() []*Comparison {
+	if x != nil {
+		return x.Compare
+	}
+	return nil
+}
+
+func (x *TransactRequest) GetThen() []*Step {
+	if x != nil {
+		return x.Then
+	}
+	return nil
+}
+
+func (x *TransactRequest) GetOtherwise() []*Step {
+	if x != nil {
+		return x.Otherwise
+	}
+	return nil
+}
+
+func (x *TransactRequest) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
+// Comparison tests a key as it is before all steps.
+type Comparison struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Types that are valid to be assigned to Test:
+	//
+	//	*Comparison_Absent
+	//	*Comparison_Present
+	//	*Comparison_Version
+	//	*Comparison_Value
+	Test          isComparison_Test `protobuf_oneof:"test"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Comparison) Reset() {
+	*x = Comparison{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Comparison) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Comparison) ProtoMessage() {}
+
+func (x *Comparison) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
+func (*Comparison) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Comparison) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Comparison) GetTest() isComparison_Test {
+	if x != nil {
+		return x.Test
+	}
+	return nil
+}
+
+func (x *Comparison) GetAbsent() bool {
+	if x != nil {
+		if x, ok := x.Test.(*Comparison_Absent); ok {
+			return x.Absent
+		}
+	}
+	return false
+}
+
+func (x *Comparison) GetPresent() bool {
+	if x != nil {
+		if x, ok := x.Test.(*Comparison_Present); ok {
+			return x.Present
+		}
+	}
+	return false
+}
+
+func (x *Comparison) GetVersion() string {
+	if x != nil {
+		if x, ok := x.Test.(*Comparison_Version); ok {
+			return x.Version
+		}
+	}
+	return ""
+}
+
+func (x *Comparison) GetValue() []byte {
+	if x != nil {
+		if x, ok := x.Test.(*Comparison_Value); ok {
+			return x.Value
+		}
+	}
+	return nil
+}
+
+type isComparison_Test interface {
+	isComparison_Test()
+}
+
+type Comparison_Absent struct {
+	Absent bool `protobuf:"varint,2,opt,name=absent,proto3,oneof"` // there is no value
+}
+
+type Comparison_Present struct {
+	Present bool `protobuf:"varint,3,opt,name=present,proto3,oneof"` // there is a value
+}
+
+type Comparison_Version struct {
+	Version string `protobuf:"bytes,4,opt,name=version,proto3,oneof"` // there is a value, and it has this version
+}
+
+type Comparison_Value struct {
+	Value []byte `protobuf:"bytes,5,opt,name=value,proto3,oneof"` // there is a value, and it is this one
+}
+
+func (*Comparison_Absent) isComparison_Test() {}
+
+func (*Comparison_Present) isComparison_Test() {}
+
+func (*Comparison_Version) isComparison_Test() {}
+
+func (*Comparison_Value) isComparison_Test() {}
+
+// Step sees the changes of the steps before it. Its fields have the same meaning as in the requests
+// of the single RPCs.
+type Step struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Kind        Step_Kind              `protobuf:"varint,1,opt,name=kind,proto3,enum=pairdb.coordinator.v1.Step_Kind" json:"kind,omitempty"`
+	Key         string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Value       []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`                                   // of a write
+	TtlSeconds  int64                  `protobuf:"varint,4,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`      // of a write or increment
+	KeepTtl     bool                   `protobuf:"varint,5,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`               // of a write
+	ExpiresAtMs int64                  `protobuf:"varint,6,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // of a write
+	// Of an increment.
+	Delta         int64  `protobuf:"zigzag64,7,opt,name=delta,proto3" json:"delta,omitempty"`
+	Min           *int64 `protobuf:"varint,8,opt,name=min,proto3,oneof" json:"min,omitempty"`
+	Max           *int64 `protobuf:"varint,9,opt,name=max,proto3,oneof" json:"max,omitempty"`
+	Initial       int64  `protobuf:"varint,10,opt,name=initial,proto3" json:"initial,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Step) GetKind() Step_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Step_KIND_UNSPECIFIED
+}
+
+func (x *Step) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Step) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *Step) GetTtlSeconds() int64 {
+	if x != nil {
+		return x.TtlSeconds
+	}
+	return 0
+}
+
+func (x *Step) GetKeepTtl() bool {
+	if x != nil {
+		return x.KeepTtl
+	}
+	return false
+}
+
+func (x *Step) GetExpiresAtMs() int64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
+}
+
+func (x *Step) GetDelta() int64 {
+	if x != nil {
+		return x.Delta
+	}
+	return 0
+}
+
+func (x *Step) GetMin() int64 {
+	if x != nil && x.Min != nil {
+		return *x.Min
+	}
+	return 0
+}
+
+func (x *Step) GetMax() int64 {
+	if x != nil && x.Max != nil {
+		return *x.Max
+	}
+	return 0
+}
+
+func (x *Step) GetInitial() int64 {
+	if x != nil {
+		return x.Initial
+	}
+	return 0
+}
+
+type TransactResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Success       bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
+	Matched       bool                   `protobuf:"varint,2,opt,name=matched,proto3" json:"matched,omitempty"` // all comparisons held
+	Results       []*StepResult          `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`  // one for each step that has run, in the same order
+	IsDuplicate   bool                   `protobuf:"varint,4,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactResponse) Reset() {
+	*x = TransactResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactResponse) ProtoMessage() {}
+
+func (x *TransactResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
+func (*TransactResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *TransactResponse) GetSuccess() bool {
+	if x != nil {
+		return x.Success
+	}
+	return false
+}
+
+func (x *TransactResponse) GetMatched() bool {
+	if x != nil {
+		return x.Matched
+	}
+	return false
+}
+
+func (x *TransactResponse) GetResults() []*StepResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *TransactResponse) GetIsDuplicate() bool {
+	if x != nil {
+		return x.IsDuplicate
+	}
+	return false
+}
+
+// StepResult is empty for a write or delete.
+type StepResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Absent        bool                   `protobuf:"varint,1,opt,name=absent,proto3" json:"absent,omitempty"`                                 // of a read
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`                                    // of a read; of an increment, the number as text
+	ValueOmitted  bool                   `protobuf:"varint,3,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // the response is full: 4 MiB, or 64 KiB of values with an idempotency key
+	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`                                // of a read; empty if an earlier step has changed the key
+	ExpiresAtMs   int64                  `protobuf:"varint,5,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`  // Unix milliseconds; 0: never
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepResult) Reset() {
+	*x = StepResult{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepResult) ProtoMessage() {}
+
+func (x *StepResult) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepResult.ProtoReflect.Descriptor instead.
+func (*StepResult) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *StepResult) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
+	}
+	return false
+}
+
+func (x *StepResult) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *StepResult) GetValueOmitted() bool {
+	if x != nil {
+		return x.ValueOmitted
+	}
+	return false
+}
+
+func (x *StepResult) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *StepResult) GetExpiresAtMs() int64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
+}
+
 // AcquireLeaseRequest fails with LEASE_HELD if the lease has another holder. The error
 // says how long that holder has it at most, if it does not renew it.
 type AcquireLeaseRequest struct {
@@ -1115,7 +1638,7 @@ type AcquireLeaseRequest struct {
 
 func (x *AcquireLeaseRequest) Reset() {
 	*x = AcquireLeaseRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[12]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1650,7 @@ func (x *AcquireLeaseRequest) String() string {
 func (*AcquireLeaseRequest) ProtoMessage() {}
 
 func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[12]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1663,7 @@ func (x *AcquireLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseRequest.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{12}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AcquireLeaseRequest) GetTenantId() string {
@@ -1192,7 +1715,7 @@ type AcquireLeaseResponse struct {
 
 func (x *AcquireLeaseResponse) Reset() {
 	*x = AcquireLeaseResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[13]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1727,7 @@ func (x *AcquireLeaseResponse) String() string {
 func (*AcquireLeaseResponse) ProtoMessage() {}
 
 func (x *AcquireLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[13]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1740,7 @@ func (x *AcquireLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireLeaseResponse.ProtoReflect.Descriptor instead.
 func (*AcquireLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{13}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AcquireLeaseResponse) GetSuccess() bool {
@@ -1253,7 +1776,7 @@ type ReleaseLeaseRequest struct {
 
 func (x *ReleaseLeaseRequest) Reset() {
 	*x = ReleaseLeaseRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[14]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1788,7 @@ func (x *ReleaseLeaseRequest) String() string {
 func (*ReleaseLeaseRequest) ProtoMessage() {}
 
 func (x *ReleaseLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[14]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1801,7 @@ func (x *ReleaseLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseLeaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{14}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReleaseLeaseRequest) GetTenantId() string {
@@ -1318,7 +1841,7 @@ type ReleaseLeaseResponse struct {
 
 func (x *ReleaseLeaseResponse) Reset() {
 	*x = ReleaseLeaseResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[15]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1853,7 @@ func (x *ReleaseLeaseResponse) String() string {
 func (*ReleaseLeaseResponse) ProtoMessage() {}
 
 func (x *ReleaseLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[15]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1866,7 @@ func (x *ReleaseLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseLeaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{15}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReleaseLeaseResponse) GetSuccess() bool {
@@ -1365,7 +1888,7 @@ type ListLeasesRequest struct {
 
 func (x *ListLeasesRequest) Reset() {
 	*x = ListLeasesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[16]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1900,7 @@ func (x *ListLeasesRequest) String() string {
 func (*ListLeasesRequest) ProtoMessage() {}
 
 func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[16]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1913,7 @@ func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesRequest.ProtoReflect.Descriptor instead.
 func (*ListLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{16}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListLeasesRequest) GetTenantId() string {
@@ -1431,7 +1954,7 @@ type ListLeasesResponse struct {
 
 func (x *ListLeasesResponse) Reset() {
 	*x = ListLeasesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[17]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1966,7 @@ func (x *ListLeasesResponse) String() string {
 func (*ListLeasesResponse) ProtoMessage() {}
 
 func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[17]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1979,7 @@ func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ListLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{17}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListLeasesResponse) GetLeases() []*HeldLease {
@@ -1485,7 +2008,7 @@ type HeldLease struct {
 
 func (x *HeldLease) Reset() {
 	*x = HeldLease{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[18]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1497,7 +2020,7 @@ func (x *HeldLease) String() string {
 func (*HeldLease) ProtoMessage() {}
 
 func (x *HeldLease) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[18]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1510,7 +2033,7 @@ func (x *HeldLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLease.ProtoReflect.Descriptor instead.
 func (*HeldLease) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{18}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *HeldLease) GetName() string {
@@ -1558,7 +2081,7 @@ type OperationStatus struct {
 
 func (x *OperationStatus) Reset() {
 	*x = OperationStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[19]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +2093,7 @@ func (x *OperationStatus) String() string {
 func (*OperationStatus) ProtoMessage() {}
 
 func (x *OperationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[19]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +2106,7 @@ func (x *OperationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationStatus.ProtoReflect.Descriptor instead.
 func (*OperationStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{19}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *OperationStatus) GetCode() int32 {
@@ -1646,7 +2169,7 @@ type PipelineRequest struct {
 
 func (x *PipelineRequest) Reset() {
 	*x = PipelineRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[20]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +2181,7 @@ func (x *PipelineRequest) String() string {
 func (*PipelineRequest) ProtoMessage() {}
 
 func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[20]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +2194,7 @@ func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineRequest.ProtoReflect.Descriptor instead.
 func (*PipelineRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{20}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PipelineRequest) GetOperations() []*PipelineOperation {
@@ -1715,7 +2238,7 @@ type PipelineOperation struct {
 
 func (x *PipelineOperation) Reset() {
 	*x = PipelineOperation{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[21]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +2250,7 @@ func (x *PipelineOperation) String() string {
 func (*PipelineOperation) ProtoMessage() {}
 
 func (x *PipelineOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[21]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +2263,7 @@ func (x *PipelineOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineOperation.ProtoReflect.Descriptor instead.
 func (*PipelineOperation) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{21}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PipelineOperation) GetId() uint64 {
@@ -1886,7 +2409,7 @@ type PipelineResponse struct {
 
 func (x *PipelineResponse) Reset() {
 	*x = PipelineResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[22]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +2421,7 @@ func (x *PipelineResponse) String() string {
 func (*PipelineResponse) ProtoMessage() {}
 
 func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[22]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +2434,7 @@ func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineResponse.ProtoReflect.Descriptor instead.
 func (*PipelineResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{22}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PipelineResponse) GetAnswers() []*PipelineAnswer {
@@ -1943,7 +2466,7 @@ type PipelineAnswer struct {
 
 func (x *PipelineAnswer) Reset() {
 	*x = PipelineAnswer{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[23]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1955,7 +2478,7 @@ func (x *PipelineAnswer) String() string {
 func (*PipelineAnswer) ProtoMessage() {}
 
 func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[23]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1968,7 +2491,7 @@ func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineAnswer.ProtoReflect.Descriptor instead.
 func (*PipelineAnswer) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{23}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PipelineAnswer) GetId() uint64 {
@@ -2066,7 +2589,7 @@ type BatchWriteRequest struct {
 
 func (x *BatchWriteRequest) Reset() {
 	*x = BatchWriteRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[24]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2601,7 @@ func (x *BatchWriteRequest) String() string {
 func (*BatchWriteRequest) ProtoMessage() {}
 
 func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[24]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2614,7 @@ func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteRequest.ProtoReflect.Descriptor instead.
 func (*BatchWriteRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{24}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BatchWriteRequest) GetTenantId() string {
@@ -2131,7 +2654,7 @@ type BatchWriteItem struct {
 
 func (x *BatchWriteItem) Reset() {
 	*x = BatchWriteItem{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[25]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2143,7 +2666,7 @@ func (x *BatchWriteItem) String() string {
 func (*BatchWriteItem) ProtoMessage() {}
 
 func (x *BatchWriteItem) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[25]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2156,7 +2679,7 @@ func (x *BatchWriteItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteItem.ProtoReflect.Descriptor instead.
 func (*BatchWriteItem) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{25}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BatchWriteItem) GetKey() string {
@@ -2224,7 +2747,7 @@ type BatchWriteResponse struct {
 
 func (x *BatchWriteResponse) Reset() {
 	*x = BatchWriteResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[26]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2759,7 @@ func (x *BatchWriteResponse) String() string {
 func (*BatchWriteResponse) ProtoMessage() {}
 
 func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[26]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2772,7 @@ func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteResponse.ProtoReflect.Descriptor instead.
 func (*BatchWriteResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{26}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BatchWriteResponse) GetResults() []*BatchWriteResult {
@@ -2269,7 +2792,7 @@ type BatchWriteResult struct {
 
 func (x *BatchWriteResult) Reset() {
 	*x = BatchWriteResult{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[27]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2804,7 @@ func (x *BatchWriteResult) String() string {
 func (*BatchWriteResult) ProtoMessage() {}
 
 func (x *BatchWriteResult) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[27]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2817,7 @@ func (x *BatchWriteResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteResult.ProtoReflect.Descriptor instead.
 func (*BatchWriteResult) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{27}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BatchWriteResult) GetStatus() *OperationStatus {
@@ -2323,7 +2846,7 @@ type BatchReadRequest struct {
 
 func (x *BatchReadRequest) Reset() {
 	*x = BatchReadRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[28]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2858,7 @@ func (x *BatchReadRequest) String() string {
 func (*BatchReadRequest) ProtoMessage() {}
 
 func (x *BatchReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[28]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2871,7 @@ func (x *BatchReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchReadRequest.ProtoReflect.Descriptor instead.
 func (*BatchReadRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{28}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BatchReadRequest) GetTenantId() string {
@@ -2391,7 +2914,7 @@ type BatchReadResponse struct {
 
 func (x *BatchReadResponse) Reset() {
 	*x = BatchReadResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[29]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2926,7 @@ func (x *BatchReadResponse) String() string {
 func (*BatchReadResponse) ProtoMessage() {}
 
 func (x *BatchReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[29]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2416,7 +2939,7 @@ func (x *BatchReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchReadResponse.ProtoReflect.Descriptor instead.
 func (*BatchReadResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{29}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BatchReadResponse) GetResults() []*BatchReadResult {
@@ -2436,7 +2959,7 @@ type BatchReadResult struct {
 
 func (x *BatchReadResult) Reset() {
 	*x = BatchReadResult{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[30]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2971,7 @@ func (x *BatchReadResult) String() string {
 func (*BatchReadResult) ProtoMessage() {}
 
 func (x *BatchReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[30]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2984,7 @@ func (x *BatchReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchReadResult.ProtoReflect.Descriptor instead.
 func (*BatchReadResult) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{30}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BatchReadResult) GetStatus() *OperationStatus {
@@ -2490,7 +3013,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[31]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2502,7 +3025,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[31]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2515,7 +3038,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{31}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListKeysRequest) GetTenantId() string {
@@ -2556,7 +3079,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[32]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2568,7 +3091,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[32]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2581,7 +3104,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{32}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListKeysResponse) GetKeys() []string {
@@ -2612,7 +3135,7 @@ type ScanKeysRequest struct {
 
 func (x *ScanKeysRequest) Reset() {
 	*x = ScanKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[33]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2624,7 +3147,7 @@ func (x *ScanKeysRequest) String() string {
 func (*ScanKeysRequest) ProtoMessage() {}
 
 func (x *ScanKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[33]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2637,7 +3160,7 @@ func (x *ScanKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanKeysRequest.ProtoReflect.Descriptor instead.
 func (*ScanKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{33}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ScanKeysRequest) GetTenantId() string {
@@ -2679,7 +3202,7 @@ type ScannedValue struct {
 
 func (x *ScannedValue) Reset() {
 	*x = ScannedValue{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +3214,7 @@ func (x *ScannedValue) String() string {
 func (*ScannedValue) ProtoMessage() {}
 
 func (x *ScannedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[34]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +3227,7 @@ func (x *ScannedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScannedValue.ProtoReflect.Descriptor instead.
 func (*ScannedValue) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{34}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ScannedValue) GetIndex() uint32 {
@@ -2739,7 +3262,7 @@ type ScanKeysResponse struct {
 
 func (x *ScanKeysResponse) Reset() {
 	*x = ScanKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2751,7 +3274,7 @@ func (x *ScanKeysResponse) String() string {
 func (*ScanKeysResponse) ProtoMessage() {}
 
 func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[35]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2764,7 +3287,7 @@ func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanKeysResponse.ProtoReflect.Descriptor instead.
 func (*ScanKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{35}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScanKeysResponse) GetKeys() []string {
@@ -2801,7 +3324,7 @@ type WatchKeysRequest struct {
 
 func (x *WatchKeysRequest) Reset() {
 	*x = WatchKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +3336,7 @@ func (x *WatchKeysRequest) String() string {
 func (*WatchKeysRequest) ProtoMessage() {}
 
 func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[36]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +3349,7 @@ func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysRequest.ProtoReflect.Descriptor instead.
 func (*WatchKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{36}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WatchKeysRequest) GetTenantId() string {
@@ -2879,7 +3402,7 @@ type WatchKeysResponse struct {
 
 func (x *WatchKeysResponse) Reset() {
 	*x = WatchKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2891,7 +3414,7 @@ func (x *WatchKeysResponse) String() string {
 func (*WatchKeysResponse) ProtoMessage() {}
 
 func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[37]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2904,7 +3427,7 @@ func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysResponse.ProtoReflect.Descriptor instead.
 func (*WatchKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{37}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WatchKeysResponse) GetChanges() []*KeyChange {
@@ -2944,7 +3467,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2956,7 +3479,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[38]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3492,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{38}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -3031,7 +3554,7 @@ type CreateTenantRequest struct {
 
 func (x *CreateTenantRequest) Reset() {
 	*x = CreateTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3043,7 +3566,7 @@ func (x *CreateTenantRequest) String() string {
 func (*CreateTenantRequest) ProtoMessage() {}
 
 func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[39]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3056,7 +3579,7 @@ func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantRequest.ProtoReflect.Descriptor instead.
 func (*CreateTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{39}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CreateTenantRequest) GetTenantId() string {
@@ -3086,7 +3609,7 @@ type CreateTenantResponse struct {
 
 func (x *CreateTenantResponse) Reset() {
 	*x = CreateTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3621,7 @@ func (x *CreateTenantResponse) String() string {
 func (*CreateTenantResponse) ProtoMessage() {}
 
 func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[40]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +3634,7 @@ func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantResponse.ProtoReflect.Descriptor instead.
 func (*CreateTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{40}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CreateTenantResponse) GetSuccess() bool {
@@ -3159,7 +3682,7 @@ type UpdateReplicationFactorRequest struct {
 
 func (x *UpdateReplicationFactorRequest) Reset() {
 	*x = UpdateReplicationFactorRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3171,7 +3694,7 @@ func (x *UpdateReplicationFactorRequest) String() string {
 func (*UpdateReplicationFactorRequest) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3184,7 +3707,7 @@ func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{41}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpdateReplicationFactorRequest) GetTenantId() string {
@@ -3216,7 +3739,7 @@ type UpdateReplicationFactorResponse struct {
 
 func (x *UpdateReplicationFactorResponse) Reset() {
 	*x = UpdateReplicationFactorResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3228,7 +3751,7 @@ func (x *UpdateReplicationFactorResponse) String() string {
 func (*UpdateReplicationFactorResponse) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3241,7 +3764,7 @@ func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorResponse.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{42}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UpdateReplicationFactorResponse) GetSuccess() bool {
@@ -3302,7 +3825,7 @@ type GetTenantRequest struct {
 
 func (x *GetTenantRequest) Reset() {
 	*x = GetTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3314,7 +3837,7 @@ func (x *GetTenantRequest) String() string {
 func (*GetTenantRequest) ProtoMessage() {}
 
 func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3327,7 +3850,7 @@ func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetTenantRequest) GetTenantId() string {
@@ -3352,7 +3875,7 @@ type GetTenantResponse struct {
 
 func (x *GetTenantResponse) Reset() {
 	*x = GetTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3364,7 +3887,7 @@ func (x *GetTenantResponse) String() string {
 func (*GetTenantResponse) ProtoMessage() {}
 
 func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3377,7 +3900,7 @@ func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetTenantResponse) GetSuccess() bool {
@@ -3439,7 +3962,7 @@ type ListTenantsRequest struct {
 
 func (x *ListTenantsRequest) Reset() {
 	*x = ListTenantsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3451,7 +3974,7 @@ func (x *ListTenantsRequest) String() string {
 func (*ListTenantsRequest) ProtoMessage() {}
 
 func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3464,7 +3987,7 @@ func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListTenantsRequest) GetPageSize() int32 {
@@ -3491,7 +4014,7 @@ type ListTenantsResponse struct {
 
 func (x *ListTenantsResponse) Reset() {
 	*x = ListTenantsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3503,7 +4026,7 @@ func (x *ListTenantsResponse) String() string {
 func (*ListTenantsResponse) ProtoMessage() {}
 
 func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3516,7 +4039,7 @@ func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListTenantsResponse) GetTenants() []*GetTenantResponse {
@@ -3542,7 +4065,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3554,7 +4077,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3567,7 +4090,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DeleteTenantRequest) GetTenantId() string {
@@ -3587,7 +4110,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +4122,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +4135,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DeleteTenantResponse) GetSuccess() bool {
@@ -3642,7 +4165,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3654,7 +4177,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3667,7 +4190,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TenantLimits) GetOperationsPerSecond() int64 {
@@ -3707,7 +4230,7 @@ type GetTenantLimitsRequest struct {
 
 func (x *GetTenantLimitsRequest) Reset() {
 	*x = GetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +4242,7 @@ func (x *GetTenantLimitsRequest) String() string {
 func (*GetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +4255,7 @@ func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GetTenantLimitsRequest) GetTenantId() string {
@@ -3757,7 +4280,7 @@ type GetTenantLimitsResponse struct {
 
 func (x *GetTenantLimitsResponse) Reset() {
 	*x = GetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +4292,7 @@ func (x *GetTenantLimitsResponse) String() string {
 func (*GetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +4305,7 @@ func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GetTenantLimitsResponse) GetSuccess() bool {
@@ -3835,7 +4358,7 @@ type SetTenantLimitsRequest struct {
 
 func (x *SetTenantLimitsRequest) Reset() {
 	*x = SetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +4370,7 @@ func (x *SetTenantLimitsRequest) String() string {
 func (*SetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +4383,7 @@ func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetTenantLimitsRequest) GetTenantId() string {
@@ -3910,7 +4433,7 @@ type SetTenantLimitsResponse struct {
 
 func (x *SetTenantLimitsResponse) Reset() {
 	*x = SetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3922,7 +4445,7 @@ func (x *SetTenantLimitsResponse) String() string {
 func (*SetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3935,7 +4458,7 @@ func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetTenantLimitsResponse) GetSuccess() bool {
@@ -3984,7 +4507,7 @@ type AddStorageNodeRequest struct {
 
 func (x *AddStorageNodeRequest) Reset() {
 	*x = AddStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3996,7 +4519,7 @@ func (x *AddStorageNodeRequest) String() string {
 func (*AddStorageNodeRequest) ProtoMessage() {}
 
 func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4009,7 +4532,7 @@ func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AddStorageNodeRequest) GetNodeId() string {
@@ -4068,7 +4591,7 @@ type AddStorageNodeResponse struct {
 
 func (x *AddStorageNodeResponse) Reset() {
 	*x = AddStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4603,7 @@ func (x *AddStorageNodeResponse) String() string {
 func (*AddStorageNodeResponse) ProtoMessage() {}
 
 func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4616,7 @@ func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AddStorageNodeResponse) GetSuccess() bool {
@@ -4149,7 +4672,7 @@ type RemoveStorageNodeRequest struct {
 
 func (x *RemoveStorageNodeRequest) Reset() {
 	*x = RemoveStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4684,7 @@ func (x *RemoveStorageNodeRequest) String() string {
 func (*RemoveStorageNodeRequest) ProtoMessage() {}
 
 func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4697,7 @@ func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveStorageNodeRequest) GetNodeId() string {
@@ -4212,7 +4735,7 @@ type RemoveStorageNodeResponse struct {
 
 func (x *RemoveStorageNodeResponse) Reset() {
 	*x = RemoveStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4224,7 +4747,7 @@ func (x *RemoveStorageNodeResponse) String() string {
 func (*RemoveStorageNodeResponse) ProtoMessage() {}
 
 func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4760,7 @@ func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RemoveStorageNodeResponse) GetSuccess() bool {
@@ -4291,7 +4814,7 @@ type GetMigrationStatusRequest struct {
 
 func (x *GetMigrationStatusRequest) Reset() {
 	*x = GetMigrationStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4826,7 @@ func (x *GetMigrationStatusRequest) String() string {
 func (*GetMigrationStatusRequest) ProtoMessage() {}
 
 func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4839,7 @@ func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *GetMigrationStatusRequest) GetMigrationId() string {
@@ -4347,7 +4870,7 @@ type GetMigrationStatusResponse struct {
 
 func (x *GetMigrationStatusResponse) Reset() {
 	*x = GetMigrationStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4359,7 +4882,7 @@ func (x *GetMigrationStatusResponse) String() string {
 func (*GetMigrationStatusResponse) ProtoMessage() {}
 
 func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4372,7 +4895,7 @@ func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetMigrationStatusResponse) GetSuccess() bool {
@@ -4477,7 +5000,7 @@ type MigrationProgress struct {
 
 func (x *MigrationProgress) Reset() {
 	*x = MigrationProgress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4489,7 +5012,7 @@ func (x *MigrationProgress) String() string {
 func (*MigrationProgress) ProtoMessage() {}
 
 func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +5025,7 @@ func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationProgress.ProtoReflect.Descriptor instead.
 func (*MigrationProgress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MigrationProgress) GetKeysMigrated() int64 {
@@ -4534,7 +5057,7 @@ type ListMigrationsRequest struct {
 
 func (x *ListMigrationsRequest) Reset() {
 	*x = ListMigrationsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4546,7 +5069,7 @@ func (x *ListMigrationsRequest) String() string {
 func (*ListMigrationsRequest) ProtoMessage() {}
 
 func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4559,7 +5082,7 @@ func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsRequest.ProtoReflect.Descriptor instead.
 func (*ListMigrationsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
 }
 
 type ListMigrationsResponse struct {
@@ -4571,7 +5094,7 @@ type ListMigrationsResponse struct {
 
 func (x *ListMigrationsResponse) Reset() {
 	*x = ListMigrationsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4583,7 +5106,7 @@ func (x *ListMigrationsResponse) String() string {
 func (*ListMigrationsResponse) ProtoMessage() {}
 
 func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4596,7 +5119,7 @@ func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsResponse.ProtoReflect.Descriptor instead.
 func (*ListMigrationsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListMigrationsResponse) GetMigrations() []*GetMigrationStatusResponse {
@@ -4615,7 +5138,7 @@ type CancelMigrationRequest struct {
 
 func (x *CancelMigrationRequest) Reset() {
 	*x = CancelMigrationRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4627,7 +5150,7 @@ func (x *CancelMigrationRequest) String() string {
 func (*CancelMigrationRequest) ProtoMessage() {}
 
 func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4640,7 +5163,7 @@ func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationRequest.ProtoReflect.Descriptor instead.
 func (*CancelMigrationRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CancelMigrationRequest) GetMigrationId() string {
@@ -4660,7 +5183,7 @@ type CancelMigrationResponse struct {
 
 func (x *CancelMigrationResponse) Reset() {
 	*x = CancelMigrationResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4672,7 +5195,7 @@ func (x *CancelMigrationResponse) String() string {
 func (*CancelMigrationResponse) ProtoMessage() {}
 
 func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4685,7 +5208,7 @@ func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationResponse.ProtoReflect.Descriptor instead.
 func (*CancelMigrationResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CancelMigrationResponse) GetSuccess() bool {
@@ -4710,7 +5233,7 @@ type ListStorageNodesRequest struct {
 
 func (x *ListStorageNodesRequest) Reset() {
 	*x = ListStorageNodesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4722,7 +5245,7 @@ func (x *ListStorageNodesRequest) String() string {
 func (*ListStorageNodesRequest) ProtoMessage() {}
 
 func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4735,7 +5258,7 @@ func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
 }
 
 type ListStorageNodesResponse struct {
@@ -4749,7 +5272,7 @@ type ListStorageNodesResponse struct {
 
 func (x *ListStorageNodesResponse) Reset() {
 	*x = ListStorageNodesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4761,7 +5284,7 @@ func (x *ListStorageNodesResponse) String() string {
 func (*ListStorageNodesResponse) ProtoMessage() {}
 
 func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4774,7 +5297,7 @@ func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListStorageNodesResponse) GetSuccess() bool {
@@ -4808,7 +5331,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4820,7 +5343,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4833,7 +5356,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *NodeAddress) GetHost() string {
@@ -4860,7 +5383,7 @@ type RecoverMetadataRequest struct {
 
 func (x *RecoverMetadataRequest) Reset() {
 	*x = RecoverMetadataRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +5395,7 @@ func (x *RecoverMetadataRequest) String() string {
 func (*RecoverMetadataRequest) ProtoMessage() {}
 
 func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +5408,7 @@ func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataRequest.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RecoverMetadataRequest) GetNodes() []*NodeAddress {
@@ -4917,7 +5440,7 @@ type RecoverMetadataResponse struct {
 
 func (x *RecoverMetadataResponse) Reset() {
 	*x = RecoverMetadataResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4929,7 +5452,7 @@ func (x *RecoverMetadataResponse) String() string {
 func (*RecoverMetadataResponse) ProtoMessage() {}
 
 func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4942,7 +5465,7 @@ func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataResponse.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RecoverMetadataResponse) GetCluster() string {
@@ -5003,7 +5526,7 @@ type AcceptOlderDisksRequest struct {
 
 func (x *AcceptOlderDisksRequest) Reset() {
 	*x = AcceptOlderDisksRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5538,7 @@ func (x *AcceptOlderDisksRequest) String() string {
 func (*AcceptOlderDisksRequest) ProtoMessage() {}
 
 func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5551,7 @@ func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksRequest.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AcceptOlderDisksRequest) GetNodeIds() []string {
@@ -5047,7 +5570,7 @@ type AcceptOlderDisksResponse struct {
 
 func (x *AcceptOlderDisksResponse) Reset() {
 	*x = AcceptOlderDisksResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5059,7 +5582,7 @@ func (x *AcceptOlderDisksResponse) String() string {
 func (*AcceptOlderDisksResponse) ProtoMessage() {}
 
 func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5072,7 +5595,7 @@ func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksResponse.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AcceptOlderDisksResponse) GetAcceptedNodeIds() []string {
@@ -5099,7 +5622,7 @@ type StorageNodeInfo struct {
 
 func (x *StorageNodeInfo) Reset() {
 	*x = StorageNodeInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5111,7 +5634,7 @@ func (x *StorageNodeInfo) String() string {
 func (*StorageNodeInfo) ProtoMessage() {}
 
 func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5124,7 +5647,7 @@ func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageNodeInfo.ProtoReflect.Descriptor instead.
 func (*StorageNodeInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *StorageNodeInfo) GetNodeId() string {
@@ -5202,7 +5725,7 @@ type PlanNodeChangeRequest struct {
 
 func (x *PlanNodeChangeRequest) Reset() {
 	*x = PlanNodeChangeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5214,7 +5737,7 @@ func (x *PlanNodeChangeRequest) String() string {
 func (*PlanNodeChangeRequest) ProtoMessage() {}
 
 func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5227,7 +5750,7 @@ func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeRequest.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PlanNodeChangeRequest) GetAdd() *AddStorageNodeRequest {
@@ -5259,7 +5782,7 @@ type ApplyZonesRequest struct {
 
 func (x *ApplyZonesRequest) Reset() {
 	*x = ApplyZonesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5271,7 +5794,7 @@ func (x *ApplyZonesRequest) String() string {
 func (*ApplyZonesRequest) ProtoMessage() {}
 
 func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5284,7 +5807,7 @@ func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesRequest.ProtoReflect.Descriptor instead.
 func (*ApplyZonesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
 }
 
 type ApplyZonesResponse struct {
@@ -5296,7 +5819,7 @@ type ApplyZonesResponse struct {
 
 func (x *ApplyZonesResponse) Reset() {
 	*x = ApplyZonesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5308,7 +5831,7 @@ func (x *ApplyZonesResponse) String() string {
 func (*ApplyZonesResponse) ProtoMessage() {}
 
 func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5321,7 +5844,7 @@ func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesResponse.ProtoReflect.Descriptor instead.
 func (*ApplyZonesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ApplyZonesResponse) GetMigrationId() string {
@@ -5345,7 +5868,7 @@ type PlanNodeChangeResponse struct {
 
 func (x *PlanNodeChangeResponse) Reset() {
 	*x = PlanNodeChangeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5880,7 @@ func (x *PlanNodeChangeResponse) String() string {
 func (*PlanNodeChangeResponse) ProtoMessage() {}
 
 func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5893,7 @@ func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeResponse.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PlanNodeChangeResponse) GetRanges() int64 {
@@ -5421,7 +5944,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5433,7 +5956,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5446,7 +5969,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *PlannedMove) GetFromNodeId() string {
@@ -5497,7 +6020,7 @@ type PlannedNode struct {
 
 func (x *PlannedNode) Reset() {
 	*x = PlannedNode{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5509,7 +6032,7 @@ func (x *PlannedNode) String() string {
 func (*PlannedNode) ProtoMessage() {}
 
 func (x *PlannedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5522,7 +6045,7 @@ func (x *PlannedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedNode.ProtoReflect.Descriptor instead.
 func (*PlannedNode) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PlannedNode) GetNodeId() string {
@@ -5571,7 +6094,7 @@ type RepairReplicasRequest struct {
 
 func (x *RepairReplicasRequest) Reset() {
 	*x = RepairReplicasRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5583,7 +6106,7 @@ func (x *RepairReplicasRequest) String() string {
 func (*RepairReplicasRequest) ProtoMessage() {}
 
 func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5596,7 +6119,7 @@ func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasRequest.ProtoReflect.Descriptor instead.
 func (*RepairReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RepairReplicasRequest) GetTenantId() string {
@@ -5635,7 +6158,7 @@ type RepairReplicasResponse struct {
 
 func (x *RepairReplicasResponse) Reset() {
 	*x = RepairReplicasResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5647,7 +6170,7 @@ func (x *RepairReplicasResponse) String() string {
 func (*RepairReplicasResponse) ProtoMessage() {}
 
 func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5660,7 +6183,7 @@ func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasResponse.ProtoReflect.Descriptor instead.
 func (*RepairReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RepairReplicasResponse) GetSpans() int64 {
@@ -5720,7 +6243,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5732,7 +6255,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5745,7 +6268,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
 }
 
 type GetStatusResponse struct {
@@ -5773,7 +6296,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5785,7 +6308,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5798,7 +6321,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetStatusResponse) GetNodeId() string {
@@ -5898,7 +6421,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +6433,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6446,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -5976,7 +6499,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5988,7 +6511,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6001,7 +6524,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -6089,7 +6612,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6101,7 +6624,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6114,7 +6637,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
 }
 
 type ListCoordinatorsResponse struct {
@@ -6126,7 +6649,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6138,7 +6661,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6674,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -6174,7 +6697,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6186,7 +6709,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6199,7 +6722,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -6248,7 +6771,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6260,7 +6783,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6273,7 +6796,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -6308,13 +6831,14 @@ type ExplainResponse struct {
 	Replicas          []*ExplainedReplica    `protobuf:"bytes,7,rep,name=replicas,proto3" json:"replicas,omitempty"`       // in the order in which a read would ask them
 	Levels            []*ExplainedLevel      `protobuf:"bytes,8,rep,name=levels,proto3" json:"levels,omitempty"`
 	HedgeAfterUs      int64                  `protobuf:"varint,9,opt,name=hedge_after_us,json=hedgeAfterUs,proto3" json:"hedge_after_us,omitempty"` // how long a read would wait before it asks one more replica, in microseconds
+	Lock              *ExplainedLock         `protobuf:"bytes,10,opt,name=lock,proto3" json:"lock,omitempty"`                                       // absent if the key is not locked, or no replica responds
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6326,7 +6850,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6339,7 +6863,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -6405,6 +6929,82 @@ func (x *ExplainResponse) GetHedgeAfterUs() int64 {
 	return 0
 }
 
+func (x *ExplainResponse) GetLock() *ExplainedLock {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+// ExplainedLock is the lock of a transaction.
+type ExplainedLock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TransactionId string                 `protobuf:"bytes,1,opt,name=transaction_id,json=transactionId,proto3" json:"transaction_id,omitempty"`
+	Record        string                 `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`                   // that decides the transaction: the node id of its coordinator, and a number
+	SinceMs       int64                  `protobuf:"varint,3,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // when the transaction began, in Unix milliseconds
+	State         string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`                     // open, committed or aborted; empty if no replica of the record responds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExplainedLock) Reset() {
+	*x = ExplainedLock{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExplainedLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExplainedLock) ProtoMessage() {}
+
+func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExplainedLock.ProtoReflect.Descriptor instead.
+func (*ExplainedLock) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *ExplainedLock) GetTransactionId() string {
+	if x != nil {
+		return x.TransactionId
+	}
+	return ""
+}
+
+func (x *ExplainedLock) GetRecord() string {
+	if x != nil {
+		return x.Record
+	}
+	return ""
+}
+
+func (x *ExplainedLock) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *ExplainedLock) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
 type ExplainedReplica struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	NodeId            string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -6424,7 +7024,7 @@ type ExplainedReplica struct {
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6436,7 +7036,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6449,7 +7049,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -6540,7 +7140,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6552,7 +7152,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,7 +7165,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -6589,7 +7189,7 @@ func (x *ExplainedLevel) GetMet() bool {
 	return false
 }
 
-// Trace records the steps of one write, delete or read until its response. An RPC with
+// Trace records the steps of one write, delete, read or transaction until its response. An RPC with
 // the metadata "pairdb-trace: 1" returns it in the trailer pairdb-trace-bin.
 type Trace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6602,7 +7202,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +7214,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +7227,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -6652,23 +7252,25 @@ func (x *Trace) GetVersion() string {
 }
 
 type TraceStep struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	AtUs          int64                  `protobuf:"varint,1,opt,name=at_us,json=atUs,proto3" json:"at_us,omitempty"`       // microseconds since the operation began
-	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`                    // skip, send, reply, record, recorded, hint or response
-	NodeId        string                 `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`  // of a skip, send, reply or hint
-	What          string                 `protobuf:"bytes,4,opt,name=what,proto3" json:"what,omitempty"`                    // clocks, send, read, fetch or repair; of a record: reserve, assign, complete or release
-	Hedge         bool                   `protobuf:"varint,5,opt,name=hedge,proto3" json:"hedge,omitempty"`                 // of a send: an additional one, because another replica is slow
-	TookUs        int64                  `protobuf:"varint,6,opt,name=took_us,json=tookUs,proto3" json:"took_us,omitempty"` // of a reply, in microseconds
-	Version       string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`              // of a reply: the version that the replica has
-	Relation      string                 `protobuf:"bytes,8,opt,name=relation,proto3" json:"relation,omitempty"`            // of that version to the version of the trace: same, dominated or concurrent
-	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`                  // of a skip, reply or recorded
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	AtUs   int64                  `protobuf:"varint,1,opt,name=at_us,json=atUs,proto3" json:"at_us,omitempty"`      // microseconds since the operation began
+	Kind   string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`                   // skip, send, reply, record, recorded, hint, response or transaction
+	NodeId string                 `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // of a skip, send, reply or hint
+	// clocks, send, read, fetch or repair; of a record: reserve, assign, complete or release; of a
+	// transaction: open, collect, check, wait or commit
+	What          string `protobuf:"bytes,4,opt,name=what,proto3" json:"what,omitempty"`
+	Hedge         bool   `protobuf:"varint,5,opt,name=hedge,proto3" json:"hedge,omitempty"`                 // of a send: an additional one, because another replica is slow
+	TookUs        int64  `protobuf:"varint,6,opt,name=took_us,json=tookUs,proto3" json:"took_us,omitempty"` // of a reply or transaction, in microseconds
+	Version       string `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`              // of a reply: the version that the replica has
+	Relation      string `protobuf:"bytes,8,opt,name=relation,proto3" json:"relation,omitempty"`            // of that version to the version of the trace: same, dominated or concurrent
+	Error         string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`                  // of a skip, reply or recorded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6680,7 +7282,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6693,7 +7295,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -6773,7 +7375,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6785,7 +7387,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6798,7 +7400,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -6831,7 +7433,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6843,7 +7445,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6856,7 +7458,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -6878,7 +7480,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6890,7 +7492,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6903,7 +7505,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -6949,7 +7551,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6961,7 +7563,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6974,7 +7576,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -7037,7 +7639,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7049,7 +7651,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7062,7 +7664,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -7102,7 +7704,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7114,7 +7716,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7127,7 +7729,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -7181,7 +7783,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7193,7 +7795,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7206,7 +7808,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -7339,7 +7941,55 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\x03R\x05value\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12!\n" +
-	"\fis_duplicate\x18\x05 \x01(\bR\visDuplicate\"\x9a\x01\n" +
+	"\fis_duplicate\x18\x05 \x01(\bR\visDuplicate\"\x80\x02\n" +
+	"\x0fTransactRequest\x12\x1b\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12;\n" +
+	"\acompare\x18\x02 \x03(\v2!.pairdb.coordinator.v1.ComparisonR\acompare\x12/\n" +
+	"\x04then\x18\x03 \x03(\v2\x1b.pairdb.coordinator.v1.StepR\x04then\x129\n" +
+	"\totherwise\x18\x04 \x03(\v2\x1b.pairdb.coordinator.v1.StepR\totherwise\x12'\n" +
+	"\x0fidempotency_key\x18\x05 \x01(\tR\x0eidempotencyKey\"\x90\x01\n" +
+	"\n" +
+	"Comparison\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x18\n" +
+	"\x06absent\x18\x02 \x01(\bH\x00R\x06absent\x12\x1a\n" +
+	"\apresent\x18\x03 \x01(\bH\x00R\apresent\x12\x1a\n" +
+	"\aversion\x18\x04 \x01(\tH\x00R\aversion\x12\x16\n" +
+	"\x05value\x18\x05 \x01(\fH\x00R\x05valueB\x06\n" +
+	"\x04test\"\x94\x03\n" +
+	"\x04Step\x124\n" +
+	"\x04kind\x18\x01 \x01(\x0e2 .pairdb.coordinator.v1.Step.KindR\x04kind\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12\x1f\n" +
+	"\vttl_seconds\x18\x04 \x01(\x03R\n" +
+	"ttlSeconds\x12\x19\n" +
+	"\bkeep_ttl\x18\x05 \x01(\bR\akeepTtl\x12\"\n" +
+	"\rexpires_at_ms\x18\x06 \x01(\x03R\vexpiresAtMs\x12\x14\n" +
+	"\x05delta\x18\a \x01(\x12R\x05delta\x12\x15\n" +
+	"\x03min\x18\b \x01(\x03H\x00R\x03min\x88\x01\x01\x12\x15\n" +
+	"\x03max\x18\t \x01(\x03H\x01R\x03max\x88\x01\x01\x12\x18\n" +
+	"\ainitial\x18\n" +
+	" \x01(\x03R\ainitial\"`\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"KIND_WRITE\x10\x01\x12\x0f\n" +
+	"\vKIND_DELETE\x10\x02\x12\r\n" +
+	"\tKIND_READ\x10\x03\x12\x12\n" +
+	"\x0eKIND_INCREMENT\x10\x04B\x06\n" +
+	"\x04_minB\x06\n" +
+	"\x04_max\"\xa6\x01\n" +
+	"\x10TransactResponse\x12\x18\n" +
+	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x18\n" +
+	"\amatched\x18\x02 \x01(\bR\amatched\x12;\n" +
+	"\aresults\x18\x03 \x03(\v2!.pairdb.coordinator.v1.StepResultR\aresults\x12!\n" +
+	"\fis_duplicate\x18\x04 \x01(\bR\visDuplicate\"\x9d\x01\n" +
+	"\n" +
+	"StepResult\x12\x16\n" +
+	"\x06absent\x18\x01 \x01(\bR\x06absent\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12#\n" +
+	"\rvalue_omitted\x18\x03 \x01(\bR\fvalueOmitted\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\tR\aversion\x12\"\n" +
+	"\rexpires_at_ms\x18\x05 \x01(\x03R\vexpiresAtMs\"\x9a\x01\n" +
 	"\x13AcquireLeaseRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -7773,7 +8423,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0eExplainRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12 \n" +
-	"\vconsistency\x18\x03 \x01(\tR\vconsistency\"\xe7\x02\n" +
+	"\vconsistency\x18\x03 \x01(\tR\vconsistency\"\xa1\x03\n" +
 	"\x0fExplainResponse\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -7783,7 +8433,14 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\vconsistency\x18\x06 \x01(\tR\vconsistency\x12C\n" +
 	"\breplicas\x18\a \x03(\v2'.pairdb.coordinator.v1.ExplainedReplicaR\breplicas\x12=\n" +
 	"\x06levels\x18\b \x03(\v2%.pairdb.coordinator.v1.ExplainedLevelR\x06levels\x12$\n" +
-	"\x0ehedge_after_us\x18\t \x01(\x03R\fhedgeAfterUs\"\xcb\x02\n" +
+	"\x0ehedge_after_us\x18\t \x01(\x03R\fhedgeAfterUs\x128\n" +
+	"\x04lock\x18\n" +
+	" \x01(\v2$.pairdb.coordinator.v1.ExplainedLockR\x04lock\"\x7f\n" +
+	"\rExplainedLock\x12%\n" +
+	"\x0etransaction_id\x18\x01 \x01(\tR\rtransactionId\x12\x16\n" +
+	"\x06record\x18\x02 \x01(\tR\x06record\x12\x19\n" +
+	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\x12\x14\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state\"\xcb\x02\n" +
 	"\x10ExplainedReplica\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -7854,12 +8511,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04kept\x18\x03 \x01(\x03R\x04kept\x12\x14\n" +
 	"\x05newer\x18\x04 \x01(\x03R\x05newer\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\x03R\askipped\x12!\n" +
-	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys2\xa5\x1f\n" +
+	"\fchanged_keys\x18\x06 \x03(\tR\vchangedKeys2\x82 \n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
 	"\x0eDeleteKeyValue\x12,.pairdb.coordinator.v1.DeleteKeyValueRequest\x1a-.pairdb.coordinator.v1.DeleteKeyValueResponse\x12v\n" +
-	"\x11IncrementKeyValue\x12/.pairdb.coordinator.v1.IncrementKeyValueRequest\x1a0.pairdb.coordinator.v1.IncrementKeyValueResponse\x12g\n" +
+	"\x11IncrementKeyValue\x12/.pairdb.coordinator.v1.IncrementKeyValueRequest\x1a0.pairdb.coordinator.v1.IncrementKeyValueResponse\x12[\n" +
+	"\bTransact\x12&.pairdb.coordinator.v1.TransactRequest\x1a'.pairdb.coordinator.v1.TransactResponse\x12g\n" +
 	"\fAcquireLease\x12*.pairdb.coordinator.v1.AcquireLeaseRequest\x1a+.pairdb.coordinator.v1.AcquireLeaseResponse\x12g\n" +
 	"\fReleaseLease\x12*.pairdb.coordinator.v1.ReleaseLeaseRequest\x1a+.pairdb.coordinator.v1.ReleaseLeaseResponse\x12a\n" +
 	"\n" +
@@ -7909,240 +8567,255 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 	return file_coordinatorpb_coordinator_proto_rawDescData
 }
 
-var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
-	(PipelineOperation_Kind)(0),             // 0: pairdb.coordinator.v1.PipelineOperation.Kind
-	(*VectorClockEntry)(nil),                // 1: pairdb.coordinator.v1.VectorClockEntry
-	(*VectorClock)(nil),                     // 2: pairdb.coordinator.v1.VectorClock
-	(*Condition)(nil),                       // 3: pairdb.coordinator.v1.Condition
-	(*CurrentValue)(nil),                    // 4: pairdb.coordinator.v1.CurrentValue
-	(*WriteKeyValueRequest)(nil),            // 5: pairdb.coordinator.v1.WriteKeyValueRequest
-	(*WriteKeyValueResponse)(nil),           // 6: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*ReadKeyValueRequest)(nil),             // 7: pairdb.coordinator.v1.ReadKeyValueRequest
-	(*ReadKeyValueResponse)(nil),            // 8: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*DeleteKeyValueRequest)(nil),           // 9: pairdb.coordinator.v1.DeleteKeyValueRequest
-	(*DeleteKeyValueResponse)(nil),          // 10: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*IncrementKeyValueRequest)(nil),        // 11: pairdb.coordinator.v1.IncrementKeyValueRequest
-	(*IncrementKeyValueResponse)(nil),       // 12: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*AcquireLeaseRequest)(nil),             // 13: pairdb.coordinator.v1.AcquireLeaseRequest
-	(*AcquireLeaseResponse)(nil),            // 14: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*ReleaseLeaseRequest)(nil),             // 15: pairdb.coordinator.v1.ReleaseLeaseRequest
-	(*ReleaseLeaseResponse)(nil),            // 16: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*ListLeasesRequest)(nil),               // 17: pairdb.coordinator.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),              // 18: pairdb.coordinator.v1.ListLeasesResponse
-	(*HeldLease)(nil),                       // 19: pairdb.coordinator.v1.HeldLease
-	(*OperationStatus)(nil),                 // 20: pairdb.coordinator.v1.OperationStatus
-	(*PipelineRequest)(nil),                 // 21: pairdb.coordinator.v1.PipelineRequest
-	(*PipelineOperation)(nil),               // 22: pairdb.coordinator.v1.PipelineOperation
-	(*PipelineResponse)(nil),                // 23: pairdb.coordinator.v1.PipelineResponse
-	(*PipelineAnswer)(nil),                  // 24: pairdb.coordinator.v1.PipelineAnswer
-	(*BatchWriteRequest)(nil),               // 25: pairdb.coordinator.v1.BatchWriteRequest
-	(*BatchWriteItem)(nil),                  // 26: pairdb.coordinator.v1.BatchWriteItem
-	(*BatchWriteResponse)(nil),              // 27: pairdb.coordinator.v1.BatchWriteResponse
-	(*BatchWriteResult)(nil),                // 28: pairdb.coordinator.v1.BatchWriteResult
-	(*BatchReadRequest)(nil),                // 29: pairdb.coordinator.v1.BatchReadRequest
-	(*BatchReadResponse)(nil),               // 30: pairdb.coordinator.v1.BatchReadResponse
-	(*BatchReadResult)(nil),                 // 31: pairdb.coordinator.v1.BatchReadResult
-	(*ListKeysRequest)(nil),                 // 32: pairdb.coordinator.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 33: pairdb.coordinator.v1.ListKeysResponse
-	(*ScanKeysRequest)(nil),                 // 34: pairdb.coordinator.v1.ScanKeysRequest
-	(*ScannedValue)(nil),                    // 35: pairdb.coordinator.v1.ScannedValue
-	(*ScanKeysResponse)(nil),                // 36: pairdb.coordinator.v1.ScanKeysResponse
-	(*WatchKeysRequest)(nil),                // 37: pairdb.coordinator.v1.WatchKeysRequest
-	(*WatchKeysResponse)(nil),               // 38: pairdb.coordinator.v1.WatchKeysResponse
-	(*KeyChange)(nil),                       // 39: pairdb.coordinator.v1.KeyChange
-	(*CreateTenantRequest)(nil),             // 40: pairdb.coordinator.v1.CreateTenantRequest
-	(*CreateTenantResponse)(nil),            // 41: pairdb.coordinator.v1.CreateTenantResponse
-	(*UpdateReplicationFactorRequest)(nil),  // 42: pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	(*UpdateReplicationFactorResponse)(nil), // 43: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*GetTenantRequest)(nil),                // 44: pairdb.coordinator.v1.GetTenantRequest
-	(*GetTenantResponse)(nil),               // 45: pairdb.coordinator.v1.GetTenantResponse
-	(*ListTenantsRequest)(nil),              // 46: pairdb.coordinator.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),             // 47: pairdb.coordinator.v1.ListTenantsResponse
-	(*DeleteTenantRequest)(nil),             // 48: pairdb.coordinator.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),            // 49: pairdb.coordinator.v1.DeleteTenantResponse
-	(*TenantLimits)(nil),                    // 50: pairdb.coordinator.v1.TenantLimits
-	(*GetTenantLimitsRequest)(nil),          // 51: pairdb.coordinator.v1.GetTenantLimitsRequest
-	(*GetTenantLimitsResponse)(nil),         // 52: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*SetTenantLimitsRequest)(nil),          // 53: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*SetTenantLimitsResponse)(nil),         // 54: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*AddStorageNodeRequest)(nil),           // 55: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*AddStorageNodeResponse)(nil),          // 56: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*RemoveStorageNodeRequest)(nil),        // 57: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*RemoveStorageNodeResponse)(nil),       // 58: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*GetMigrationStatusRequest)(nil),       // 59: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*GetMigrationStatusResponse)(nil),      // 60: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*MigrationProgress)(nil),               // 61: pairdb.coordinator.v1.MigrationProgress
-	(*ListMigrationsRequest)(nil),           // 62: pairdb.coordinator.v1.ListMigrationsRequest
-	(*ListMigrationsResponse)(nil),          // 63: pairdb.coordinator.v1.ListMigrationsResponse
-	(*CancelMigrationRequest)(nil),          // 64: pairdb.coordinator.v1.CancelMigrationRequest
-	(*CancelMigrationResponse)(nil),         // 65: pairdb.coordinator.v1.CancelMigrationResponse
-	(*ListStorageNodesRequest)(nil),         // 66: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*ListStorageNodesResponse)(nil),        // 67: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*NodeAddress)(nil),                     // 68: pairdb.coordinator.v1.NodeAddress
-	(*RecoverMetadataRequest)(nil),          // 69: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*RecoverMetadataResponse)(nil),         // 70: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*AcceptOlderDisksRequest)(nil),         // 71: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*AcceptOlderDisksResponse)(nil),        // 72: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*StorageNodeInfo)(nil),                 // 73: pairdb.coordinator.v1.StorageNodeInfo
-	(*PlanNodeChangeRequest)(nil),           // 74: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*ApplyZonesRequest)(nil),               // 75: pairdb.coordinator.v1.ApplyZonesRequest
-	(*ApplyZonesResponse)(nil),              // 76: pairdb.coordinator.v1.ApplyZonesResponse
-	(*PlanNodeChangeResponse)(nil),          // 77: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*PlannedMove)(nil),                     // 78: pairdb.coordinator.v1.PlannedMove
-	(*PlannedNode)(nil),                     // 79: pairdb.coordinator.v1.PlannedNode
-	(*RepairReplicasRequest)(nil),           // 80: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 81: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 82: pairdb.coordinator.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),               // 83: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 84: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 85: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 86: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 87: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 88: pairdb.coordinator.v1.CoordinatorInfo
-	(*ExplainRequest)(nil),                  // 89: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 90: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedReplica)(nil),                // 91: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 92: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 93: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 94: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 95: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 96: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 97: pairdb.coordinator.v1.BeginBackupResponse
-	(*ExportVersionsRequest)(nil),           // 98: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 99: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 100: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 101: pairdb.coordinator.v1.ImportVersionsResponse
+	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
+	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
+	(*VectorClockEntry)(nil),                // 2: pairdb.coordinator.v1.VectorClockEntry
+	(*VectorClock)(nil),                     // 3: pairdb.coordinator.v1.VectorClock
+	(*Condition)(nil),                       // 4: pairdb.coordinator.v1.Condition
+	(*CurrentValue)(nil),                    // 5: pairdb.coordinator.v1.CurrentValue
+	(*WriteKeyValueRequest)(nil),            // 6: pairdb.coordinator.v1.WriteKeyValueRequest
+	(*WriteKeyValueResponse)(nil),           // 7: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*ReadKeyValueRequest)(nil),             // 8: pairdb.coordinator.v1.ReadKeyValueRequest
+	(*ReadKeyValueResponse)(nil),            // 9: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*DeleteKeyValueRequest)(nil),           // 10: pairdb.coordinator.v1.DeleteKeyValueRequest
+	(*DeleteKeyValueResponse)(nil),          // 11: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*IncrementKeyValueRequest)(nil),        // 12: pairdb.coordinator.v1.IncrementKeyValueRequest
+	(*IncrementKeyValueResponse)(nil),       // 13: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*TransactRequest)(nil),                 // 14: pairdb.coordinator.v1.TransactRequest
+	(*Comparison)(nil),                      // 15: pairdb.coordinator.v1.Comparison
+	(*Step)(nil),                            // 16: pairdb.coordinator.v1.Step
+	(*TransactResponse)(nil),                // 17: pairdb.coordinator.v1.TransactResponse
+	(*StepResult)(nil),                      // 18: pairdb.coordinator.v1.StepResult
+	(*AcquireLeaseRequest)(nil),             // 19: pairdb.coordinator.v1.AcquireLeaseRequest
+	(*AcquireLeaseResponse)(nil),            // 20: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*ReleaseLeaseRequest)(nil),             // 21: pairdb.coordinator.v1.ReleaseLeaseRequest
+	(*ReleaseLeaseResponse)(nil),            // 22: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*ListLeasesRequest)(nil),               // 23: pairdb.coordinator.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),              // 24: pairdb.coordinator.v1.ListLeasesResponse
+	(*HeldLease)(nil),                       // 25: pairdb.coordinator.v1.HeldLease
+	(*OperationStatus)(nil),                 // 26: pairdb.coordinator.v1.OperationStatus
+	(*PipelineRequest)(nil),                 // 27: pairdb.coordinator.v1.PipelineRequest
+	(*PipelineOperation)(nil),               // 28: pairdb.coordinator.v1.PipelineOperation
+	(*PipelineResponse)(nil),                // 29: pairdb.coordinator.v1.PipelineResponse
+	(*PipelineAnswer)(nil),                  // 30: pairdb.coordinator.v1.PipelineAnswer
+	(*BatchWriteRequest)(nil),               // 31: pairdb.coordinator.v1.BatchWriteRequest
+	(*BatchWriteItem)(nil),                  // 32: pairdb.coordinator.v1.BatchWriteItem
+	(*BatchWriteResponse)(nil),              // 33: pairdb.coordinator.v1.BatchWriteResponse
+	(*BatchWriteResult)(nil),                // 34: pairdb.coordinator.v1.BatchWriteResult
+	(*BatchReadRequest)(nil),                // 35: pairdb.coordinator.v1.BatchReadRequest
+	(*BatchReadResponse)(nil),               // 36: pairdb.coordinator.v1.BatchReadResponse
+	(*BatchReadResult)(nil),                 // 37: pairdb.coordinator.v1.BatchReadResult
+	(*ListKeysRequest)(nil),                 // 38: pairdb.coordinator.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),                // 39: pairdb.coordinator.v1.ListKeysResponse
+	(*ScanKeysRequest)(nil),                 // 40: pairdb.coordinator.v1.ScanKeysRequest
+	(*ScannedValue)(nil),                    // 41: pairdb.coordinator.v1.ScannedValue
+	(*ScanKeysResponse)(nil),                // 42: pairdb.coordinator.v1.ScanKeysResponse
+	(*WatchKeysRequest)(nil),                // 43: pairdb.coordinator.v1.WatchKeysRequest
+	(*WatchKeysResponse)(nil),               // 44: pairdb.coordinator.v1.WatchKeysResponse
+	(*KeyChange)(nil),                       // 45: pairdb.coordinator.v1.KeyChange
+	(*CreateTenantRequest)(nil),             // 46: pairdb.coordinator.v1.CreateTenantRequest
+	(*CreateTenantResponse)(nil),            // 47: pairdb.coordinator.v1.CreateTenantResponse
+	(*UpdateReplicationFactorRequest)(nil),  // 48: pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	(*UpdateReplicationFactorResponse)(nil), // 49: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*GetTenantRequest)(nil),                // 50: pairdb.coordinator.v1.GetTenantRequest
+	(*GetTenantResponse)(nil),               // 51: pairdb.coordinator.v1.GetTenantResponse
+	(*ListTenantsRequest)(nil),              // 52: pairdb.coordinator.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),             // 53: pairdb.coordinator.v1.ListTenantsResponse
+	(*DeleteTenantRequest)(nil),             // 54: pairdb.coordinator.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),            // 55: pairdb.coordinator.v1.DeleteTenantResponse
+	(*TenantLimits)(nil),                    // 56: pairdb.coordinator.v1.TenantLimits
+	(*GetTenantLimitsRequest)(nil),          // 57: pairdb.coordinator.v1.GetTenantLimitsRequest
+	(*GetTenantLimitsResponse)(nil),         // 58: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*SetTenantLimitsRequest)(nil),          // 59: pairdb.coordinator.v1.SetTenantLimitsRequest
+	(*SetTenantLimitsResponse)(nil),         // 60: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*AddStorageNodeRequest)(nil),           // 61: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*AddStorageNodeResponse)(nil),          // 62: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*RemoveStorageNodeRequest)(nil),        // 63: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*RemoveStorageNodeResponse)(nil),       // 64: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*GetMigrationStatusRequest)(nil),       // 65: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*GetMigrationStatusResponse)(nil),      // 66: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*MigrationProgress)(nil),               // 67: pairdb.coordinator.v1.MigrationProgress
+	(*ListMigrationsRequest)(nil),           // 68: pairdb.coordinator.v1.ListMigrationsRequest
+	(*ListMigrationsResponse)(nil),          // 69: pairdb.coordinator.v1.ListMigrationsResponse
+	(*CancelMigrationRequest)(nil),          // 70: pairdb.coordinator.v1.CancelMigrationRequest
+	(*CancelMigrationResponse)(nil),         // 71: pairdb.coordinator.v1.CancelMigrationResponse
+	(*ListStorageNodesRequest)(nil),         // 72: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*ListStorageNodesResponse)(nil),        // 73: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*NodeAddress)(nil),                     // 74: pairdb.coordinator.v1.NodeAddress
+	(*RecoverMetadataRequest)(nil),          // 75: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*RecoverMetadataResponse)(nil),         // 76: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*AcceptOlderDisksRequest)(nil),         // 77: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*AcceptOlderDisksResponse)(nil),        // 78: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*StorageNodeInfo)(nil),                 // 79: pairdb.coordinator.v1.StorageNodeInfo
+	(*PlanNodeChangeRequest)(nil),           // 80: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*ApplyZonesRequest)(nil),               // 81: pairdb.coordinator.v1.ApplyZonesRequest
+	(*ApplyZonesResponse)(nil),              // 82: pairdb.coordinator.v1.ApplyZonesResponse
+	(*PlanNodeChangeResponse)(nil),          // 83: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*PlannedMove)(nil),                     // 84: pairdb.coordinator.v1.PlannedMove
+	(*PlannedNode)(nil),                     // 85: pairdb.coordinator.v1.PlannedNode
+	(*RepairReplicasRequest)(nil),           // 86: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 87: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 88: pairdb.coordinator.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),               // 89: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 90: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 91: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 92: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 93: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 94: pairdb.coordinator.v1.CoordinatorInfo
+	(*ExplainRequest)(nil),                  // 95: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 96: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedLock)(nil),                   // 97: pairdb.coordinator.v1.ExplainedLock
+	(*ExplainedReplica)(nil),                // 98: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 99: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 100: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 101: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 102: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 103: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 104: pairdb.coordinator.v1.BeginBackupResponse
+	(*ExportVersionsRequest)(nil),           // 105: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 106: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 107: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 108: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
-	1,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
-	3,   // 1: pairdb.coordinator.v1.WriteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
-	2,   // 2: pairdb.coordinator.v1.WriteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	2,   // 3: pairdb.coordinator.v1.ReadKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	3,   // 4: pairdb.coordinator.v1.DeleteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
-	2,   // 5: pairdb.coordinator.v1.DeleteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	19,  // 6: pairdb.coordinator.v1.ListLeasesResponse.leases:type_name -> pairdb.coordinator.v1.HeldLease
-	4,   // 7: pairdb.coordinator.v1.OperationStatus.current:type_name -> pairdb.coordinator.v1.CurrentValue
-	22,  // 8: pairdb.coordinator.v1.PipelineRequest.operations:type_name -> pairdb.coordinator.v1.PipelineOperation
-	0,   // 9: pairdb.coordinator.v1.PipelineOperation.kind:type_name -> pairdb.coordinator.v1.PipelineOperation.Kind
-	3,   // 10: pairdb.coordinator.v1.PipelineOperation.condition:type_name -> pairdb.coordinator.v1.Condition
-	24,  // 11: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
-	20,  // 12: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	2,   // 13: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	93,  // 14: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
-	26,  // 15: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
-	3,   // 16: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
-	28,  // 17: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
-	20,  // 18: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	6,   // 19: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
-	31,  // 20: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
-	20,  // 21: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	8,   // 22: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
-	35,  // 23: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	39,  // 24: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
-	45,  // 25: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
-	50,  // 26: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	50,  // 27: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	50,  // 28: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	50,  // 29: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	61,  // 30: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
-	60,  // 31: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	73,  // 32: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	68,  // 33: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	85,  // 34: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	55,  // 35: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	57,  // 36: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	78,  // 37: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	79,  // 38: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	85,  // 39: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	84,  // 40: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	73,  // 41: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	88,  // 42: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	91,  // 43: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	92,  // 44: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	94,  // 45: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	95,  // 46: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	95,  // 47: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	5,   // 48: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	7,   // 49: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	9,   // 50: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	11,  // 51: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	13,  // 52: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	15,  // 53: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	17,  // 54: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	21,  // 55: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	25,  // 56: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	29,  // 57: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	32,  // 58: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	34,  // 59: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	37,  // 60: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	40,  // 61: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	42,  // 62: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	44,  // 63: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	46,  // 64: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	48,  // 65: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	51,  // 66: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	53,  // 67: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	55,  // 68: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	57,  // 69: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	66,  // 70: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	71,  // 71: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	69,  // 72: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	59,  // 73: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	62,  // 74: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	64,  // 75: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	75,  // 76: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	74,  // 77: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	80,  // 78: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	82,  // 79: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	86,  // 80: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	89,  // 81: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	96,  // 82: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	98,  // 83: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	100, // 84: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	6,   // 85: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	8,   // 86: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	10,  // 87: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	12,  // 88: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	14,  // 89: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	16,  // 90: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	18,  // 91: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	23,  // 92: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	27,  // 93: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	30,  // 94: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	33,  // 95: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	36,  // 96: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	38,  // 97: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	41,  // 98: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	43,  // 99: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	45,  // 100: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	47,  // 101: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	49,  // 102: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	52,  // 103: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	54,  // 104: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	56,  // 105: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	58,  // 106: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	67,  // 107: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	72,  // 108: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	70,  // 109: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	60,  // 110: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	63,  // 111: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	65,  // 112: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	76,  // 113: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	77,  // 114: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	81,  // 115: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	83,  // 116: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	87,  // 117: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	90,  // 118: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	97,  // 119: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	99,  // 120: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	101, // 121: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	85,  // [85:122] is the sub-list for method output_type
-	48,  // [48:85] is the sub-list for method input_type
-	48,  // [48:48] is the sub-list for extension type_name
-	48,  // [48:48] is the sub-list for extension extendee
-	0,   // [0:48] is the sub-list for field type_name
+	2,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
+	4,   // 1: pairdb.coordinator.v1.WriteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
+	3,   // 2: pairdb.coordinator.v1.WriteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	3,   // 3: pairdb.coordinator.v1.ReadKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	4,   // 4: pairdb.coordinator.v1.DeleteKeyValueRequest.condition:type_name -> pairdb.coordinator.v1.Condition
+	3,   // 5: pairdb.coordinator.v1.DeleteKeyValueResponse.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	15,  // 6: pairdb.coordinator.v1.TransactRequest.compare:type_name -> pairdb.coordinator.v1.Comparison
+	16,  // 7: pairdb.coordinator.v1.TransactRequest.then:type_name -> pairdb.coordinator.v1.Step
+	16,  // 8: pairdb.coordinator.v1.TransactRequest.otherwise:type_name -> pairdb.coordinator.v1.Step
+	0,   // 9: pairdb.coordinator.v1.Step.kind:type_name -> pairdb.coordinator.v1.Step.Kind
+	18,  // 10: pairdb.coordinator.v1.TransactResponse.results:type_name -> pairdb.coordinator.v1.StepResult
+	25,  // 11: pairdb.coordinator.v1.ListLeasesResponse.leases:type_name -> pairdb.coordinator.v1.HeldLease
+	5,   // 12: pairdb.coordinator.v1.OperationStatus.current:type_name -> pairdb.coordinator.v1.CurrentValue
+	28,  // 13: pairdb.coordinator.v1.PipelineRequest.operations:type_name -> pairdb.coordinator.v1.PipelineOperation
+	1,   // 14: pairdb.coordinator.v1.PipelineOperation.kind:type_name -> pairdb.coordinator.v1.PipelineOperation.Kind
+	4,   // 15: pairdb.coordinator.v1.PipelineOperation.condition:type_name -> pairdb.coordinator.v1.Condition
+	30,  // 16: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
+	26,  // 17: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	3,   // 18: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	100, // 19: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	32,  // 20: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
+	4,   // 21: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
+	34,  // 22: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
+	26,  // 23: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	7,   // 24: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
+	37,  // 25: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
+	26,  // 26: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	9,   // 27: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
+	41,  // 28: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	45,  // 29: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
+	51,  // 30: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
+	56,  // 31: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	56,  // 32: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	56,  // 33: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	56,  // 34: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	67,  // 35: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
+	66,  // 36: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	79,  // 37: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	74,  // 38: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	91,  // 39: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	61,  // 40: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	63,  // 41: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	84,  // 42: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	85,  // 43: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	91,  // 44: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	90,  // 45: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	79,  // 46: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	94,  // 47: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	98,  // 48: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	99,  // 49: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	97,  // 50: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	101, // 51: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	102, // 52: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	102, // 53: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	6,   // 54: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	8,   // 55: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	10,  // 56: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	12,  // 57: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	14,  // 58: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	19,  // 59: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	21,  // 60: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	23,  // 61: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	27,  // 62: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	31,  // 63: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	35,  // 64: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	38,  // 65: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	40,  // 66: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	43,  // 67: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	46,  // 68: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	48,  // 69: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	50,  // 70: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	52,  // 71: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	54,  // 72: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	57,  // 73: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	59,  // 74: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	61,  // 75: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	63,  // 76: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	72,  // 77: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	77,  // 78: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	75,  // 79: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	65,  // 80: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	68,  // 81: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	70,  // 82: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	81,  // 83: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	80,  // 84: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	86,  // 85: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	88,  // 86: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	92,  // 87: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	95,  // 88: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	103, // 89: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	105, // 90: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	107, // 91: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	7,   // 92: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	9,   // 93: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	11,  // 94: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	13,  // 95: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	17,  // 96: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	20,  // 97: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	22,  // 98: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	24,  // 99: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	29,  // 100: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	33,  // 101: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	36,  // 102: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	39,  // 103: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	42,  // 104: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	44,  // 105: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	47,  // 106: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	49,  // 107: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	51,  // 108: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	53,  // 109: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	55,  // 110: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	58,  // 111: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	60,  // 112: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	62,  // 113: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	64,  // 114: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	73,  // 115: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	78,  // 116: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	76,  // 117: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	66,  // 118: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	69,  // 119: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	71,  // 120: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	82,  // 121: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	83,  // 122: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	87,  // 123: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	89,  // 124: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	93,  // 125: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	96,  // 126: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	104, // 127: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	106, // 128: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	108, // 129: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	92,  // [92:130] is the sub-list for method output_type
+	54,  // [54:92] is the sub-list for method input_type
+	54,  // [54:54] is the sub-list for extension type_name
+	54,  // [54:54] is the sub-list for extension extendee
+	0,   // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -8156,17 +8829,24 @@ func file_coordinatorpb_coordinator_proto_init() {
 		(*Condition_Version)(nil),
 	}
 	file_coordinatorpb_coordinator_proto_msgTypes[10].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[21].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[51].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[52].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[84].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[13].OneofWrappers = []any{
+		(*Comparison_Absent)(nil),
+		(*Comparison_Present)(nil),
+		(*Comparison_Version)(nil),
+		(*Comparison_Value)(nil),
+	}
+	file_coordinatorpb_coordinator_proto_msgTypes[14].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[26].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[56].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[57].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[89].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   101,
+			NumEnums:      2,
+			NumMessages:   107,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

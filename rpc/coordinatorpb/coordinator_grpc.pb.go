@@ -35,6 +35,7 @@ const (
 	CoordinatorService_ReadKeyValue_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/ReadKeyValue"
 	CoordinatorService_DeleteKeyValue_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/DeleteKeyValue"
 	CoordinatorService_IncrementKeyValue_FullMethodName       = "/pairdb.coordinator.v1.CoordinatorService/IncrementKeyValue"
+	CoordinatorService_Transact_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/Transact"
 	CoordinatorService_AcquireLease_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/AcquireLease"
 	CoordinatorService_ReleaseLease_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/ReleaseLease"
 	CoordinatorService_ListLeases_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/ListLeases"
@@ -82,6 +83,10 @@ type CoordinatorServiceClient interface {
 	DeleteKeyValue(ctx context.Context, in *DeleteKeyValueRequest, opts ...grpc.CallOption) (*DeleteKeyValueResponse, error)
 	// IncrementKeyValue adds to a number. The value of the key is a decimal number as text.
 	IncrementKeyValue(ctx context.Context, in *IncrementKeyValueRequest, opts ...grpc.CallOption) (*IncrementKeyValueResponse, error)
+	// Transact reads and changes several keys of a tenant at one moment. If all comparisons hold,
+	// the steps of then run, and otherwise those of otherwise. Transactions are strictly
+	// serializable, together with all other requests at quorum.
+	Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error)
 	// AcquireLease gives a lease to one holder at a time. The same request from its
 	// holder renews it.
 	AcquireLease(ctx context.Context, in *AcquireLeaseRequest, opts ...grpc.CallOption) (*AcquireLeaseResponse, error)
@@ -164,7 +169,7 @@ type CoordinatorServiceClient interface {
 	// listed for at most 15 s.
 	ListCoordinators(ctx context.Context, in *ListCoordinatorsRequest, opts ...grpc.CallOption) (*ListCoordinatorsResponse, error)
 	// Explain returns where a key is stored and what an operation on it would do now. It
-	// does not carry out the operation, and contacts no storage node.
+	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
 	// BeginBackup returns a mark of the current state. Exports with this mark in since
 	// contain only what has changed after it.
@@ -223,6 +228,16 @@ func (c *coordinatorServiceClient) IncrementKeyValue(ctx context.Context, in *In
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(IncrementKeyValueResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_IncrementKeyValue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TransactResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_Transact_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -610,6 +625,10 @@ type CoordinatorServiceServer interface {
 	DeleteKeyValue(context.Context, *DeleteKeyValueRequest) (*DeleteKeyValueResponse, error)
 	// IncrementKeyValue adds to a number. The value of the key is a decimal number as text.
 	IncrementKeyValue(context.Context, *IncrementKeyValueRequest) (*IncrementKeyValueResponse, error)
+	// Transact reads and changes several keys of a tenant at one moment. If all comparisons hold,
+	// the steps of then run, and otherwise those of otherwise. Transactions are strictly
+	// serializable, together with all other requests at quorum.
+	Transact(context.Context, *TransactRequest) (*TransactResponse, error)
 	// AcquireLease gives a lease to one holder at a time. The same request from its
 	// holder renews it.
 	AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseResponse, error)
@@ -692,7 +711,7 @@ type CoordinatorServiceServer interface {
 	// listed for at most 15 s.
 	ListCoordinators(context.Context, *ListCoordinatorsRequest) (*ListCoordinatorsResponse, error)
 	// Explain returns where a key is stored and what an operation on it would do now. It
-	// does not carry out the operation, and contacts no storage node.
+	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
 	// BeginBackup returns a mark of the current state. Exports with this mark in since
 	// contain only what has changed after it.
@@ -727,6 +746,9 @@ func (UnimplementedCoordinatorServiceServer) DeleteKeyValue(context.Context, *De
 }
 func (UnimplementedCoordinatorServiceServer) IncrementKeyValue(context.Context, *IncrementKeyValueRequest) (*IncrementKeyValueResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method IncrementKeyValue not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) Transact(context.Context, *TransactRequest) (*TransactResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Transact not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcquireLease not implemented")
@@ -915,6 +937,24 @@ func _CoordinatorService_IncrementKeyValue_Handler(srv interface{}, ctx context.
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).IncrementKeyValue(ctx, req.(*IncrementKeyValueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_Transact_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TransactRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).Transact(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_Transact_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).Transact(ctx, req.(*TransactRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1496,6 +1536,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "IncrementKeyValue",
 			Handler:    _CoordinatorService_IncrementKeyValue_Handler,
+		},
+		{
+			MethodName: "Transact",
+			Handler:    _CoordinatorService_Transact_Handler,
 		},
 		{
 			MethodName: "AcquireLease",

@@ -50,9 +50,10 @@ func checkTenant(id string) error {
 	return nil
 }
 
-func checkKey(key string) error {
-	if coord.IsLeaseKey(key) {
-		return fmt.Errorf("%w: key begins like those of leases", coord.ErrInvalidRequest)
+// CheckKey fails unless clients may use a key.
+func CheckKey(key string) error {
+	if coord.IsInternalKey(key) {
+		return fmt.Errorf("%w: key begins like those of leases and transactions", coord.ErrInvalidRequest)
 	}
 	return checkText("key", key, 1, coord.MaxKeyBytes)
 }

@@ -31,12 +31,12 @@ func TestChecks(t *testing.T) {
 		{"tenant with NUL", checkTenant("a\x00"), "tenant_id holds a NUL at byte 1"},
 		{"tenant of invalid UTF-8", checkTenant("a\xff"), "tenant_id is not valid UTF-8"},
 
-		{"key", checkKey("a:b\n"), ""},
-		{"key of 1 KiB", checkKey(long(1024)), ""},
-		{"empty key", checkKey(""), "key is empty"},
-		{"key of 1025 bytes", checkKey(long(1025)), "key is 1025 bytes, want 1 to 1024"},
-		{"key with NUL", checkKey("\x00"), "key holds a NUL at byte 0"},
-		{"key of invalid UTF-8", checkKey("\xc3\x28"), "key is not valid UTF-8"},
+		{"key", CheckKey("a:b\n"), ""},
+		{"key of 1 KiB", CheckKey(long(1024)), ""},
+		{"empty key", CheckKey(""), "key is empty"},
+		{"key of 1025 bytes", CheckKey(long(1025)), "key is 1025 bytes, want 1 to 1024"},
+		{"key with NUL", CheckKey("\x00"), "key holds a NUL at byte 0"},
+		{"key of invalid UTF-8", CheckKey("\xc3\x28"), "key is not valid UTF-8"},
 
 		{"no idempotency key", checkText("idempotency_key", "", 0, coord.MaxIDBytes), ""},
 		{"idempotency key of 256 bytes", checkText("idempotency_key", long(256), 0, coord.MaxIDBytes), ""},
@@ -103,10 +103,10 @@ func FuzzChecks(f *testing.F) {
 		if checkTenant(s) == nil && (s == "" || len(s) > coord.MaxTenantBytes || strings.ContainsAny(s, ":\x00\n\x7f") || !utf8.ValidString(s)) {
 			t.Errorf("tenant %q was accepted", s)
 		}
-		if checkKey(s) == nil && (s == "" || len(s) > coord.MaxKeyBytes || strings.Contains(s, "\x00") || !utf8.ValidString(s)) {
+		if CheckKey(s) == nil && (s == "" || len(s) > coord.MaxKeyBytes || strings.Contains(s, "\x00") || !utf8.ValidString(s)) {
 			t.Errorf("key %q was accepted", s)
 		}
-		for _, err := range []error{checkTenant(s), checkKey(s), checkText("idempotency_key", s, 0, coord.MaxIDBytes), checkNodeID(s), checkHost(s)} {
+		for _, err := range []error{checkTenant(s), CheckKey(s), checkText("idempotency_key", s, 0, coord.MaxIDBytes), checkNodeID(s), checkHost(s)} {
 			if err != nil && !utf8.ValidString(err.Error()) {
 				t.Errorf("the error about %q cannot be sent: %q", s, err)
 			}

@@ -23,6 +23,10 @@ type Engine interface {
 	// StartUpdate returns at once. It passes the response to callback exactly once, by the
 	// request's deadline at the latest.
 	StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error))
+	// Transact runs a transaction. Every error is a *coord.WriteError.
+	Transact(context.Context, coord.TransactionRequest) (coord.TransactionResult, error)
+	// LockOf returns the lock of a key, or nil.
+	LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error)
 	// Keys returns a page of a tenant's keys.
 	Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Watch passes changed keys to send until ctx ends.

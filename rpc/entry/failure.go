@@ -27,6 +27,7 @@ type Failure struct {
 	// Current is the value that did not permit a conditional operation, or nil.
 	Current *Current
 	Holder  string // of a lease that another one has
+	Step    *int   // index of the step that has ended a transaction, or nil
 	// Broken is set instead of the fields above, except for Code, if the request
 	// failed with a Broken error. The protocol handles it.
 	Broken error
@@ -139,6 +140,9 @@ func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure
 	case FailedPrecondition:
 		if r := (*rejectedError)(nil); errors.As(err, &r) {
 			f.Current, f.Holder, f.RetryAfter = r.current, r.holder, r.after
+		}
+		if step, ok := errors.AsType[*StepError](err); ok {
+			f.Step = &step.Index
 		}
 	case Internal:
 		f.RequestID = requestID

@@ -16,6 +16,7 @@ type storedResponse struct {
 	Rejected int      `json:"refused,omitempty"` // the name is in stored records
 	Text     string   `json:"text,omitempty"`
 	Current  *Current `json:"current,omitempty"`
+	Step     *int     `json:"step,omitempty"`
 }
 
 // storedErrors are the kinds of errors in stored responses, by storedResponse.Rejected.
@@ -33,26 +34,31 @@ func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, argument
 	}
 	sum := sha256.Sum256(text)
 	update.IdempotencyKey, update.Fingerprint = idempotencyKey, coord.Fingerprint(sum[:16])
-	update.Encode, update.Decode = encodeResponse, decodeResponse
+	update.Encode, update.Decode = EncodeResponse, DecodeResponse
 	return nil
 }
 
-func encodeResponse(response any) []byte {
+// EncodeResponse encodes the response of a conditional operation of this package, or a *StepError with one.
+func EncodeResponse(response any) []byte {
 	var stored storedResponse
+	if step, ok := response.(*StepError); ok {
+		stored.Step, response = &step.Index, step.Err
+	}
 	switch a := response.(type) {
 	case int64:
 		stored.Number = &a
 	case *rejectedError:
-		stored = storedResponse{Rejected: slices.Index(storedErrors, a.kind), Text: a.text, Current: a.current}
+		stored.Rejected, stored.Text, stored.Current = slices.Index(storedErrors, a.kind), a.text, a.current
 	}
 	b, err := json.Marshal(&stored)
 	if err != nil {
-		return nil // decodeResponse rejects it
+		return nil // DecodeResponse rejects it
 	}
 	return b
 }
 
-func decodeResponse(b []byte) (any, error) {
+// DecodeResponse is the inverse of EncodeResponse.
+func DecodeResponse(b []byte) (any, error) {
 	var stored storedResponse
 	if err := json.Unmarshal(b, &stored); err != nil {
 		return nil, errors.Join(coord.ErrCorrupt, err)
@@ -65,5 +71,9 @@ func decodeResponse(b []byte) (any, error) {
 	case stored.Rejected < 0 || stored.Rejected >= len(storedErrors):
 		return nil, fmt.Errorf("%w: unknown stored response %d", coord.ErrCorrupt, stored.Rejected)
 	}
-	return &rejectedError{kind: storedErrors[stored.Rejected], text: stored.Text, current: stored.Current}, nil
+	rejected := &rejectedError{kind: storedErrors[stored.Rejected], text: stored.Text, current: stored.Current}
+	if stored.Step != nil {
+		return &StepError{*stored.Step, rejected}, nil
+	}
+	return rejected, nil
 }

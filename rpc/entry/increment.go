@@ -41,17 +41,24 @@ func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (co
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	if r.conditional() {
-		return coord.UpdateRequest{}, fmt.Errorf("%w: an increment has a condition, keep_ttl or expires_at_ms, want min, max and ttl_seconds", coord.ErrInvalidRequest)
-	}
-	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
-		return coord.UpdateRequest{}, fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
+	if err := by.check(r); err != nil {
+		return coord.UpdateRequest{}, err
 	}
 	// If the quota rejected the result, an idempotency record would make that final.
 	r.resultBytes = longestNumber
 	update, err := g.updateRequest(r, &write, increment(*by, write.TTL), by)
 	update.NeedsValue = true
 	return update, err
+}
+
+func (by *Increment) check(r *KeyRequest) error {
+	if r.conditional() {
+		return fmt.Errorf("%w: an increment has a condition, keep_ttl or expires_at_ms, want min, max and ttl_seconds", coord.ErrInvalidRequest)
+	}
+	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
+		return fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
+	}
+	return nil
 }
 
 // increment adds to a number. The response is the result or an error.

@@ -32,8 +32,11 @@ var (
 	IncrementKey = &Method{Name: "IncrementKeyValue", Operation: OperationWrite, access: accessTenant, deadlines: true}
 )
 
+// Transact is the method of transactions, also of those that only read.
+var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, deadlines: true}
+
 var methods = []*Method{
-	WriteKey, DeleteKey, ReadKey, IncrementKey,
+	WriteKey, DeleteKey, ReadKey, IncrementKey, Transact,
 	{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "ListLeases", Operation: OperationRead, access: accessTenant, readOnly: true},

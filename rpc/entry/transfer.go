@@ -147,7 +147,7 @@ func (g *Gate) beginImport(ctx context.Context, tenant string, versions []coord.
 }
 
 func checkVersion(v *coord.KeyVersion, maxValue int) error {
-	if err := checkKey(v.Key); err != nil {
+	if err := CheckKey(v.Key); err != nil {
 		return err
 	}
 	if err := checkValue(v.Version.Value, maxValue); err != nil {
@@ -155,6 +155,9 @@ func checkVersion(v *coord.KeyVersion, maxValue int) error {
 	}
 	if v.Version.Tombstone && len(v.Version.Value) > 0 {
 		return fmt.Errorf("a deletion has a value of %d bytes, want none", len(v.Version.Value))
+	}
+	if v.Version.Lock != nil {
+		return errors.New("the version has the lock of a transaction, want none")
 	}
 	if v.Version.Stripped && len(v.Version.Value) > 0 {
 		return fmt.Errorf("a version whose value was dropped has a value of %d bytes, want none", len(v.Version.Value))

@@ -22,6 +22,7 @@ type failure struct {
 	Message   string `json:"message"`
 	RequestID string `json:"request_id"`
 	Outcome   string `json:"outcome,omitempty" enum:"not_applied,in_doubt" doc:"of a failed write"`
+	Step      *int   `json:"step,omitempty" doc:"index of the step that has ended a transaction"`
 
 	status  int
 	headers http.Header
@@ -83,7 +84,7 @@ func rejection(f *entry.Failure, requestID string) *failure {
 		headers.Set("WWW-Authenticate", "Bearer")
 	}
 	return &failure{
-		Status: "error", ErrorCode: code, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, status: status, headers: headers,
+		Status: "error", ErrorCode: code, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, Step: f.Step, status: status, headers: headers,
 	}
 }
 

@@ -97,6 +97,7 @@ func New(opts Options) (*Server, error) {
 	api.UseMiddleware(checkSafeguards)
 	s.keyValue(api)
 	s.values(api)
+	s.transactions(api)
 	s.watches(api)
 	s.tenants(api)
 	s.nodes(api)

@@ -1,6 +1,8 @@
 package redis
 
 import (
+	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,8 +23,7 @@ const (
 // job is a command and its progress.
 type job struct {
 	command.Task
-	group   *entry.Group // if it has several steps, or is a part of a transaction
-	shared  bool         // the group is that of a transaction
+	group   *entry.Group // if it has several steps
 	started int          // steps
 	done    bool         // Reply is valid
 	held    int          // bytes that count as memory of the client until the reply is sent
@@ -60,13 +61,22 @@ func (w *wave) has(key string) bool {
 
 func (w *wave) add(s startedStep) {
 	if n := len(w.steps); n > 0 {
-		if w.keys == nil {
-			w.keys = map[string]struct{}{}
-		}
-		w.keys[w.steps[n-1].Key] = struct{}{}
+		w.reserve(w.steps[n-1].Key)
+	}
+	if s.Joint != nil {
+		w.reserve(s.Joint.Keys()...)
 	}
 	w.steps = append(w.steps, s)
 	w.left.Add(1)
+}
+
+func (w *wave) reserve(keys ...string) {
+	if w.keys == nil {
+		w.keys = map[string]struct{}{}
+	}
+	for _, key := range keys {
+		w.keys[key] = struct{}{}
+	}
 }
 
 // advance runs waves until the first job is done, and returns how many jobs at the start are.
@@ -96,11 +106,14 @@ func (c *connection) advance(jobs []job) (done int) {
 // startSteps adds steps of a job to the wave. It reports whether later jobs may follow.
 func (c *connection) startSteps(j *job) bool {
 	w := &c.wave
-	switch {
-	case len(w.steps) >= w.limit:
+	switch next := &j.Steps[j.started]; {
+	case len(w.steps) >= w.limit, next.Joint != nil && slices.ContainsFunc(next.Joint.Keys(), w.has):
 		return false
-	case w.has(j.Steps[j.started].Key):
+	case w.has(next.Key):
 		return len(j.Steps) == 1
+	case j.Guard != nil && j.Guard() != nil:
+		j.Reply, j.done = *j.Guard(), true
+		return true
 	case j.group == nil && len(j.Steps) == 1:
 		c.start(j)
 		return true
@@ -126,14 +139,12 @@ func (c *connection) startSteps(j *job) bool {
 }
 
 // admit validates and admits steps as one request.
-func (c *connection) admit(lists ...[]command.Step) (*entry.Group, *entry.Failure) {
+func (c *connection) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
 	group, readOnly := c.server.opts.Gate.NewGroup(), true
-	for _, steps := range lists {
-		for i := range steps {
-			r := c.request(&steps[i])
-			group.Add(&r, steps[i].ReadOnly)
-			readOnly = readOnly && steps[i].ReadOnly
-		}
+	for i := range steps {
+		r := c.request(&steps[i])
+		group.Add(&r, steps[i].ReadOnly)
+		readOnly = readOnly && steps[i].ReadOnly
 	}
 	err := group.Invalid()
 	if err == nil {
@@ -171,6 +182,9 @@ func (c *connection) start(j *job) {
 	c.wave.add(startedStep{s, j, o})
 	_ = gate.Enter(1) // a shutdown waits for the commands that were accepted before it
 	switch r := c.request(s); {
+	case s.Joint != nil:
+		req := coord.TransactionRequest{Tenant: c.tenant, Reads: s.Joint.Reads, Writes: s.Joint.Writes, Run: s.Joint.Transaction}
+		gate.StartTransaction(c.ctx, o, &entry.Transaction{TransactionRequest: req, Bytes: s.Joint.Bytes}, &c.wave)
 	case s.ReadOnly:
 		gate.StartRead(c.ctx, o, &r, 0, "", &c.wave)
 	case s.Write != nil:
@@ -237,7 +251,7 @@ func (j *job) conclude() {
 
 // end marks a job as done. None of its steps is in flight.
 func (j *job) end() {
-	if !j.done && j.group != nil && !j.shared {
+	if !j.done && j.group != nil {
 		j.group.Release()
 	}
 	j.done = true
@@ -247,6 +261,10 @@ func (j *job) end() {
 func (s startedStep) finish() {
 	o := s.operation
 	switch {
+	case o.Failure != nil && errors.Is(o.Err, coord.ErrTransactionLimit):
+		advised := *o.Failure
+		advised.Message += pipelineAdvice
+		s.Reply = rejection(&advised)
 	case o.Failure != nil && o.Failure != entry.KeyNotFound:
 		s.Reply = rejection(o.Failure)
 	case s.ReadOnly:

@@ -11,6 +11,7 @@
 // run concurrently, those with the same key one after another. The replies are written
 // in order, before more commands are parsed. So a slow client delays only itself.
 //
-// A command with several keys, and a transaction, is an entry.Group: it is validated and
-// admitted as a whole, and its error describes the whole.
+// A MULTI block, and a command that moves data between keys, is a command.Joint. It is one
+// conditional operation if it names one key, and otherwise a transaction. Every other command with
+// several keys is an entry.Group: it is validated and admitted as a whole, but runs key by key.
 package redis

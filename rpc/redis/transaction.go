@@ -16,7 +16,10 @@ import (
 // maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
 const maxTransactionBytes = 8 << 20
 
-var errTransactionSize = fmt.Errorf("%w: the transaction and its watched keys are too large, want at most %d bytes", coord.ErrInvalidRequest, maxTransactionBytes)
+var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice, coord.ErrTransactionLimit, maxTransactionBytes)
+
+// pipelineAdvice ends the error of a transaction beyond a limit.
+const pipelineAdvice = "; if it need not be atomic, use a pipeline without MULTI"
 
 // abortion is the reply to EXEC after a command was rejected.
 const abortion = "EXECABORT Transaction discarded because of previous errors."
@@ -129,114 +132,58 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 	if x.broken {
 		return command.Replied(resp.Error(abortion))
 	}
-	return command.Task{Serial: func() resp.Reply { return c.exec(&x) }}
+	t := x.task()
+	if !slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil }) {
+		return t
+	}
+	return command.Task{Serial: func() resp.Reply { return c.execWithListings(t, x.tasks) }}
 }
 
-// exec runs a transaction. If it names one key, it is one atomic change of that key.
-func (c *connection) exec(x *transaction) resp.Reply {
-	for _, seen := range x.watched {
-		if seen == nil { // WATCH has failed
-			return resp.Error(abortion)
+// task returns the transaction as one atomic task.
+func (x *transaction) task() command.Task {
+	j := command.Joint{Reads: slices.Collect(maps.Keys(x.watched)), Run: x.run}
+	for i := range x.tasks {
+		j.Declare(&x.tasks[i])
+	}
+	t := j.Task()
+	t.Guard = func() *resp.Reply {
+		for _, seen := range x.watched {
+			if seen == nil { // WATCH has failed
+				return new(resp.Error(abortion))
+			}
 		}
+		return nil
 	}
-	key, single, changes := x.key()
-	if len(x.watched) == 1 && !x.usesKeys() {
-		key, single = slices.Collect(maps.Keys(x.watched))[0], true
-	}
-	if len(x.watched) > 0 && len(x.tasks) > 0 {
-		if _, found := x.watched[key]; !single || !found || len(x.watched) > 1 {
-			return resp.Error("ERR WATCH works if the transaction names the watched key and no other; nothing was changed")
-		}
-	}
-	if !single {
-		return c.execEach(x.tasks)
-	}
-	jobs := []job{newJob(command.OnKey(command.Step{Key: key, ReadOnly: !changes, Run: x.run}))}
-	defer c.drop(jobs)
-	c.advance(jobs)
-	return jobs[0].Reply
+	return t
 }
 
-// execEach runs the commands of a transaction one after another, as one request. If an
-// operation fails, the others do not run, and the reply is the failure of the whole.
-func (c *connection) execEach(tasks []command.Task) resp.Reply {
-	jobs, replies := make([]job, len(tasks)), make([]resp.Reply, len(tasks))
-	defer c.drop(jobs)
-	var steps [][]command.Step
-	for i := range tasks {
-		if len(tasks[i].Steps) > 0 {
-			steps = append(steps, tasks[i].Steps)
+// run applies each command in turn, unless a watched key has changed.
+func (x *transaction) run(keys *coord.Draft) resp.Reply {
+	for key, seen := range x.watched {
+		if !seen.Holds(new(keys.Get(key))) {
+			return resp.NullArray()
 		}
 	}
-	var group *entry.Group
-	if len(steps) > 0 {
-		var failure *entry.Failure
-		if group, failure = c.admit(steps...); failure != nil {
-			return rejection(failure)
-		}
-		defer group.Release()
-	}
-	for i := range jobs {
-		jobs[i] = newJob(tasks[i])
-		jobs[i].group, jobs[i].shared = group, true
-		c.advance(jobs[i : i+1])
-		if replies[i] = jobs[i].Reply; group != nil && group.Failure() != nil {
-			return replies[i]
-		}
+	replies := make([]resp.Reply, len(x.tasks))
+	for i := range x.tasks {
+		replies[i] = x.tasks[i].RunOn(keys)
 	}
 	return resp.Array(replies...)
 }
 
-// usesKeys reports whether a command needs any key.
-func (x *transaction) usesKeys() bool {
-	return slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil || len(t.Steps) > 0 })
-}
-
-// key returns the key of the transaction, if there is only one, and reports whether it may
-// change.
-func (x *transaction) key() (key string, single, changes bool) {
-	for i := range x.tasks {
-		if x.tasks[i].Serial != nil {
-			return "", false, false
-		}
-		for j := range x.tasks[i].Steps {
-			s := &x.tasks[i].Steps[j]
-			if single && s.Key != key {
-				return "", false, false
-			}
-			key, single, changes = s.Key, true, changes || !s.ReadOnly
+// execWithListings runs a transaction, and then those of its commands that list keys.
+func (c *connection) execWithListings(t command.Task, tasks []command.Task) resp.Reply {
+	jobs := []job{newJob(t)}
+	defer c.drop(jobs)
+	c.advance(jobs)
+	replies := jobs[0].Reply.Elements()
+	if len(replies) == 0 {
+		return jobs[0].Reply // nothing has run
+	}
+	for i := range tasks {
+		if tasks[i].Serial != nil {
+			replies[i] = tasks[i].Serial()
 		}
 	}
-	return key, single, changes
-}
-
-// run is the function of a transaction with one key. It applies each command in turn.
-func (x *transaction) run(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-	for _, seen := range x.watched {
-		if !seen.Holds(found) {
-			return command.Keep(resp.NullArray())
-		}
-	}
-	state, last := *found, coord.Mutation{}
-	replies := make([]resp.Reply, len(x.tasks))
-	for i := range x.tasks {
-		t := &x.tasks[i]
-		if len(t.Steps) == 0 {
-			replies[i] = t.Reply
-			continue
-		}
-		of := make([]resp.Reply, len(t.Steps))
-		for j := range t.Steps {
-			var next coord.Mutation
-			if next, of[j] = t.Steps[j].Run(&state, now); next.Kind != coord.MutationNone {
-				last = next
-				state = coord.State{Change: state.Change}
-				if next.Kind == coord.MutationSet && (next.Expires == 0 || next.Expires > now.UnixNano()) {
-					state.Exists, state.Value, state.Expires = true, next.Value, next.Expires
-				}
-			}
-		}
-		replies[i] = t.Result(of)
-	}
-	return last, resp.Array(replies...)
+	return resp.Array(replies...)
 }

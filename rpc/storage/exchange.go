@@ -280,7 +280,9 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		t.began = now
 	}
 	c.Deadline = now.Add(min(time.Duration(op.TimeoutMs)*time.Millisecond, maxCallTime))
+	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
 	if c.Kind == coord.CallHead || c.Kind == coord.CallRead {
+		c.Claim = coord.Claim{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
 		if !op.AcceptLarge {
 			c.MaxValue = largeValue
 		}
@@ -290,7 +292,7 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		return false, fmt.Errorf("%w: no version to %s", coord.ErrReplicaRejected, c.Kind)
 	}
 	c.Incarnation, c.NodeClock = op.NodeIncarnation, time.Duration(op.NodeClock)
-	c.Hold, c.Repeats = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold), op.Repeats
+	c.Repeats = op.Repeats
 	if c.Kind == coord.CallApply || op.Intent != storagepb.Intent_INTENT_UNSPECIFIED {
 		if op.Intent < storagepb.Intent_INTENT_WRITE || op.Intent > storagepb.Intent_INTENT_PROPOSE {
 			return false, fmt.Errorf("%w: intent %d is unknown", coord.ErrReplicaRejected, op.Intent)
@@ -317,6 +319,7 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	m.Held = nil
 	m.Code, m.Text = codeOf(t.err)
 	m.Epoch, m.Floor, m.Valued, m.Age, m.Undecided, m.Above, m.Busy = 0, 0, false, 0, 0, 0, false
+	m.Claim, m.Exclusive = 0, false
 	if t.err != nil {
 		m.Epoch = epochOf(t.err)
 		if preempted := preemptionOf(t.err); preempted != nil {
@@ -325,6 +328,7 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 		return
 	}
 	m.Floor, m.Valued, m.Age, m.Undecided = t.call.LowWaterMark, t.call.Valued, int64(t.call.Age), t.call.Undecided
+	m.Claim, m.Exclusive = int64(t.call.Claimed.Since), t.call.Claimed.Exclusive
 	held := &t.call.Held
 	switch {
 	case !held.Exists():

@@ -29,6 +29,8 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 		return false, fmt.Errorf("%w: version expires at %d, written at %d, tombstone %t", coord.ErrCorrupt, m.Expires, m.Timestamp, m.Tombstone)
 	case m.Stripped && (m.Expires == 0 || len(m.Value) > 0):
 		return false, fmt.Errorf("%w: stripped version expires at %d and has %d bytes, want an expiry and no value", coord.ErrCorrupt, m.Expires, len(m.Value))
+	case len(m.Lock) > 0 && len(m.History) == 0:
+		return false, fmt.Errorf("%w: version has a lock but no history", coord.ErrCorrupt)
 	case len(m.Value) > coord.MaxValueBytes:
 		return false, fmt.Errorf("%w: value is %d bytes, want at most %d", coord.ErrCorrupt, len(m.Value), coord.MaxValueBytes)
 	}
@@ -51,6 +53,11 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 			return false, err
 		}
 	}
+	if v.Lock = nil; len(m.Lock) > 0 {
+		if v.Lock, err = coord.DecodeLock(m.Lock); err != nil {
+			return false, err
+		}
+	}
 	v.Value = nil
 	switch {
 	case len(m.Value) > stream.AliasBytes:
@@ -66,6 +73,7 @@ type versionMessage struct {
 	version storagepb.Version
 	entries []*storagepb.ClockEntry
 	history []byte
+	lock    []byte
 }
 
 // set fills the message, which is valid until the next call of set or clear.
@@ -85,6 +93,10 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 	if o.version.History = nil; h.History != nil {
 		o.history = coord.AppendHistory(o.history[:0], h.History)
 		o.version.History = o.history
+	}
+	if o.version.Lock = nil; h.Lock != nil {
+		o.lock = coord.AppendLock(o.lock[:0], h.Lock)
+		o.version.Lock = o.lock
 	}
 	o.version.Value = value
 	return &o.version

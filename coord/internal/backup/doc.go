@@ -2,7 +2,8 @@
 // cluster serves requests. The file format belongs to the client.
 //
 // The invariants: an exported value is one that a quorum read returned during the
-// export, so a backup is consistent for each key, but not across keys. An import
+// export, so a backup is consistent for each key, but not across keys: a transaction
+// that runs meanwhile may be torn. An import
 // never replaces a newer change, so it can be repeated. incremental.go explains
 // why an incremental export misses nothing. Only an export that accepts data loss
 // promises less (salvage.go).

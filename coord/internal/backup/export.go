@@ -99,7 +99,7 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		var page coord.ExportPage
 		found, next, err := x.list(ctx, v, tenant)
 		if err == nil {
-			found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsLeaseKey(k.Key) })
+			found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsInternalKey(k.Key) })
 			page, err = x.read(ctx, v, tenant, found, next)
 		}
 		stale := (*coord.StaleRingError)(nil)
@@ -138,12 +138,15 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 	size := 0
 	for at := 0; at < len(found); {
 		window := found[at:min(at+x.window, len(found))]
-		versions, err := x.versions(v, tenant, window)
+		versions, err := x.versions(ctx, v, tenant, window)
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
+		// A key that was locked but never written has a tombstone without a change.
+		versions = slices.DeleteFunc(versions, func(k coord.KeyVersion) bool { return k.Version.Change() == coord.ChangeID{} })
 		bytes := 0
 		for i := range versions {
+			versions[i].Version.Lock = nil
 			bytes += len(versions[i].Key) + len(versions[i].Version.Value)
 		}
 		page.Versions = append(page.Versions, versions...)
@@ -172,8 +175,8 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 }
 
 // versions reads keys at quorum, except those of which the scan has found a whole committed version.
-// Keys that no longer exist are omitted.
-func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
+// A key that no longer exists has the zero version.
+func (x *export) versions(ctx context.Context, v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	if x.salvage != nil {
 		return x.salvage.versions(v, window)
 	}
@@ -195,5 +198,5 @@ func (x *export) versions(v *cluster.View, tenant *coord.Tenant, window []cluste
 	for n, i := range at {
 		all[i].Version = keys[n].Transfer.Version
 	}
-	return slices.DeleteFunc(all, func(k coord.KeyVersion) bool { return !k.Version.Exists() }), nil
+	return all, x.service.locks.Settle(ctx, tenant.ID, all, false)
 }

@@ -32,8 +32,10 @@ func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.
 			return result, err
 		}
 		for rest := range slices.Chunk(offer(v, tenant, window, &result), importWindow) {
-			if err := s.restore(ctx, tenantID, rest, &result); err != nil {
-				return result, err
+			for len(rest) > 0 {
+				if rest, err = s.restore(ctx, tenantID, rest, &result); err != nil {
+					return result, err
+				}
 			}
 		}
 		if ctx.Err() != nil {
@@ -69,23 +71,27 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 	})
 }
 
-// restore writes the versions of offers with quorum operations.
-func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) error {
+// restore writes the versions of offers with quorum operations. It returns those that have met a
+// lock, once that is gone.
+func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) (again []cluster.Offer, err error) {
 	v, tenant, err := s.cluster.AwaitTenant(ctx, tenantID, time.Time{})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	keys := make([]kv.Key, len(offers))
 	for i := range offers {
 		keys[i] = kv.Key{Tenant: tenant, Name: offers[i].Key, Transfer: &protocol.Transfer{Restored: &offers[i].Version}}
 	}
 	if _, err := s.kv.ReadKeys(protocol.ModeRestore, v, keys); err != nil {
-		return err
+		return nil, err
 	}
+	var locked []coord.KeyVersion
 	for i, key := range keys {
 		t := key.Transfer
 		// A restored version gets a higher ballot if a replica has promised one.
 		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
+		case t.Version.Lock != nil && t.Version.Origin() < t.Restored.Origin():
+			again, locked = append(again, offers[i]), append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})
 		case newer:
 			result.Kept++
 			result.Newer++
@@ -96,9 +102,9 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster
 		}
 	}
 	if ctx.Err() != nil {
-		return cluster.AbandonError(ctx)
+		return nil, cluster.AbandonError(ctx)
 	}
-	return nil
+	return again, s.locks.Settle(ctx, tenantID, locked, true)
 }
 
 // backdated returns a version with the timestamp at which it took effect. A later ballot

@@ -146,7 +146,7 @@ func owned(v *cluster.View, tenant *coord.Tenant, p *cluster.Peer, items []coord
 
 // versions reads each key from a node that has listed its highest version. It fails if none
 // of them responds, so that the export continues with a new listing. A value that is damaged on
-// all of them is omitted.
+// all of them gets the zero version.
 func (s *salvage) versions(v *cluster.View, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	all, errs := make([]coord.KeyVersion, len(window)), make([]error, len(window))
 	var reads sync.WaitGroup
@@ -162,7 +162,7 @@ func (s *salvage) versions(v *cluster.View, window []cluster.FoundKey) ([]coord.
 			return nil, err
 		}
 	}
-	return slices.DeleteFunc(all, func(k coord.KeyVersion) bool { return !k.Version.Exists() }), nil
+	return all, nil
 }
 
 func (s *salvage) read(v *cluster.View, k *cluster.FoundKey) (coord.Version, error) {

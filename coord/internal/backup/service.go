@@ -18,9 +18,10 @@ type Service struct {
 	options Options
 	cluster *cluster.Cluster
 	kv      *kv.Executor
+	locks   kv.Locks
 }
 
 // New returns a Service that reads and writes keys through x.
-func New(c *cluster.Cluster, x *kv.Executor, options Options) *Service {
-	return &Service{options: options, cluster: c, kv: x}
+func New(c *cluster.Cluster, x *kv.Executor, locks kv.Locks, options Options) *Service {
+	return &Service{options: options, cluster: c, kv: x, locks: locks}
 }

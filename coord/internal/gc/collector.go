@@ -22,19 +22,27 @@ type Options struct {
 	PurgeDelay time.Duration
 }
 
+// Sweeper removes what transactions have left behind.
+type Sweeper interface {
+	// Sweep ends the transactions that have locked keys, and deletes transaction records unless they
+	// have changed since they were found.
+	Sweep(ctx context.Context, found []cluster.FoundKey) error
+}
+
 // Collector removes tombstones, expired values, ended leases and the keys of deleted tenants.
 type Collector struct {
 	options     Options
 	cluster     *cluster.Cluster
 	metadata    coord.Metadata
 	updater     Updater
+	sweeper     Sweeper
 	collected   atomic.Int64
 	oldestDeath atomic.Pointer[time.Time] // of the records that the last pass has left; nil: none
 }
 
 // New returns a Collector.
-func New(c *cluster.Cluster, metadata coord.Metadata, updater Updater, options Options) *Collector {
-	return &Collector{options: options, cluster: c, metadata: metadata, updater: updater}
+func New(c *cluster.Cluster, metadata coord.Metadata, updater Updater, sweeper Sweeper, options Options) *Collector {
+	return &Collector{options: options, cluster: c, metadata: metadata, updater: updater, sweeper: sweeper}
 }
 
 // Run collects until ctx ends. One coordinator is enough, but it is safe if

@@ -19,4 +19,7 @@
 //
 // A lease that has run out is deleted like one that was released. Its tombstone, and
 // then the low-water mark, keep the next fencing token above all earlier ones.
+//
+// A locked version is never dropped or stripped, because its transaction may have committed a
+// change. The Sweeper gets it, and the transaction records that have been idle for long.
 package gc

@@ -69,6 +69,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		found, next := cluster.MergeScans(responses)
 		drops, removed := map[*cluster.Peer][]coord.ScanItem{}, map[coord.Position]bool{}
 		var leases []coord.Position
+		var abandoned []cluster.FoundKey
 		for i := range found {
 			key := &found[i]
 			tenant, err := k.cluster.TenantOf(ctx, v, key.Keyspace)
@@ -76,6 +77,10 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 				return err
 			}
 			if tenant == nil || tenant.Unrecorded {
+				continue
+			}
+			if key.Newest.Lock != nil && mutant.Planted != mutant.CollectsLocks || coord.IsRecordKey(key.Key) && !key.Newest.Tombstone {
+				abandoned = append(abandoned, *key)
 				continue
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
@@ -108,6 +113,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			}
 		}
 		k.cluster.Report(ctx, "delete ended leases", k.deleteLeases(ctx, leases))
+		k.cluster.Report(ctx, "end abandoned transactions", k.sweeper.Sweep(ctx, abandoned))
 		if after = next; after == nil {
 			return nil
 		}

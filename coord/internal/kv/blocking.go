@@ -6,6 +6,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 // Write writes a value, or deletes a key. It returns once the consistency
@@ -23,14 +24,14 @@ func (x *Executor) Write(ctx context.Context, req coord.WriteRequest) (coord.Wri
 	return r.write, r.err
 }
 
-// Read returns the value of a key, or ErrKeyNotFound.
-func (x *Executor) Read(ctx context.Context, req coord.ReadRequest) (coord.ReadResult, error) {
+// Read returns the value of a key, or ErrKeyNotFound. It does not wait for a lock.
+func (x *Executor) Read(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions) (coord.ReadResult, error) {
 	v, t, err := x.enter(ctx, req.Tenant, req.Deadline)
 	if err != nil {
 		return coord.ReadResult{}, err
 	}
 	f := x.futures.Get().(*future)
-	r := f.await(ctx, x.startRead(v, t, &req, f))
+	r := f.await(ctx, x.startRead(v, t, &req, options, f))
 	x.futures.Put(f)
 	return r.read, r.err
 }

@@ -55,3 +55,14 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	}
 	return e, nil
 }
+
+// Trip returns the usual round trip to the faster majority of a key's replicas.
+func (x *Executor) Trip(tenant, key string) time.Duration {
+	v, t, ok := x.cluster.ReadyTenant(tenant)
+	if !ok {
+		return cluster.HedgeAfter(nil, 0)
+	}
+	peers := v.Natural(ring.KeyToken(tenant, key), t.ReplicationFactor)
+	cluster.Rank(peers, x.cluster.Now(), coord.Quorum, make([]error, len(peers)))
+	return cluster.HedgeAfter(peers, coord.Majority(t.ReplicationFactor))
+}

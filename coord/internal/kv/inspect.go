@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -11,7 +12,7 @@ import (
 
 // Inspect reads a key from each of its replicas, in the ring's order. It
 // changes and repairs nothing. It waits for all replicas, up to the read
-// timeout.
+// timeout or the deadline of ctx.
 func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error) {
 	if err := x.cluster.Begin(); err != nil {
 		return nil, err
@@ -27,6 +28,9 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	calls := make([]inspected, len(peers))
 	responses := make(chan *inspected, len(peers)) // room for all, because Done must not block
 	deadline := time.Now().Add(x.options.ReadTimeout)
+	if own, ok := ctx.Deadline(); ok && own.Before(deadline) {
+		deadline = own
+	}
 	started := x.cluster.Now()
 	for i, p := range peers {
 		copies[i].Node = p.Node.ID
@@ -48,7 +52,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 			out.Version = call.Held
 		}
 	}
-	if ctx.Err() != nil {
+	if errors.Is(ctx.Err(), context.Canceled) {
 		return nil, cluster.AbandonError(ctx)
 	}
 	relate(copies)

@@ -11,11 +11,19 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
+// Locks waits for transactions.
+type Locks interface {
+	// Settle replaces each locked version by the one that a client's read finds. It may omit
+	// their values if headOnly is set.
+	Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error
+}
+
 // Keys lists a page of a tenant's keys or leases in the order of their tokens. Dead
 // ones are omitted. It asks every node, and works as long as a majority of
 // each key's replicas includes a node that responds. A key that is written or
-// deleted at the same time may or may not be listed.
-func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
+// deleted at the same time may or may not be listed. Locks may be nil with req.Undecided, which
+// lists all locked keys.
+func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	if err := x.cluster.Begin(); err != nil {
 		return coord.KeysPage{}, err
 	}
@@ -25,7 +33,7 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysP
 		if err != nil {
 			return coord.KeysPage{}, err
 		}
-		page, err := x.keys(ctx, v, tenant, req)
+		page, err := x.keys(ctx, v, tenant, req, locks)
 		stale := (*coord.StaleRingError)(nil)
 		if !errors.As(err, &stale) {
 			return page, err
@@ -47,7 +55,7 @@ const (
 
 // keys lists a page with the ring and tenant of one moment. It fails with a
 // *coord.StaleRingError if a node knows a newer ring.
-func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest) (coord.KeysPage, error) {
+func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
 	scan := coord.ScanRequest{
 		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: tenant.Keyspace, Prefix: req.Prefix,
@@ -61,13 +69,17 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 	}
 	for began := time.Now(); ; {
 		responses, err := cluster.ScanMembers(ctx, v, tenant, scan, nil)
+		found, next := cluster.MergeScans(responses)
+		if err == nil && !req.Undecided {
+			err = settle(ctx, tenant, found, locks)
+		}
 		skipped := l.skipped
 		if err != nil && skipped == 0 {
 			return coord.KeysPage{}, err
 		} else if err != nil {
 			break // the page so far is valid
 		}
-		scan.After = l.add(responses, x.cluster.Wall())
+		scan.After = l.add(found, next, responses, x.cluster.Wall())
 		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
@@ -77,6 +89,22 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 	}
 	l.page.Next = outsideKeyspace(tenant, scan.After)
 	return l.page, nil
+}
+
+// settle waits for the locks of keys, and gives them the heads that they have afterwards.
+func settle(ctx context.Context, tenant *coord.Tenant, found []cluster.FoundKey, locks Locks) error {
+	var locked []*cluster.FoundKey
+	var keys []coord.KeyVersion
+	for i := range found {
+		if k := &found[i]; k.Newest.Lock != nil && !coord.IsInternalKey(k.Key) {
+			locked, keys = append(locked, k), append(keys, coord.KeyVersion{Key: k.Key, Version: coord.Version{Head: k.Newest}})
+		}
+	}
+	err := locks.Settle(ctx, tenant.ID, keys, true)
+	for i, k := range locked {
+		k.Newest, k.Valued = keys[i].Version.Head, false
+	}
+	return err
 }
 
 // listing is a page of keys or leases that is being filled.
@@ -96,12 +124,12 @@ const maxListedBytes = 512 << 10
 
 // add adds the live entries of a scan, as far as there is room. It returns the position
 // after which the listing continues, or nil at its end.
-func (l *listing) add(responses []cluster.ScanResponse, now time.Time) (next *coord.Position) {
-	found, next := cluster.MergeScans(responses)
+func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses []cluster.ScanResponse, now time.Time) *coord.Position {
 	for i := range found {
 		key := &found[i]
 		var lease *coord.LeaseState
-		listed := (key.Newest.Live(now) || l.Undecided && !key.Committed(l.view, l.tenant)) && coord.IsLeaseKey(key.Key) == l.Leases
+		listed := key.Newest.Live(now) || l.Undecided && (key.Newest.Lock != nil || !key.Committed(l.view, l.tenant))
+		listed = listed && coord.IsInternalKey(key.Key) == l.Leases
 		if listed && l.Leases {
 			lease = leaseOf(key, responses)
 			listed = lease != nil && lease.Left > 0

@@ -45,33 +45,33 @@ func (x *Executor) startWrite(v *cluster.View, t *coord.Tenant, req *coord.Write
 
 // StartRead starts a read and returns at once. The waiter receives the response,
 // at the latest when the request's deadline has passed.
-func (x *Executor) StartRead(req coord.ReadRequest, w coord.Waiter) {
+func (x *Executor) StartRead(req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
 	if err := x.cluster.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
 	if v, t, ok := x.cluster.ReadyTenant(req.Tenant); ok {
-		x.startRead(v, t, &req, w)
+		x.startRead(v, t, &req, options, w)
 		return
 	}
-	go x.awaitTenantOfRead(req, w)
+	go x.awaitTenantOfRead(req, options, w)
 }
 
-func (x *Executor) awaitTenantOfRead(req coord.ReadRequest, w coord.Waiter) {
+func (x *Executor) awaitTenantOfRead(req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
 	v, t, err := x.cluster.AwaitTenant(context.Background(), req.Tenant, req.Deadline)
 	if err != nil {
 		x.cluster.End()
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
-	x.startRead(v, t, &req, w)
+	x.startRead(v, t, &req, options, w)
 }
 
 // startRead does the same for a read.
-func (x *Executor) startRead(v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, w coord.Waiter) *operation {
+func (x *Executor) startRead(v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) *operation {
 	o := x.open(opRead, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = w
-	o.takeRead(req.Trace, protocol.ReadOptions{})
+	o.takeRead(req.Trace, options)
 	o.start()
 	return o
 }

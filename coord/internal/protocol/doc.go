@@ -57,6 +57,12 @@
 // record has the role of a completion record in RIFL (Lee et al., "Implementing
 // Linearizability at Large Scale and Low Latency", 2015).
 //
+// # Locks
+//
+// A version may carry the lock of a transaction (package txn). Only an Update sets or removes it,
+// by proposing the version that it has found with another lock. Other updates are blocked
+// meanwhile, after their earlier attempts are settled. Copies keep the lock, and plain writes replace it.
+//
 // # Topology changes
 //
 // While a key moves, its ReplicaPlan has a current and a pending ReplicaSet, and

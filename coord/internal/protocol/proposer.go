@@ -49,6 +49,7 @@ type proposer struct {
 	valued    bool                   // the value of found is known
 	age       time.Duration          // how long a replica has held found
 	undecided int64                  // the highest that replicas have returned, see coord.Call.Undecided
+	claimed   coord.Claim            // the oldest that they have returned
 	began     time.Time              // the round, by the wall clock
 	fetches   quorumCall
 	proposals quorumCall
@@ -101,10 +102,19 @@ const (
 type chooser interface {
 	// needsValue reports whether choose depends on the value that was found.
 	needsValue() bool
-	// choose returns a version with the content and history that the key should have,
-	// or false if the key should stay as it was found.
-	choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, changed bool)
+	// choose decides what becomes of the key. Next has the content, history and lock that it should have.
+	choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice)
 }
+
+type choice uint8
+
+const (
+	keepVersion choice = iota
+	changeValue
+	// changeLock uses only the lock of the chosen version. The round proposes what it has found with
+	// that lock. It is no attempt, because repeating it does no harm.
+	changeLock
+)
 
 const (
 	// firstLead is how far a ballot is ahead after the first rejection. Plain writes could
@@ -150,7 +160,7 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 			return
 		}
 		c.meet(i, held, a.Valued, a.Age)
-		c.undecided = max(c.undecided, a.Undecided)
+		c.undecided, c.claimed = max(c.undecided, a.Undecided), c.claimed.Older(a.Claim)
 		c.prepares.tally.ack(i)
 		c.waiting = c.waiting.With(i)
 		if c.prepares.tally.verdict() == won {

@@ -25,7 +25,7 @@ func (c *proposer) round(now Instant, fx *Effects) {
 	c.stage, c.hedged = proposerPreparing, false
 	c.heads, c.found, c.valued, c.age, c.version = [MaxTargets]coord.Head{}, coord.Version{}, true, 0, coord.Version{}
 	c.proposals, c.waiting, c.stale = quorumCall{}, 0, false
-	c.began, c.undecided = c.hlc.wall(), 0
+	c.began, c.undecided, c.claimed = c.hlc.wall(), 0, coord.Claim{}
 	c.prepares.open(c.Targets, c.at(coord.Quorum))
 	c.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
 	c.resumeAt = now.Add(c.roundTrip)
@@ -110,15 +110,19 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	if len(c.attempts) == 0 {
 		c.cleared = false // what the record contains was not sent
 	}
+	lock, relocks := c.found.Lock, false
 	if c.applied < 0 && !c.ending {
 		if !c.valued && c.chooser.needsValue() {
 			c.stage = proposerFetching
 			c.fetch(now, fx)
 			return
 		}
-		next, changed := c.chooser.choose(&c.found, c.ballot.Ballot())
-		if changed {
-			c.changes = true
+		next, how := c.chooser.choose(&c.found, c.ballot.Ballot())
+		switch how {
+		case changeLock:
+			lock, relocks = next.Lock, true
+		case changeValue:
+			c.changes = next.Lock == nil || mutant.Planted != mutant.BatchIsNoAttempt
 			if !c.restores {
 				next.Clock = c.count(next.Clock)
 			}
@@ -133,7 +137,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	// A lost attempt could still take effect, until a higher ballot is committed.
 	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RejectionKeepsProposal
-	if settled && c.committed() && !c.mayReturn() {
+	if !relocks && settled && c.committed() && !c.mayReturn() {
 		c.finish()
 		c.release(fx)
 		return
@@ -145,7 +149,16 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	c.changes = false
 	again := c.found
-	again.History = c.found.Repeated()
+	again.History, again.Lock = c.found.Repeated(), lock
+	if !relocks && mutant.Planted == mutant.CopyDropsLock {
+		again.Lock = nil
+	}
+	if relocks && mutant.Planted == mutant.LockRenames {
+		again.History = c.found.Changed(c.ballot.Ballot(), 0)
+	}
+	if relocks && mutant.Planted == mutant.LockTicksClock {
+		again.Clock = c.count(nil)
+	}
 	if !c.found.Exists() {
 		again.Tombstone = true
 	}

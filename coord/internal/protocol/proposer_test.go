@@ -12,16 +12,16 @@ import (
 type createIt struct{}
 
 func (createIt) needsValue() bool { return false }
-func (createIt) choose(found *coord.Version, ballot coord.Ballot) (coord.Version, bool) {
-	return coord.Version{Head: coord.Head{History: found.Changed(ballot, 0)}, Value: []byte("new")}, true
+func (createIt) choose(found *coord.Version, ballot coord.Ballot) (coord.Version, choice) {
+	return coord.Version{Head: coord.Head{History: found.Changed(ballot, 0)}, Value: []byte("new")}, changeValue
 }
 
 // keepIt changes nothing.
 type keepIt struct{}
 
 func (keepIt) needsValue() bool { return false }
-func (keepIt) choose(*coord.Version, coord.Ballot) (coord.Version, bool) {
-	return coord.Version{}, false
+func (keepIt) choose(*coord.Version, coord.Ballot) (coord.Version, choice) {
+	return coord.Version{}, keepVersion
 }
 
 func replicasOf(epoch uint64, nodes ...string) ReplicaPlan {

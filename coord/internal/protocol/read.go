@@ -37,6 +37,7 @@ type Read struct {
 	awaitRepair bool
 	// transfer is set if the read exports or restores a version for a backup.
 	transfer *Transfer
+	headOnly bool
 	hurried  bool // stop waiting for more heads than the level needs, when restoring a version
 
 	asks   quorumCall
@@ -46,7 +47,8 @@ type Read struct {
 	value  bool                   // the value of best is known, or best is absent, a tombstone or stripped
 	// passedOver is set if a higher version than best was reported too late to be considered.
 	passedOver bool
-	undecided  int64 // the highest that replicas have returned, see coord.Call.Undecided
+	undecided  int64       // the highest that replicas have returned, see coord.Call.Undecided
+	claimed    coord.Claim // the oldest that they have returned
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
@@ -79,6 +81,13 @@ type ReadOptions struct {
 	// found are repaired, instead of a majority.
 	AwaitRepair bool
 	Transfer    *Transfer // may be nil
+	// HeadOnly omits the value, unless it must be written back.
+	HeadOnly bool
+	// Claim is left on the replicas that are asked, for the time of ClaimFor.
+	Claim    coord.Claim
+	ClaimFor time.Duration
+	// At replaces the time at which the read judges expiry, unless it is zero.
+	At time.Time
 }
 
 // Prepare sets up a zero read whose replica plan is filled in. Values that have
@@ -87,6 +96,10 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 	env.hedges.earn()
 	r.hlc, r.hedges, r.deadline, r.wall = env.hlc, env.hedges, deadline, wall
 	r.mode, r.awaitRepair, r.transfer = options.Mode, options.AwaitRepair, options.Transfer
+	r.headOnly, r.claim, r.claimFor = options.HeadOnly, options.Claim, options.ClaimFor
+	if !options.At.IsZero() {
+		r.wall = options.At
+	}
 }
 
 // Response returns the result of a read that has responded.
@@ -142,7 +155,7 @@ func (r *Read) Restart(now Instant, fx *Effects) {
 		return
 	}
 	*r = Read{ReplicaPlan: r.ReplicaPlan, hlc: r.hlc, mode: r.mode, wall: r.wall, deadline: r.deadline, hedges: r.hedges,
-		awaitRepair: r.awaitRepair, transfer: r.transfer, rereads: r.rereads, preempted: r.preempted}
+		awaitRepair: r.awaitRepair, transfer: r.transfer, headOnly: r.headOnly, rereads: r.rereads, preempted: r.preempted}
 	r.Start(now, fx)
 }
 
@@ -182,7 +195,7 @@ func (r *Read) ask(now Instant, fx *Effects) {
 		if !ok {
 			return
 		}
-		if r.valued == 0 && !r.restores() {
+		if r.valued == 0 && !r.restores() && !r.headOnly {
 			r.valued = r.valued.With(i)
 			r.call(coord.CallRead, 0, phaseRead, i, fx)
 		} else {
@@ -209,7 +222,7 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	switch p {
 	case phaseRead:
 		if err == nil {
-			r.undecided = max(r.undecided, a.Undecided)
+			r.undecided, r.claimed = max(r.undecided, a.Undecided), r.claimed.Older(a.Claim)
 		}
 		r.readReply(i, held, err, now, fx)
 	case phaseFetch:
@@ -314,7 +327,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.compete(0, now, fx)
 		return
 	}
-	if r.restores() && r.stale() == 0 {
+	if (r.restores() || r.headOnly && !r.mayReturn()) && r.stale() == 0 {
 		// Enough replicas hold it or a higher version, whatever its value is.
 		r.respond(fx)
 		return
@@ -420,6 +433,7 @@ func (r *Read) respond(fx *Effects) {
 	} else {
 		r.result, r.err = coord.ReadResult{Change: r.best.Change(), Now: r.wall}, coord.ErrKeyNotFound
 	}
+	r.result.Lock, r.result.Claim = r.best.Lock, r.claimed
 	r.stage = readResponded
 	fx.Respond = true
 }

@@ -152,14 +152,14 @@ func (r *Read) compete(above int64, now Instant, fx *Effects) {
 func (r *Read) needsValue() bool { return true }
 
 // choose implements chooser. Only a version from a backup replaces what was found, if it is
-// newer.
-func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, bool) {
-	if !r.supersedes(&found.Head) {
-		return coord.Version{}, false
+// newer. Under a lock that is unknown, because the transaction may have committed a change.
+func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choice) {
+	if !r.supersedes(&found.Head) || found.Lock != nil && mutant.Planted != mutant.RestoreOverLock {
+		return coord.Version{}, keepVersion
 	}
 	restored := *r.transfer.Restored
 	restored.History = restored.Repeated()
-	return restored, true
+	return restored, changeValue
 }
 
 // conclude ends the read if its conditional operation has ended.

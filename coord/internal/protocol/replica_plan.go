@@ -33,6 +33,9 @@ type ReplicaPlan struct {
 	sets     [2]ReplicaSet
 	outdated bool // a replica knows a newer ring
 	retry    retryWindow
+	// claim is sent with each read, and lasts for claimFor.
+	claim    coord.Claim
+	claimFor time.Duration
 }
 
 // NewReplicaPlan returns a plan without replicas. The operation may wait for unreachable

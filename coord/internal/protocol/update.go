@@ -120,7 +120,7 @@ func (e *Update) needsValue() bool {
 }
 
 // choose implements chooser.
-func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, changed bool) {
+func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice) {
 	wall := e.proposer.hlc.wall()
 	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Age: e.proposer.age}
 	if state.Exists {
@@ -134,14 +134,27 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	}
 	own := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
 	id, last := own.Change(), uint32(0)
+	next.Lock = found.Lock
 	e.results = make([]coord.UpdateResult, len(e.requests))
 	for i, t := range e.requests {
+		if state.Lock, state.Claim = next.Lock, e.proposer.claimed; mutant.Planted == mutant.BatchHidesLock {
+			state.Lock = found.Lock
+		}
+		if t.blockedBy(&state) {
+			if e.results[i].Blocked = true; state.Lock != nil {
+				e.results[i].Lock = state.Lock.ID
+			}
+			continue
+		}
 		if !t.take() {
 			continue
 		}
 		update, response := t.Request.Update(state, wall)
+		if update.Lock != nil || update.Unlock || update.Kind != coord.MutationNone && mutant.Planted == mutant.EditsThrough {
+			next.Lock = update.Lock
+		}
 		if update.Kind != coord.MutationNone {
-			changed, last = true, id.Part
+			how, last = changeValue, id.Part
 			state = coord.State{Exists: update.Kind == coord.MutationSet, Change: id}
 			if state.Exists {
 				state.Value, state.Expires = notNil(update.Value), update.Expires
@@ -152,12 +165,14 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 		}
 		e.results[i] = coord.UpdateResult{Response: response, Change: state.Change}
 	}
-	if !changed {
-		return coord.Version{}, false
+	switch {
+	case how == changeValue:
+		next.History = found.Changed(ballot, last)
+		next.Value, next.Expires, next.Tombstone = state.Value, state.Expires, !state.Exists
+	case next.Lock != found.Lock:
+		how = changeLock
 	}
-	next.History = found.Changed(ballot, last)
-	next.Value, next.Expires, next.Tombstone = state.Value, state.Expires, !state.Exists
-	return next, true
+	return next, how
 }
 
 // notNil keeps an empty value from passing for one that was not fetched.

@@ -47,6 +47,9 @@ func (e *Update) followRecord(fx *Effects) {
 	case c.stage == proposerDecided && e.requests[0].state.Load() == requestEnded:
 		c.fail(coord.ErrDeadlineExceeded) // the client has left, and nothing was sent
 		fx.Store = StepRelease
+	case c.stage == proposerDecided && e.results[0].Blocked:
+		// That is no response to remember. Earlier attempts are settled, and their record is retracted.
+		c.stage, fx.Store = proposerEnded, StepRelease
 	case c.stage == proposerDecided:
 		changed := byte(responseUnchanged)
 		decided := c.next.Head

@@ -27,6 +27,11 @@ const (
 // Alone reports whether the request needs an update of its own, because it has an idempotency key.
 func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
 
+// blockedBy reports whether the request must wait for a transaction.
+func (t *UpdateRequest) blockedBy(found *coord.State) bool {
+	return !t.Request.Locking && (found.Lock != nil || found.Claim.HoldsBack(t.Request.Since)) && mutant.Planted != mutant.EditsThrough
+}
+
 // take reports whether the function of the request may run. A request that got its response must
 // not take effect later.
 func (t *UpdateRequest) take() bool {

@@ -60,8 +60,22 @@ func (w *Write) clockReply(i int, held *coord.Version, err error, now Instant, f
 	}
 	w.observe(&held.Head)
 	w.clocks.tally.ack(i)
-	w.clocksOK = w.clocks.tally.verdict() == won
+	w.clocksOK = w.clocks.tally.verdict() == won && !w.yields(now)
 	w.proceed(now, fx)
+}
+
+// yields reports whether an older transaction has claimed the key. The write then asks for the
+// clocks again after a round trip, because it would replace the transaction's lock.
+func (w *Write) yields(now Instant) bool {
+	if w.claimed.Exclusive && w.since == 0 {
+		w.since = coord.NewSince(w.hlc.wall())
+	}
+	w.yielded = w.claimed.HoldsBack(w.since) && mutant.Planted != mutant.WritesPushIn
+	if w.claimed = (coord.Claim{}); w.yielded {
+		w.openClocks()
+		w.hedgeAt = now.Add(w.hedgeAfter)
+	}
+	return w.yielded
 }
 
 func (w *Write) observe(held *coord.Head) {

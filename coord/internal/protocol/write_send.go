@@ -141,11 +141,14 @@ func (w *Write) contend(now Instant, fx *Effects) bool {
 // needsValue implements chooser.
 func (w *Write) needsValue() bool { return false }
 
-// choose implements chooser: the write's version is proposed again.
-func (w *Write) choose(*coord.Version, coord.Ballot) (coord.Version, bool) {
+// choose implements chooser: the write's version is proposed again, and replaces a lock.
+func (w *Write) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choice) {
 	again := w.version
 	again.History = w.version.Repeated()
-	return again, true
+	if mutant.Planted == mutant.KeepsLock {
+		again.Lock = found.Lock
+	}
+	return again, changeValue
 }
 
 // settle ends the write if its conditional operation has ended.

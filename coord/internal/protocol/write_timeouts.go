@@ -50,6 +50,9 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 	case w.stage == writeWaiting && now >= w.retryAt:
 		w.retryAt = Never
 		fx.Store = StepReserve
+	case w.stage == writeGathering && now >= w.hedgeAt && w.yielded && w.clocks.asked == 0:
+		w.hedgeAt, w.overdue = now.Add(w.hedgeAfter), false
+		w.askClocks(now, fx)
 	case w.stage == writeGathering && now >= w.hedgeAt:
 		w.hedgeAt = Never
 		switch {
@@ -92,6 +95,10 @@ func (w *Write) expire(fx *Effects) {
 	w.clocks.expired, w.sends.expired = true, true
 	switch w.stage {
 	case writeGathering:
+		if w.yielded {
+			w.fail(w.unsent(), fmt.Errorf("%w: older transactions have claimed the key", coord.ErrContention), fx)
+			return
+		}
 		if w.clocksOK {
 			w.fail(w.unsent(), fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
 			return

@@ -10,5 +10,8 @@
 // client overwrites it with 6 before the read, the watch sends only 6. If the logs
 // may have a gap, the watch lists all keys again.
 //
+// A locked key is sent with the value under its lock. The token stays before it until the
+// lock is gone.
+//
 // The watches of a keyspace share their reads, and a slow client delays only itself.
 package watch

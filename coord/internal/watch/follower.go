@@ -21,7 +21,17 @@ type follower struct {
 	alone   bool                     // each key has one replica
 	pending map[string]pendingKey    // keys to look at
 	sent    [2]map[string]coord.Head // versions that were sent last, newest in the first map
-	token   []byte                   // everything before it was sent
+	locked  map[string]*lockedKey    // keys that were locked when they were read last
+	settled []byte                   // the token when no key was pending last
+	token   []byte                   // everything before it was sent; nil: there is no such position yet
+}
+
+// lockedKey holds the token back. Its transaction may have committed a change, which no log reports
+// until somebody finds the lock. So a watch that resumes must look at the key again.
+type lockedKey struct {
+	id              coord.TransactionID
+	token           []byte // before a report of the key; nil if only a listing has found it
+	found, followed time.Time
 }
 
 // pendingKey is what is known of a key that a watch must look at.
@@ -140,11 +150,14 @@ func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 }
 
 // found ends the wait for a pending key, and reports whether the version that was read must be sent.
-func (f *follower) found(key string, version *coord.Head) (send bool) {
+func (f *follower) found(key string, version *coord.Head, now time.Time) (send bool) {
+	f.noteLock(key, version.Lock, now)
 	delete(f.pending, key)
+	// A key that was locked but never written has a tombstone without a change.
+	send = !version.Exists() || version.Change() != coord.ChangeID{}
 	for _, sent := range f.sent {
-		if head, ok := sent[key]; ok && head.Ballot() == version.Ballot() {
-			return false
+		if head, ok := sent[key]; ok && head.Change() == version.Change() {
+			send = false
 		}
 	}
 	if len(f.sent[0]) >= maxSent || f.sent[0] == nil {
@@ -152,12 +165,38 @@ func (f *follower) found(key string, version *coord.Head) (send bool) {
 	}
 	f.sent[0][key] = *version
 	delete(f.sent[1], key)
-	return true
+	return send
 }
 
-// settle moves the token if everything that was read has been sent.
+// noteLock records the lock of a pending key, which may be nil.
+func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
+	switch known := f.locked[key]; {
+	case lock == nil:
+		delete(f.locked, key)
+	case known == nil || known.id != lock.ID:
+		l := &lockedKey{id: lock.ID, found: now}
+		if f.pending[key].least != (coord.Ballot{}) {
+			l.token = f.settled
+		}
+		if f.locked == nil {
+			f.locked = map[string]*lockedKey{}
+		}
+		f.locked[key] = l
+	}
+}
+
+// settle moves the token if everything that was read has been sent, but not past a lock.
 func (f *follower) settle(keyspace string) {
 	if len(f.pending) == 0 || mutant.Planted == mutant.TokenAhead {
-		f.token = f.appendToken(f.token[:0], keyspace)
+		f.settled = f.appendToken(nil, keyspace)
+	}
+	var oldest *lockedKey
+	for _, l := range f.locked {
+		if oldest == nil || l.token == nil || oldest.token != nil && l.found.Before(oldest.found) {
+			oldest = l
+		}
+	}
+	if f.token = f.settled; oldest != nil && mutant.Planted != mutant.TokenPassesLock {
+		f.token = oldest.token
 	}
 }

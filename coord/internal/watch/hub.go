@@ -5,14 +5,22 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 )
+
+// Locks ends transactions whose coordinators have died.
+type Locks interface {
+	// Follow makes sure in the background that a lock goes away, and returns at once.
+	Follow(tenant, key string, lock coord.TransactionID)
+}
 
 // Hub serves the watches of one coordinator. It is safe for concurrent use.
 type Hub struct {
 	cluster *cluster.Cluster
 	kv      *kv.Executor
+	locks   Locks
 
 	open    atomic.Int64 // watches
 	resyncs atomic.Uint64
@@ -27,8 +35,8 @@ type Hub struct {
 }
 
 // New returns a Hub that reads changed keys through x.
-func New(c *cluster.Cluster, x *kv.Executor) *Hub {
-	h := &Hub{cluster: c, kv: x, of: map[string]*feed{}}
+func New(c *cluster.Cluster, x *kv.Executor, locks Locks) *Hub {
+	h := &Hub{cluster: c, kv: x, locks: locks, of: map[string]*feed{}}
 	h.life, h.stop = context.WithCancel(context.Background())
 	return h
 }

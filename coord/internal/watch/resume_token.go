@@ -1,7 +1,6 @@
 package watch
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -55,7 +54,7 @@ func resume(token []byte, keyspace string) (*follower, error) {
 	if len(token) < 9 || token[0] != tokenFormat {
 		return nil, fault
 	}
-	f := &follower{logs: map[uint64]*followedLog{}, token: bytes.Clone(token)} // settle overwrites it
+	f := &follower{logs: map[uint64]*followedLog{}, token: token, settled: token}
 	same := binary.BigEndian.Uint64(token[1:]) == diskKey(keyspace)
 	rest := token[9:]
 	number := func() (value uint64) {

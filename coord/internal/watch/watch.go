@@ -104,7 +104,7 @@ func (w *watch) run(ctx context.Context) error {
 		switch {
 		case len(w.follower.pending) > 0 || w.listing:
 			soon.Reset(watchRetry)
-		case w.incomplete || w.unread > 0:
+		case w.incomplete || w.unread > 0 || len(w.follower.locked) > 0:
 			soon.Reset(watchComplete)
 		default:
 			soon.Stop()
@@ -195,6 +195,9 @@ func (w *watch) follow(ctx context.Context) error {
 			}
 			continue
 		}
+		if !continues {
+			w.follower.settle(w.keyspace)
+		}
 		w.quorum = ring.quorum
 		w.view, w.incomplete, w.checked = v, len(w.follower.logs) < len(peers), time.Now()
 		w.feed.follow(v, peers)
@@ -246,7 +249,7 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 
 // read reads the logs as far as they are known, up to a number of changes.
 func (w *watch) read(ctx context.Context) error {
-	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && !coord.IsLeaseKey(key) }
+	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && !coord.IsInternalKey(key) }
 	w.unread = 0
 	for id, l := range w.follower.logs {
 		for len(w.follower.pending) < maxPending {
@@ -274,7 +277,7 @@ func (w *watch) list(ctx context.Context) error {
 	if !w.listing || w.listed || len(w.follower.pending) > maxPending/2 {
 		return nil
 	}
-	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage, Undecided: true})
+	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage, Undecided: true}, nil)
 	if err != nil {
 		return err
 	}
@@ -293,7 +296,7 @@ func (w *watch) update() error {
 	for key, pending := range f.pending {
 		committed := pending.reports >= w.quorum || pending.least == coord.Ballot{}
 		found, ok := w.feed.newest(key, pending, committed, w.began)
-		if !ok || !f.found(key, &found.Head) {
+		if !ok || !f.found(key, &found.Head, time.Now()) {
 			continue
 		}
 		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
@@ -305,7 +308,8 @@ func (w *watch) update() error {
 		}
 	}
 	f.settle(w.keyspace)
-	if w.listing && w.listed && len(f.pending) == 0 {
+	overdue := w.followLocks()
+	if w.listing && w.listed && len(f.pending) == 0 && f.token != nil {
 		if err := w.emit(keys); err != nil { // even without keys, so that the client forgets those that it knew
 			return err
 		}
@@ -316,11 +320,24 @@ func (w *watch) update() error {
 			return err
 		}
 	}
-	if !w.due || len(f.pending) > 0 || !w.feed.current(f.logs, w.quorum) {
+	if !w.due || len(f.pending) > 0 || overdue || !w.feed.current(f.logs, w.quorum) {
 		return nil
 	}
 	w.due = false
 	return w.emit(nil)
+}
+
+// followLocks has the locks resolved that the watch has found, again and again in case that fails. It
+// reports whether one has lasted so long that it may hide a change from an empty update.
+func (w *watch) followLocks() (overdue bool) {
+	for key, l := range w.follower.locked {
+		if time.Since(l.followed) >= watchComplete {
+			l.followed = time.Now()
+			w.hub.locks.Follow(w.req.Tenant, key, l.id)
+		}
+		overdue = overdue || time.Since(l.found) > watchComplete
+	}
+	return overdue
 }
 
 func (w *watch) emit(keys []coord.KeyVersion) error {

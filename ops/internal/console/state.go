@@ -29,6 +29,7 @@ type state struct {
 	Tenants       []shownTenant      `json:"tenants"`
 	Migration     *shownMigration    `json:"migration"`
 	Repairs       shownRepairs       `json:"repairs"`
+	Transactions  shownTransactions  `json:"transactions"`
 	Rejections    []shownRejection   `json:"rejections"`
 	Points        []point            `json:"points,omitempty"`   // new ones, oldest first
 	Events        []event            `json:"events,omitempty"`   // new ones, oldest first
@@ -103,6 +104,15 @@ type shownRepairs struct {
 	Dropped   uint64 `json:"dropped"`   // hints
 }
 
+// shownTransactions are totals since the start.
+type shownTransactions struct {
+	Succeeded uint64 `json:"succeeded"`
+	Failed    uint64 `json:"failed"`
+	Attempts  uint64 `json:"attempts"`
+	Waits     uint64 `json:"waits"`
+	Aborts    uint64 `json:"aborts"`
+}
+
 // received is what an open page has received.
 type received struct {
 	console        *Console
@@ -158,6 +168,8 @@ func describeState(s span, known catalogue, o *Options) state {
 		Reads: s.latencies(reads), Writes: s.latencies(writes), Failed: s.rate(s.from.counted.Failed, to.counted.Failed),
 		Repairs: shownRepairs{to.counted.Conflicts, to.counted.Repairs, to.counters.HintsReplayed, to.counters.HintsGivenUp},
 	}
+	t := &to.counters.Transactions
+	e.Transactions = shownTransactions{t.Committed + t.Unchanged, t.NotApplied + t.InDoubt, t.Attempts, t.Waits, t.Aborts}
 	if o.Rejections != nil {
 		e.Rejections = describeRejections(o.Rejections)
 	}

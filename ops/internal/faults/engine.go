@@ -91,6 +91,16 @@ func (e *engine) StartUpdate(req coord.UpdateRequest, callback func(coord.Update
 	e.Engine.StartUpdate(req, func(result coord.UpdateResult, err error) { callback(updated(result, err)) })
 }
 
+func (e *engine) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
+	result, err := e.Engine.Transact(ctx, req)
+	if _, rejected := result.Response.(error); !rejected && (result.Committed || result.Duplicate) {
+		if lost := e.faults.lose(); lost != nil {
+			return coord.TransactionResult{}, lost
+		}
+	}
+	return result, err
+}
+
 func (e *engine) Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

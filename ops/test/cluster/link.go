@@ -132,6 +132,7 @@ func (l *link) Do(call *coord.Call) {
 		})
 		if got != nil {
 			call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided = got.Held, got.Valued, got.Age, got.LowWaterMark, got.Undecided
+			call.Claimed = got.Claimed
 		}
 		call.Finish(err)
 	})

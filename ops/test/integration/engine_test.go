@@ -121,6 +121,18 @@ func (e *engine) Update(ctx context.Context, r coord.UpdateRequest) (coord.Updat
 	return result, e.end(r.Key, false)
 }
 
+func (e *engine) Transact(ctx context.Context, r coord.TransactionRequest) (coord.TransactionResult, error) {
+	if err := e.begin(func() { e.updates++ }, false, false, ""); err != nil {
+		return coord.TransactionResult{}, err
+	}
+	r.Tenant = e.tenant
+	result, err := e.Coordinator.Transact(ctx, r)
+	if err != nil {
+		return result, err
+	}
+	return result, e.end("", result.Committed)
+}
+
 func (e *engine) Keys(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 	if err := e.begin(nil, false, true, r.Prefix); err != nil {
 		return coord.KeysPage{}, err

@@ -28,6 +28,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/handoff", knowledge},
 		{"coord/internal/gc", knowledge},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
+		{"coord/internal/txn", knowledge},
 		{"coord/internal", knowledge + " coord/internal/handoff coord/internal/kv"},
 		{"coord/engine", contract + " coord/internal"},
 		{"coord", contract},

@@ -28,12 +28,13 @@ var File_coordinatorpb_legacypb_legacy_proto protoreflect.FileDescriptor
 
 const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
-	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xa5\x1f\n" +
+	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\x82 \n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
 	"\x0eDeleteKeyValue\x12,.pairdb.coordinator.v1.DeleteKeyValueRequest\x1a-.pairdb.coordinator.v1.DeleteKeyValueResponse\x12v\n" +
-	"\x11IncrementKeyValue\x12/.pairdb.coordinator.v1.IncrementKeyValueRequest\x1a0.pairdb.coordinator.v1.IncrementKeyValueResponse\x12g\n" +
+	"\x11IncrementKeyValue\x12/.pairdb.coordinator.v1.IncrementKeyValueRequest\x1a0.pairdb.coordinator.v1.IncrementKeyValueResponse\x12[\n" +
+	"\bTransact\x12&.pairdb.coordinator.v1.TransactRequest\x1a'.pairdb.coordinator.v1.TransactResponse\x12g\n" +
 	"\fAcquireLease\x12*.pairdb.coordinator.v1.AcquireLeaseRequest\x1a+.pairdb.coordinator.v1.AcquireLeaseResponse\x12g\n" +
 	"\fReleaseLease\x12*.pairdb.coordinator.v1.ReleaseLeaseRequest\x1a+.pairdb.coordinator.v1.ReleaseLeaseResponse\x12a\n" +
 	"\n" +
@@ -76,154 +77,158 @@ var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.ReadKeyValueRequest)(nil),             // 1: pairdb.coordinator.v1.ReadKeyValueRequest
 	(*coordinatorpb.DeleteKeyValueRequest)(nil),           // 2: pairdb.coordinator.v1.DeleteKeyValueRequest
 	(*coordinatorpb.IncrementKeyValueRequest)(nil),        // 3: pairdb.coordinator.v1.IncrementKeyValueRequest
-	(*coordinatorpb.AcquireLeaseRequest)(nil),             // 4: pairdb.coordinator.v1.AcquireLeaseRequest
-	(*coordinatorpb.ReleaseLeaseRequest)(nil),             // 5: pairdb.coordinator.v1.ReleaseLeaseRequest
-	(*coordinatorpb.ListLeasesRequest)(nil),               // 6: pairdb.coordinator.v1.ListLeasesRequest
-	(*coordinatorpb.PipelineRequest)(nil),                 // 7: pairdb.coordinator.v1.PipelineRequest
-	(*coordinatorpb.BatchWriteRequest)(nil),               // 8: pairdb.coordinator.v1.BatchWriteRequest
-	(*coordinatorpb.BatchReadRequest)(nil),                // 9: pairdb.coordinator.v1.BatchReadRequest
-	(*coordinatorpb.ListKeysRequest)(nil),                 // 10: pairdb.coordinator.v1.ListKeysRequest
-	(*coordinatorpb.ScanKeysRequest)(nil),                 // 11: pairdb.coordinator.v1.ScanKeysRequest
-	(*coordinatorpb.WatchKeysRequest)(nil),                // 12: pairdb.coordinator.v1.WatchKeysRequest
-	(*coordinatorpb.CreateTenantRequest)(nil),             // 13: pairdb.coordinator.v1.CreateTenantRequest
-	(*coordinatorpb.UpdateReplicationFactorRequest)(nil),  // 14: pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	(*coordinatorpb.GetTenantRequest)(nil),                // 15: pairdb.coordinator.v1.GetTenantRequest
-	(*coordinatorpb.ListTenantsRequest)(nil),              // 16: pairdb.coordinator.v1.ListTenantsRequest
-	(*coordinatorpb.DeleteTenantRequest)(nil),             // 17: pairdb.coordinator.v1.DeleteTenantRequest
-	(*coordinatorpb.GetTenantLimitsRequest)(nil),          // 18: pairdb.coordinator.v1.GetTenantLimitsRequest
-	(*coordinatorpb.SetTenantLimitsRequest)(nil),          // 19: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*coordinatorpb.AddStorageNodeRequest)(nil),           // 20: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*coordinatorpb.RemoveStorageNodeRequest)(nil),        // 21: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*coordinatorpb.RecoverMetadataRequest)(nil),          // 22: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 23: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*coordinatorpb.ApplyZonesRequest)(nil),               // 24: pairdb.coordinator.v1.ApplyZonesRequest
-	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 25: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 26: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*coordinatorpb.ListMigrationsRequest)(nil),           // 27: pairdb.coordinator.v1.ListMigrationsRequest
-	(*coordinatorpb.CancelMigrationRequest)(nil),          // 28: pairdb.coordinator.v1.CancelMigrationRequest
-	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 29: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*coordinatorpb.RepairReplicasRequest)(nil),           // 30: pairdb.coordinator.v1.RepairReplicasRequest
-	(*coordinatorpb.GetStatusRequest)(nil),                // 31: pairdb.coordinator.v1.GetStatusRequest
-	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 32: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*coordinatorpb.ExplainRequest)(nil),                  // 33: pairdb.coordinator.v1.ExplainRequest
-	(*coordinatorpb.BeginBackupRequest)(nil),              // 34: pairdb.coordinator.v1.BeginBackupRequest
-	(*coordinatorpb.ExportVersionsRequest)(nil),           // 35: pairdb.coordinator.v1.ExportVersionsRequest
-	(*coordinatorpb.ImportVersionsRequest)(nil),           // 36: pairdb.coordinator.v1.ImportVersionsRequest
-	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 37: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 38: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 39: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 40: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 41: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 42: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*coordinatorpb.ListLeasesResponse)(nil),              // 43: pairdb.coordinator.v1.ListLeasesResponse
-	(*coordinatorpb.PipelineResponse)(nil),                // 44: pairdb.coordinator.v1.PipelineResponse
-	(*coordinatorpb.BatchWriteResponse)(nil),              // 45: pairdb.coordinator.v1.BatchWriteResponse
-	(*coordinatorpb.BatchReadResponse)(nil),               // 46: pairdb.coordinator.v1.BatchReadResponse
-	(*coordinatorpb.ListKeysResponse)(nil),                // 47: pairdb.coordinator.v1.ListKeysResponse
-	(*coordinatorpb.ScanKeysResponse)(nil),                // 48: pairdb.coordinator.v1.ScanKeysResponse
-	(*coordinatorpb.WatchKeysResponse)(nil),               // 49: pairdb.coordinator.v1.WatchKeysResponse
-	(*coordinatorpb.CreateTenantResponse)(nil),            // 50: pairdb.coordinator.v1.CreateTenantResponse
-	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 51: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*coordinatorpb.GetTenantResponse)(nil),               // 52: pairdb.coordinator.v1.GetTenantResponse
-	(*coordinatorpb.ListTenantsResponse)(nil),             // 53: pairdb.coordinator.v1.ListTenantsResponse
-	(*coordinatorpb.DeleteTenantResponse)(nil),            // 54: pairdb.coordinator.v1.DeleteTenantResponse
-	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 55: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 56: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 57: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 58: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 59: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 60: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*coordinatorpb.ApplyZonesResponse)(nil),              // 61: pairdb.coordinator.v1.ApplyZonesResponse
-	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 62: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 63: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*coordinatorpb.ListMigrationsResponse)(nil),          // 64: pairdb.coordinator.v1.ListMigrationsResponse
-	(*coordinatorpb.CancelMigrationResponse)(nil),         // 65: pairdb.coordinator.v1.CancelMigrationResponse
-	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 66: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*coordinatorpb.RepairReplicasResponse)(nil),          // 67: pairdb.coordinator.v1.RepairReplicasResponse
-	(*coordinatorpb.GetStatusResponse)(nil),               // 68: pairdb.coordinator.v1.GetStatusResponse
-	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 69: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*coordinatorpb.ExplainResponse)(nil),                 // 70: pairdb.coordinator.v1.ExplainResponse
-	(*coordinatorpb.BeginBackupResponse)(nil),             // 71: pairdb.coordinator.v1.BeginBackupResponse
-	(*coordinatorpb.ExportVersionsResponse)(nil),          // 72: pairdb.coordinator.v1.ExportVersionsResponse
-	(*coordinatorpb.ImportVersionsResponse)(nil),          // 73: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.TransactRequest)(nil),                 // 4: pairdb.coordinator.v1.TransactRequest
+	(*coordinatorpb.AcquireLeaseRequest)(nil),             // 5: pairdb.coordinator.v1.AcquireLeaseRequest
+	(*coordinatorpb.ReleaseLeaseRequest)(nil),             // 6: pairdb.coordinator.v1.ReleaseLeaseRequest
+	(*coordinatorpb.ListLeasesRequest)(nil),               // 7: pairdb.coordinator.v1.ListLeasesRequest
+	(*coordinatorpb.PipelineRequest)(nil),                 // 8: pairdb.coordinator.v1.PipelineRequest
+	(*coordinatorpb.BatchWriteRequest)(nil),               // 9: pairdb.coordinator.v1.BatchWriteRequest
+	(*coordinatorpb.BatchReadRequest)(nil),                // 10: pairdb.coordinator.v1.BatchReadRequest
+	(*coordinatorpb.ListKeysRequest)(nil),                 // 11: pairdb.coordinator.v1.ListKeysRequest
+	(*coordinatorpb.ScanKeysRequest)(nil),                 // 12: pairdb.coordinator.v1.ScanKeysRequest
+	(*coordinatorpb.WatchKeysRequest)(nil),                // 13: pairdb.coordinator.v1.WatchKeysRequest
+	(*coordinatorpb.CreateTenantRequest)(nil),             // 14: pairdb.coordinator.v1.CreateTenantRequest
+	(*coordinatorpb.UpdateReplicationFactorRequest)(nil),  // 15: pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	(*coordinatorpb.GetTenantRequest)(nil),                // 16: pairdb.coordinator.v1.GetTenantRequest
+	(*coordinatorpb.ListTenantsRequest)(nil),              // 17: pairdb.coordinator.v1.ListTenantsRequest
+	(*coordinatorpb.DeleteTenantRequest)(nil),             // 18: pairdb.coordinator.v1.DeleteTenantRequest
+	(*coordinatorpb.GetTenantLimitsRequest)(nil),          // 19: pairdb.coordinator.v1.GetTenantLimitsRequest
+	(*coordinatorpb.SetTenantLimitsRequest)(nil),          // 20: pairdb.coordinator.v1.SetTenantLimitsRequest
+	(*coordinatorpb.AddStorageNodeRequest)(nil),           // 21: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*coordinatorpb.RemoveStorageNodeRequest)(nil),        // 22: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*coordinatorpb.RecoverMetadataRequest)(nil),          // 23: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 24: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*coordinatorpb.ApplyZonesRequest)(nil),               // 25: pairdb.coordinator.v1.ApplyZonesRequest
+	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 26: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 27: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*coordinatorpb.ListMigrationsRequest)(nil),           // 28: pairdb.coordinator.v1.ListMigrationsRequest
+	(*coordinatorpb.CancelMigrationRequest)(nil),          // 29: pairdb.coordinator.v1.CancelMigrationRequest
+	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 30: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*coordinatorpb.RepairReplicasRequest)(nil),           // 31: pairdb.coordinator.v1.RepairReplicasRequest
+	(*coordinatorpb.GetStatusRequest)(nil),                // 32: pairdb.coordinator.v1.GetStatusRequest
+	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 33: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*coordinatorpb.ExplainRequest)(nil),                  // 34: pairdb.coordinator.v1.ExplainRequest
+	(*coordinatorpb.BeginBackupRequest)(nil),              // 35: pairdb.coordinator.v1.BeginBackupRequest
+	(*coordinatorpb.ExportVersionsRequest)(nil),           // 36: pairdb.coordinator.v1.ExportVersionsRequest
+	(*coordinatorpb.ImportVersionsRequest)(nil),           // 37: pairdb.coordinator.v1.ImportVersionsRequest
+	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 38: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 39: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 40: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 41: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*coordinatorpb.TransactResponse)(nil),                // 42: pairdb.coordinator.v1.TransactResponse
+	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 43: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 44: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*coordinatorpb.ListLeasesResponse)(nil),              // 45: pairdb.coordinator.v1.ListLeasesResponse
+	(*coordinatorpb.PipelineResponse)(nil),                // 46: pairdb.coordinator.v1.PipelineResponse
+	(*coordinatorpb.BatchWriteResponse)(nil),              // 47: pairdb.coordinator.v1.BatchWriteResponse
+	(*coordinatorpb.BatchReadResponse)(nil),               // 48: pairdb.coordinator.v1.BatchReadResponse
+	(*coordinatorpb.ListKeysResponse)(nil),                // 49: pairdb.coordinator.v1.ListKeysResponse
+	(*coordinatorpb.ScanKeysResponse)(nil),                // 50: pairdb.coordinator.v1.ScanKeysResponse
+	(*coordinatorpb.WatchKeysResponse)(nil),               // 51: pairdb.coordinator.v1.WatchKeysResponse
+	(*coordinatorpb.CreateTenantResponse)(nil),            // 52: pairdb.coordinator.v1.CreateTenantResponse
+	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 53: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*coordinatorpb.GetTenantResponse)(nil),               // 54: pairdb.coordinator.v1.GetTenantResponse
+	(*coordinatorpb.ListTenantsResponse)(nil),             // 55: pairdb.coordinator.v1.ListTenantsResponse
+	(*coordinatorpb.DeleteTenantResponse)(nil),            // 56: pairdb.coordinator.v1.DeleteTenantResponse
+	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 57: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 58: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 59: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 60: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 61: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 62: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*coordinatorpb.ApplyZonesResponse)(nil),              // 63: pairdb.coordinator.v1.ApplyZonesResponse
+	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 64: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 65: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*coordinatorpb.ListMigrationsResponse)(nil),          // 66: pairdb.coordinator.v1.ListMigrationsResponse
+	(*coordinatorpb.CancelMigrationResponse)(nil),         // 67: pairdb.coordinator.v1.CancelMigrationResponse
+	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 68: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*coordinatorpb.RepairReplicasResponse)(nil),          // 69: pairdb.coordinator.v1.RepairReplicasResponse
+	(*coordinatorpb.GetStatusResponse)(nil),               // 70: pairdb.coordinator.v1.GetStatusResponse
+	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 71: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*coordinatorpb.ExplainResponse)(nil),                 // 72: pairdb.coordinator.v1.ExplainResponse
+	(*coordinatorpb.BeginBackupResponse)(nil),             // 73: pairdb.coordinator.v1.BeginBackupResponse
+	(*coordinatorpb.ExportVersionsResponse)(nil),          // 74: pairdb.coordinator.v1.ExportVersionsResponse
+	(*coordinatorpb.ImportVersionsResponse)(nil),          // 75: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	0,  // 0: proto.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
 	1,  // 1: proto.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
 	2,  // 2: proto.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
 	3,  // 3: proto.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	4,  // 4: proto.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	5,  // 5: proto.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	6,  // 6: proto.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	7,  // 7: proto.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	8,  // 8: proto.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	9,  // 9: proto.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	10, // 10: proto.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	11, // 11: proto.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	12, // 12: proto.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	13, // 13: proto.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	14, // 14: proto.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	15, // 15: proto.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	16, // 16: proto.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	17, // 17: proto.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	18, // 18: proto.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	19, // 19: proto.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	20, // 20: proto.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	21, // 21: proto.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	22, // 22: proto.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	23, // 23: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	24, // 24: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	25, // 25: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	26, // 26: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	27, // 27: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	28, // 28: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	29, // 29: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	30, // 30: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	31, // 31: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	32, // 32: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	33, // 33: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	34, // 34: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	35, // 35: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	36, // 36: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	37, // 37: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	38, // 38: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	39, // 39: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	40, // 40: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	41, // 41: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	42, // 42: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	43, // 43: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	44, // 44: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	45, // 45: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	46, // 46: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	47, // 47: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	48, // 48: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	49, // 49: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	50, // 50: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	51, // 51: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	52, // 52: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	53, // 53: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	54, // 54: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	55, // 55: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	56, // 56: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	57, // 57: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	58, // 58: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	59, // 59: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	60, // 60: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	61, // 61: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	62, // 62: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	63, // 63: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	64, // 64: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	65, // 65: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	66, // 66: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	67, // 67: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	68, // 68: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	69, // 69: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	70, // 70: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	71, // 71: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	72, // 72: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	73, // 73: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	37, // [37:74] is the sub-list for method output_type
-	0,  // [0:37] is the sub-list for method input_type
+	4,  // 4: proto.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	5,  // 5: proto.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	6,  // 6: proto.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	7,  // 7: proto.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	8,  // 8: proto.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	9,  // 9: proto.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	10, // 10: proto.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	11, // 11: proto.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	12, // 12: proto.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	13, // 13: proto.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	14, // 14: proto.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	15, // 15: proto.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	16, // 16: proto.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	17, // 17: proto.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	18, // 18: proto.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	19, // 19: proto.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	20, // 20: proto.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	21, // 21: proto.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	22, // 22: proto.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	23, // 23: proto.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	24, // 24: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	25, // 25: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	26, // 26: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	27, // 27: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	28, // 28: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	29, // 29: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	30, // 30: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	31, // 31: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	32, // 32: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	33, // 33: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	34, // 34: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	35, // 35: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	36, // 36: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	37, // 37: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	38, // 38: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	39, // 39: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	40, // 40: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	41, // 41: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	42, // 42: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	43, // 43: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	44, // 44: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	45, // 45: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	46, // 46: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	47, // 47: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	48, // 48: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	49, // 49: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	50, // 50: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	51, // 51: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	52, // 52: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	53, // 53: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	54, // 54: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	55, // 55: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	56, // 56: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	57, // 57: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	58, // 58: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	59, // 59: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	60, // 60: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	61, // 61: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	62, // 62: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	63, // 63: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	64, // 64: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	65, // 65: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	66, // 66: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	67, // 67: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	68, // 68: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	69, // 69: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	70, // 70: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	71, // 71: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	72, // 72: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	73, // 73: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	74, // 74: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	75, // 75: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	38, // [38:76] is the sub-list for method output_type
+	0,  // [0:38] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -27,6 +27,7 @@ const (
 	CoordinatorService_ReadKeyValue_FullMethodName            = "/proto.CoordinatorService/ReadKeyValue"
 	CoordinatorService_DeleteKeyValue_FullMethodName          = "/proto.CoordinatorService/DeleteKeyValue"
 	CoordinatorService_IncrementKeyValue_FullMethodName       = "/proto.CoordinatorService/IncrementKeyValue"
+	CoordinatorService_Transact_FullMethodName                = "/proto.CoordinatorService/Transact"
 	CoordinatorService_AcquireLease_FullMethodName            = "/proto.CoordinatorService/AcquireLease"
 	CoordinatorService_ReleaseLease_FullMethodName            = "/proto.CoordinatorService/ReleaseLease"
 	CoordinatorService_ListLeases_FullMethodName              = "/proto.CoordinatorService/ListLeases"
@@ -70,6 +71,7 @@ type CoordinatorServiceClient interface {
 	ReadKeyValue(ctx context.Context, in *coordinatorpb.ReadKeyValueRequest, opts ...grpc.CallOption) (*coordinatorpb.ReadKeyValueResponse, error)
 	DeleteKeyValue(ctx context.Context, in *coordinatorpb.DeleteKeyValueRequest, opts ...grpc.CallOption) (*coordinatorpb.DeleteKeyValueResponse, error)
 	IncrementKeyValue(ctx context.Context, in *coordinatorpb.IncrementKeyValueRequest, opts ...grpc.CallOption) (*coordinatorpb.IncrementKeyValueResponse, error)
+	Transact(ctx context.Context, in *coordinatorpb.TransactRequest, opts ...grpc.CallOption) (*coordinatorpb.TransactResponse, error)
 	AcquireLease(ctx context.Context, in *coordinatorpb.AcquireLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.AcquireLeaseResponse, error)
 	ReleaseLease(ctx context.Context, in *coordinatorpb.ReleaseLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.ReleaseLeaseResponse, error)
 	ListLeases(ctx context.Context, in *coordinatorpb.ListLeasesRequest, opts ...grpc.CallOption) (*coordinatorpb.ListLeasesResponse, error)
@@ -147,6 +149,16 @@ func (c *coordinatorServiceClient) IncrementKeyValue(ctx context.Context, in *co
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.IncrementKeyValueResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_IncrementKeyValue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) Transact(ctx context.Context, in *coordinatorpb.TransactRequest, opts ...grpc.CallOption) (*coordinatorpb.TransactResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.TransactResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_Transact_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -530,6 +542,7 @@ type CoordinatorServiceServer interface {
 	ReadKeyValue(context.Context, *coordinatorpb.ReadKeyValueRequest) (*coordinatorpb.ReadKeyValueResponse, error)
 	DeleteKeyValue(context.Context, *coordinatorpb.DeleteKeyValueRequest) (*coordinatorpb.DeleteKeyValueResponse, error)
 	IncrementKeyValue(context.Context, *coordinatorpb.IncrementKeyValueRequest) (*coordinatorpb.IncrementKeyValueResponse, error)
+	Transact(context.Context, *coordinatorpb.TransactRequest) (*coordinatorpb.TransactResponse, error)
 	AcquireLease(context.Context, *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error)
 	ReleaseLease(context.Context, *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error)
 	ListLeases(context.Context, *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error)
@@ -583,6 +596,9 @@ func (UnimplementedCoordinatorServiceServer) DeleteKeyValue(context.Context, *co
 }
 func (UnimplementedCoordinatorServiceServer) IncrementKeyValue(context.Context, *coordinatorpb.IncrementKeyValueRequest) (*coordinatorpb.IncrementKeyValueResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method IncrementKeyValue not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) Transact(context.Context, *coordinatorpb.TransactRequest) (*coordinatorpb.TransactResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Transact not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) AcquireLease(context.Context, *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AcquireLease not implemented")
@@ -771,6 +787,24 @@ func _CoordinatorService_IncrementKeyValue_Handler(srv interface{}, ctx context.
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).IncrementKeyValue(ctx, req.(*coordinatorpb.IncrementKeyValueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_Transact_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.TransactRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).Transact(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_Transact_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).Transact(ctx, req.(*coordinatorpb.TransactRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1352,6 +1386,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "IncrementKeyValue",
 			Handler:    _CoordinatorService_IncrementKeyValue_Handler,
+		},
+		{
+			MethodName: "Transact",
+			Handler:    _CoordinatorService_Transact_Handler,
 		},
 		{
 			MethodName: "AcquireLease",

@@ -523,9 +523,12 @@ type Operation struct {
 	TraceSpan uint64 `protobuf:"fixed64,15,opt,name=trace_span,json=traceSpan,proto3" json:"trace_span,omitempty"`
 	// The highest generation that is known of the node's disk. A node with a lower
 	// one rejects the operation: its disk is an older copy.
-	Generation    uint64 `protobuf:"varint,16,opt,name=generation,proto3" json:"generation,omitempty"`
-	HoldUs        uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node rejects other ballots as busy
-	Repeats       bool   `protobuf:"varint,18,opt,name=repeats,proto3" json:"repeats,omitempty"`             // of a prepare: the ballot proposes no change, at most the version that it finds
+	Generation uint64 `protobuf:"varint,16,opt,name=generation,proto3" json:"generation,omitempty"`
+	HoldUs     uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node rejects other ballots as busy; with claim: how long that lasts
+	Repeats    bool   `protobuf:"varint,18,opt,name=repeats,proto3" json:"repeats,omitempty"`             // of a prepare: the ballot proposes no change, at most the version that it finds
+	// Of a head or read: claims the key for a request that began at this time. Absent: no claim.
+	Claim         int64 `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
+	Exclusive     bool  `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the claim is that of a transaction
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -686,6 +689,20 @@ func (x *Operation) GetRepeats() bool {
 	return false
 }
 
+func (x *Operation) GetClaim() int64 {
+	if x != nil {
+		return x.Claim
+	}
+	return 0
+}
+
+func (x *Operation) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
 type Reply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Id     uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the operation
@@ -700,7 +717,10 @@ type Reply struct {
 	Busy   bool                   `protobuf:"varint,10,opt,name=busy,proto3" json:"busy,omitempty"`    // with OUTBID: the node waits for the proposal of another operation
 	// Of a head, read or prepare: a change of the key may have been proposed with a timestamp
 	// up to this one. Absent unless it is above that of held.
-	Undecided     int64 `protobuf:"fixed64,11,opt,name=undecided,proto3" json:"undecided,omitempty"`
+	Undecided int64 `protobuf:"fixed64,11,opt,name=undecided,proto3" json:"undecided,omitempty"`
+	// Of a head, read or prepare: the oldest claim of the key, as in Operation.
+	Claim         int64 `protobuf:"fixed64,12,opt,name=claim,proto3" json:"claim,omitempty"`
+	Exclusive     bool  `protobuf:"varint,13,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -812,6 +832,20 @@ func (x *Reply) GetUndecided() int64 {
 	return 0
 }
 
+func (x *Reply) GetClaim() int64 {
+	if x != nil {
+		return x.Claim
+	}
+	return 0
+}
+
+func (x *Reply) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
 type Version struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Timestamp         int64                  `protobuf:"fixed64,1,opt,name=timestamp,proto3" json:"timestamp,omitempty"` // nanoseconds since 1970, never 0
@@ -823,6 +857,7 @@ type Version struct {
 	Expires           int64                  `protobuf:"fixed64,7,opt,name=expires,proto3" json:"expires,omitempty"`  // nanoseconds since 1970; 0: never
 	History           []byte                 `protobuf:"bytes,8,opt,name=history,proto3" json:"history,omitempty"`    // of a conditional version, as coord.AppendHistory encodes it
 	Stripped          bool                   `protobuf:"varint,9,opt,name=stripped,proto3" json:"stripped,omitempty"` // the value has expired, and its bytes were dropped
+	Lock              []byte                 `protobuf:"bytes,10,opt,name=lock,proto3" json:"lock,omitempty"`         // of a transaction, as coord.AppendLock encodes it
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -918,6 +953,13 @@ func (x *Version) GetStripped() bool {
 		return x.Stripped
 	}
 	return false
+}
+
+func (x *Version) GetLock() []byte {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
 }
 
 type ClockEntry struct {
@@ -1376,7 +1418,7 @@ type ScanRequest struct {
 	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                              // maximum number of keys in the response, 1 to 10000
 	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`                              // as in Operation
 	Span          *Span                  `protobuf:"bytes,6,opt,name=span,proto3" json:"span,omitempty"`                                 // absent: all tokens
-	DeadFor       int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"`           // nanoseconds; if not 0, only versions that have been dead for that long, and leases that have run out
+	DeadFor       int64                  `protobuf:"varint,7,opt,name=dead_for,json=deadFor,proto3" json:"dead_for,omitempty"`           // nanoseconds; if not 0, only versions that have been dead for that long, leases that have run out, locks and idle transaction records
 	Generation    uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                    // as in Operation
 	Since         *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                               // if set, only versions that the node has stored after it
 	Unchanged     bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`                     // with since: include other versions too, and mark them
@@ -3090,7 +3132,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0fhighest_version\x18\x02 \x01(\rR\x0ehighestVersion\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\rR\aversion\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
-	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xc5\x04\n" +
+	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xf9\x04\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -3116,7 +3158,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"generation\x18\x10 \x01(\x04R\n" +
 	"generation\x12\x17\n" +
 	"\ahold_us\x18\x11 \x01(\rR\x06holdUs\x12\x18\n" +
-	"\arepeats\x18\x12 \x01(\bR\arepeats\"\xa6\x02\n" +
+	"\arepeats\x18\x12 \x01(\bR\arepeats\x12\x14\n" +
+	"\x05claim\x18\x13 \x01(\x10R\x05claim\x12\x1c\n" +
+	"\texclusive\x18\x14 \x01(\bR\texclusive\"\xda\x02\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12\x12\n" +
@@ -3129,7 +3173,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05above\x18\t \x01(\x10R\x05above\x12\x12\n" +
 	"\x04busy\x18\n" +
 	" \x01(\bR\x04busy\x12\x1c\n" +
-	"\tundecided\x18\v \x01(\x10R\tundecided\"\xac\x02\n" +
+	"\tundecided\x18\v \x01(\x10R\tundecided\x12\x14\n" +
+	"\x05claim\x18\f \x01(\x10R\x05claim\x12\x1c\n" +
+	"\texclusive\x18\r \x01(\bR\texclusive\"\xc0\x02\n" +
 	"\aVersion\x12\x1c\n" +
 	"\ttimestamp\x18\x01 \x01(\x10R\ttimestamp\x12\x1b\n" +
 	"\twriter_id\x18\x02 \x01(\tR\bwriterId\x12-\n" +
@@ -3139,7 +3185,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05value\x18\x06 \x01(\fR\x05value\x12\x18\n" +
 	"\aexpires\x18\a \x01(\x10R\aexpires\x12\x18\n" +
 	"\ahistory\x18\b \x01(\fR\ahistory\x12\x1a\n" +
-	"\bstripped\x18\t \x01(\bR\bstripped\"P\n" +
+	"\bstripped\x18\t \x01(\bR\bstripped\x12\x12\n" +
+	"\x04lock\x18\n" +
+	" \x01(\fR\x04lock\"P\n" +
 	"\n" +
 	"ClockEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +

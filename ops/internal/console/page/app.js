@@ -39,6 +39,7 @@ function show(s) {
   once(showTenants, s.tenants || []);
   once(showRejections, s.rejections || []);
   for (const e of document.querySelectorAll('[data-total]')) e.textContent = number(s.repairs[e.dataset.total]);
+  for (const e of document.querySelectorAll('[data-transactions]')) e.textContent = number(s.transactions[e.dataset.transactions]);
   if (s.requests) {
     requests = s.requests;
     showRequests();

@@ -30,4 +30,27 @@ func (p *Page) Engine(read func() coord.Counters) {
 	p.add(family{"coordinator_cache_evictions_total", "counter", "Entries evicted from a full cache.", func(w *writer) {
 		w.count("coordinator_cache_evictions_total", `cache="tenant"`, read().EvictedTenants)
 	}})
+	p.transactions(func() coord.TransactionStats { return read().Transactions })
+}
+
+func (p *Page) transactions(read func() coord.TransactionStats) {
+	const total, written = "coordinator_transactions_total", "coordinator_transaction_written_bytes_total"
+	p.add(family{total, "counter", "Transactions by outcome. Unchanged ones have succeeded without changing a key.", func(w *writer) {
+		s := read()
+		w.count(total, `outcome="committed"`, s.Committed)
+		w.count(total, `outcome="unchanged"`, s.Unchanged)
+		w.count(total, `outcome="not_applied"`, s.NotApplied)
+		w.count(total, `outcome="in_doubt"`, s.InDoubt)
+	}})
+	p.Counter("coordinator_transaction_attempts_total", "Attempts of transactions. One begins again if it yields to an older one, or is aborted.",
+		func() uint64 { return read().Attempts })
+	p.Counter("coordinator_transaction_aborts_total", "Transactions that this coordinator has aborted, because their locks lasted a second or their commit was in doubt.",
+		func() uint64 { return read().Aborts })
+	p.Counter("coordinator_transaction_waits_total", "Reads, conditional operations and transactions that have waited for another transaction.",
+		func() uint64 { return read().Waits })
+	p.add(family{written, "counter", "Size of the commits in records, and of the receipts for idempotency keys. Neither counts in a quota.", func(w *writer) {
+		s := read()
+		w.count(written, `kind="record"`, s.RecordBytes)
+		w.count(written, `kind="receipt"`, s.ReceiptBytes)
+	}})
 }

@@ -13,7 +13,7 @@ var faults = []codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Inter
 type Snapshot struct {
 	// BoundsSeconds are the upper bounds of all buckets except the last.
 	BoundsSeconds []float64
-	Reads, Writes Latencies // deletes are writes
+	Reads, Writes Latencies // deletes and transactions are writes
 	Failed        uint64    // of them, for reasons that the client did not cause
 	Conflicts     uint64
 	Repairs       uint64
@@ -46,7 +46,7 @@ func (s *Set) Snapshot() Snapshot {
 	for _, b := range bounds {
 		n.BoundsSeconds = append(n.BoundsSeconds, b.Seconds())
 	}
-	for method, of := range map[string]*Latencies{"ReadKeyValue": &n.Reads, "WriteKeyValue": &n.Writes, "DeleteKeyValue": &n.Writes} {
+	for method, of := range map[string]*Latencies{"ReadKeyValue": &n.Reads, "WriteKeyValue": &n.Writes, "DeleteKeyValue": &n.Writes, "Transact": &n.Writes} {
 		m := s.methods.get(method)
 		of.add(&m.took)
 		for _, c := range faults {

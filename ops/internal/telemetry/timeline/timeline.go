@@ -45,6 +45,12 @@ func Rows(t *pb.Trace) (rows []Row, end int64) {
 			endRow(rows, begun, "record "+s.GetWhat(), s)
 		case "hint":
 			rows = append(rows, Row{Node: s.GetNodeId(), What: "hint", From: s.GetAtUs(), To: s.GetAtUs(), Note: "will be sent when the node is back"})
+		case "transaction":
+			row := Row{What: s.GetWhat(), From: s.GetAtUs(), To: s.GetAtUs() + s.GetTookUs(), Failed: s.GetError() != "", Note: micros(max(s.GetTookUs(), 1))}
+			if row.Failed {
+				row.Note += ", failed: " + s.GetError()
+			}
+			rows = append(rows, row)
 		case "response":
 			rows = append(rows, Row{What: "response", From: s.GetAtUs(), To: s.GetAtUs(), Note: "at " + micros(max(s.GetAtUs(), 1))})
 		}

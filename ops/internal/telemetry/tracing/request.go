@@ -99,7 +99,7 @@ func isFault(c entry.Code) bool {
 // about returns the attributes of a request's span.
 func (t *Tracing) about(tenant, key string, level coord.Level) []attribute.KeyValue {
 	about := []attribute.KeyValue{tenantKey.String(tenant), levelKey.String(level.String())}
-	if t.options.Keys {
+	if t.options.Keys && key != "" {
 		about = append(about, keyKey.String(strings.Clone(key)))
 	}
 	return about
@@ -185,6 +185,8 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 				}
 			}
 			span(outer, "record "+s.What, trace.SpanKindClient, s.At, end, err, semconv.DBOperationName(s.What))
+		case coord.TraceTransaction:
+			span(outer, "transaction "+s.What, trace.SpanKindInternal, s.At, s.At+s.Took, s.Err)
 		case coord.TraceSkip, coord.TraceHint:
 			span(outer, "replica "+s.Kind.String(), trace.SpanKindInternal, s.At, s.At, s.Err, nodeKey.String(s.Node))
 		}

@@ -49,6 +49,7 @@ type Env interface {
 // All returns all commands.
 func All() []Command {
 	one := [3]int64{1, 1, 1}
+	two := [3]int64{1, 2, 1}
 	every := [3]int64{1, -1, 1}
 	known := scripts()
 	return []Command{
@@ -62,6 +63,7 @@ func All() []Command {
 		{Spec{Name: "getex", MinArgs: 2, Keys: one}, parseGetEX},
 		{Spec{Name: "mget", MinArgs: 2, Keys: every, ReadOnly: true}, parseMGet},
 		{Spec{Name: "mset", MinArgs: 3, Keys: [3]int64{1, -1, 2}}, parseMSet},
+		{Spec{Name: "msetnx", MinArgs: 3, Keys: [3]int64{1, -1, 2}}, parseMSetNX},
 		{Spec{Name: "strlen", MinArgs: 2, Exact: true, Keys: one, ReadOnly: true}, reading(strLen)},
 		{Spec{Name: "append", MinArgs: 3, Exact: true, Keys: one}, parseAppend},
 		{Spec{Name: "incr", MinArgs: 2, Exact: true, Keys: one}, parseIncrement},
@@ -75,6 +77,9 @@ func All() []Command {
 		{Spec{Name: "exists", MinArgs: 2, Keys: every, ReadOnly: true}, parseExists},
 		{Spec{Name: "touch", MinArgs: 2, Keys: every, ReadOnly: true}, parseExists},
 		{Spec{Name: "type", MinArgs: 2, Exact: true, Keys: one, ReadOnly: true}, reading(typeOf)},
+		{Spec{Name: "rename", MinArgs: 3, Exact: true, Keys: two}, parseRename},
+		{Spec{Name: "renamenx", MinArgs: 3, Exact: true, Keys: two}, parseRename},
+		{Spec{Name: "copy", MinArgs: 3, Keys: two}, parseCopy},
 		{Spec{Name: "scan", MinArgs: 2, ReadOnly: true}, parseScan},
 		{Spec{Name: "dbsize", MinArgs: 1, Exact: true, ReadOnly: true}, parseDBSize},
 

@@ -123,7 +123,7 @@ func (s scriptTable) parseEval(_ Env, args [][]byte) Task {
 }
 
 const errUnknownScript = "ERR Lua scripts are not supported, except those of some lock and rate-limit libraries; " +
-	"use SET with NX, XX, GET or IFEQ, INCRBY, DELIFEQ, or MULTI with one key"
+	"use SET with NX, XX, GET or IFEQ, INCRBY, DELIFEQ, or WATCH and MULTI"
 
 func (s scriptTable) parseScript(_ Env, args [][]byte) Task {
 	switch sub := strings.ToUpper(string(args[1])); {

@@ -21,6 +21,9 @@ type Task struct {
 	// Serial replaces Steps in a command that needs more than the values of keys.
 	// It runs after all earlier commands.
 	Serial func() resp.Reply
+	// Guard, unless it is nil, is called when the earlier commands on the same keys have ended. If it
+	// returns a reply, the steps do not run.
+	Guard func() *resp.Reply
 }
 
 // Step is the part of a command that concerns one key.
@@ -32,6 +35,7 @@ type Step struct {
 	Deletes  bool        // Run does not need the value
 	Frees    bool        // Run stores no more than the key has, so a full quota permits it
 	Value    []byte      // that Run may store, if the client has sent one
+	Joint    *Joint      // replaces all of the above if the step needs several keys at once; Key is one of them
 
 	Reply resp.Reply // valid when the step has run
 }

@@ -67,6 +67,9 @@ func Verbatim(data []byte) Reply { return Reply{kind: replyText, data: data} }
 // Array returns an array. It does not copy items.
 func Array(items ...Reply) Reply { return Reply{kind: replyArray, items: items} }
 
+// Elements returns the items of an array, and nil for other replies.
+func (r Reply) Elements() []Reply { return r.items }
+
 // Map returns a map of alternating keys and values. RESP2 sends it as an array.
 func Map(items ...Reply) Reply { return Reply{kind: replyMap, items: items} }
 

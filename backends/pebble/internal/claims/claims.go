@@ -1,0 +1,72 @@
+// Package claims remembers the oldest claim of each key (see coord.Claim). Only fairness depends
+// on claims, so they are kept in memory, and dropped if there are too many.
+package claims
+
+import (
+	"maps"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	maxClaims = 1 << 16
+	maxHold   = time.Second
+)
+
+// Table holds claims. The zero Table is empty. It is safe for concurrent use.
+type Table struct {
+	size atomic.Int64 // spares calls the lock while there are no claims
+
+	mu     sync.Mutex
+	byKey  map[coord.Position]held
+	pruned time.Time
+}
+
+type held struct {
+	claim coord.Claim
+	ends  time.Time
+}
+
+// Meet adds a claim that lasts for the time of hold, unless it is zero or the key has an older one.
+// It returns the claim that the key has afterwards.
+func (t *Table) Meet(key *coord.Position, claim coord.Claim, hold time.Duration) coord.Claim {
+	if claim.Since == 0 && t.size.Load() == 0 {
+		return coord.Claim{}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	if now.Sub(t.pruned) > maxHold {
+		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool { return !now.Before(h.ends) })
+		t.pruned = now
+	}
+	h, known := t.byKey[*key]
+	if !now.Before(h.ends) {
+		h = held{}
+	}
+	if claim.Since != 0 && !h.claim.Before(claim.Since) && (known || len(t.byKey) < maxClaims) {
+		if t.byKey == nil {
+			t.byKey = map[coord.Position]held{}
+		}
+		h = held{claim, now.Add(min(hold, maxHold))}
+		t.byKey[coord.Position{Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key)}] = h
+	}
+	t.size.Store(int64(len(t.byKey)))
+	return h.claim
+}
+
+// End removes the claim of a key if it belongs to the request with a Since.
+func (t *Table) End(key *coord.Position, of coord.Since) {
+	if t.size.Load() == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byKey[*key].claim.Since == of {
+		delete(t.byKey, *key)
+	}
+}

@@ -1,0 +1,194 @@
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// The size of a value is unknown until it has arrived. So the number of keys that are collected
+// at once starts small, grows with each short value, and shrinks with each large one.
+const (
+	minWindow   = 4
+	firstWindow = 32
+	maxWindow   = 256
+	largeValue  = coord.MaxCollectedBytes / maxWindow
+)
+
+// finding is the result of an operation on a key.
+type finding struct {
+	key   *key
+	state coord.State
+	err   error
+}
+
+// gather starts an operation for each key, at most window at once, and passes the findings to take.
+// If it fails, the operations in flight go on without it.
+func (t *transaction) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding) error) error {
+	most := max(window, maxWindow)
+	findings := make(chan finding, min(len(keys), most))
+	for started, ended := 0, 0; ended < len(keys); ended++ {
+		for ; started < len(keys) && started-ended < window; started++ {
+			start(keys[started], findings)
+		}
+		select {
+		case f := <-findings:
+			if err := take(&f); err != nil {
+				return err
+			}
+			if window = min(window+2, most); len(f.state.Value) > largeValue {
+				window = max(window/2, minWindow)
+			}
+		case <-t.ctx.Done():
+			return cluster.AbandonError(t.ctx)
+		}
+	}
+	return nil
+}
+
+// collect locks or reads the keys that are not collected. Those with an obstacle stay so.
+func (t *transaction) collect() error {
+	began, size := time.Now(), 0
+	defer func() { t.collectTook = time.Since(began) }()
+	missing := slices.DeleteFunc(slices.Clone(t.keys), func(k *key) bool { return k.collected })
+	for _, k := range missing {
+		k.state = coord.State{}
+	}
+	for _, k := range t.keys {
+		size += len(k.state.Value)
+	}
+	options := t.claiming(protocol.ReadOptions{})
+	return t.gather(missing, firstWindow, func(k *key, to chan<- finding) {
+		if k.writable {
+			t.startLock(k, to)
+		} else {
+			t.startRead(k, t.Deadline, options, to)
+		}
+	}, func(f *finding) error {
+		if f.err != nil {
+			return f.err
+		}
+		if f.key.collected = t.notice(f.key, &f.state); f.key.collected {
+			f.key.state = f.state
+			size += len(f.state.Value)
+		}
+		if size > coord.MaxCollectedBytes {
+			return fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)", coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
+		}
+		return nil
+	})
+}
+
+// startLock locks a key unless it has another lock or an older claim. It finds the key as it is afterwards.
+func (t *transaction) startLock(k *key, to chan<- finding) {
+	k.tried = true
+	lock := t.record.lock
+	t.m.store.StartUpdate(coord.UpdateRequest{
+		Tenant: t.Tenant, Key: k.name, Locking: true, NeedsValue: true,
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			if found.Lock != nil || found.Claim.Before(lock.Since) {
+				return coord.Mutation{}, found
+			}
+			found.Lock = lock
+			return coord.Mutation{Lock: lock}, found
+		},
+	}, func(r coord.UpdateResult, err error) {
+		state, _ := r.Response.(coord.State)
+		to <- finding{k, state, err}
+	})
+}
+
+func (t *transaction) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
+	t.m.store.StartRead(coord.ReadRequest{Tenant: t.Tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}, options, &finder{k, to})
+}
+
+// finder receives the result of a read.
+type finder struct {
+	key *key
+	to  chan<- finding
+}
+
+// Written implements coord.Waiter. It is never called.
+func (*finder) Written(coord.WriteResult, error) {}
+
+// Found implements coord.Waiter.
+func (f *finder) Found(r coord.ReadResult, err error) {
+	f.to <- finding{f.key, r.State(err == nil), unlessAbsent(err)}
+}
+
+// unlessAbsent returns the error of a read, unless it has found no value.
+func unlessAbsent(err error) error {
+	if errors.Is(err, coord.ErrKeyNotFound) {
+		return nil
+	}
+	return err
+}
+
+// notice records the lock and the claim that a key was found with. It reports whether the key has
+// the transaction's lock if it is writable, and otherwise none.
+func (t *transaction) notice(k *key, found *coord.State) bool {
+	lock := found.Lock
+	k.locked, k.obstacle = lock != nil && t.record != nil && lock.ID == t.record.lock.ID, 0
+	if k.locked || !k.writable && (lock == nil || mutant.Planted == mutant.IgnoresLocks) {
+		return true
+	}
+	if lock != nil {
+		k.obstacle = lock.Since
+		t.m.Follow(t.Tenant, k.name, lock.ID)
+	}
+	if k.writable && found.Claim.Before(t.since) && found.Claim.Before(k.obstacle) {
+		k.obstacle = found.Claim.Since
+	}
+	return false
+}
+
+// check reads the heads of all keys and of the record again, and judges expiry at now. Keys that have
+// changed are no longer collected. If the record is not open any more, the attempt ends.
+func (t *transaction) check(now time.Time) error {
+	began := time.Now()
+	defer func() { t.checkTook = time.Since(began) }()
+	heads := protocol.ReadOptions{HeadOnly: true, At: now}
+	claiming := t.claiming(heads)
+	keys, record := t.keys, finding{}
+	if t.record != nil {
+		if mutant.Planted == mutant.LocksFirst && !t.record.open {
+			record.err = t.m.open(t.ctx, t.record)
+		}
+		record.key = &key{name: t.record.key}
+		keys = append(slices.Clip(keys), record.key)
+	}
+	err := t.gather(keys, len(keys), func(k *key, to chan<- finding) {
+		if k == record.key {
+			t.startRead(k, t.recordDeadline(), heads, to)
+		} else {
+			t.startRead(k, t.Deadline, claiming, to)
+		}
+	}, func(f *finding) error {
+		switch k := f.key; {
+		case k == record.key:
+			record = *f
+		case f.err != nil:
+			return f.err
+		case k.collected && (k.writable && mutant.Planted == mutant.TrustsLocks || !k.writable && mutant.Planted == mutant.TrustsReads):
+		default:
+			same := f.state.Change == k.state.Change || mutant.Planted == mutant.AbsentIsSame && !f.state.Exists && !k.state.Exists
+			k.collected = t.notice(k, &f.state) && same && k.collected
+		}
+		return nil
+	})
+	switch {
+	case err != nil || t.record == nil:
+		return err
+	case record.err != nil:
+		return t.distrustRecord(record.err)
+	case record.state.Change != t.record.change:
+		t.release(nil)
+	}
+	return nil
+}

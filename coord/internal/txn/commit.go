@@ -1,0 +1,233 @@
+package txn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// maxBadRecords is how many records a transaction tries. If they all fail, the others will, too.
+const maxBadRecords = 3
+
+// open begins an attempt: it takes a record, which is usually open already.
+func (t *transaction) open() error {
+	r, err := t.m.pools.take(t.ctx, t.Tenant, t.m.options.NodeID)
+	if err != nil {
+		t.heldUp = true
+		return err
+	}
+	t.m.count(&t.m.stats.Attempts, 1)
+	t.record = r
+	if !r.open && mutant.Planted != mutant.LocksFirst {
+		ctx, cancel := context.WithDeadline(t.ctx, t.recordDeadline())
+		defer cancel()
+		if err := t.m.open(ctx, r); err != nil {
+			return t.distrustRecord(err)
+		}
+	}
+	r.lock = &coord.Lock{ID: r.id, Record: r.name, Since: t.since}
+	return nil
+}
+
+// recordDeadline leaves time for another record, if the replicas of this one are silent.
+func (t *transaction) recordDeadline() time.Time {
+	return time.Now().Add(time.Until(t.Deadline) / 2)
+}
+
+// distrustRecord ends an attempt whose record has failed with err. It returns nil if another record may work.
+func (t *transaction) distrustRecord(err error) error {
+	t.record.failure = err
+	t.release(nil)
+	if t.badRecords++; t.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
+		return err
+	}
+	return nil
+}
+
+var errCommitInDoubt = errors.New("commit")
+
+// commit stores the changes in the record, and ends the attempt. It reports false without an error if
+// the transaction was aborted.
+func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool, err error) {
+	m, r := t.m, t.record
+	if t.receipt != nil && mutant.Planted == mutant.ReceiptAfter {
+		defer t.writeReceiptAlone(changes[t.receipt.name], &committed)
+		delete(changes, t.receipt.name)
+	}
+	id, value := r.id, encodeCommit(r.id, changes)
+	result, err := m.store.Update(t.ctx, coord.UpdateRequest{
+		Tenant: t.Tenant, Key: r.key, NeedsValue: true,
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			if held, _ := decodeEntry(&found); !held.openFor(id) && mutant.Planted != mutant.CommitsAnyway {
+				return coord.Mutation{}, false
+			}
+			return coord.Mutation{Kind: coord.MutationSet, Value: value}, true
+		},
+	})
+	if failure, ok := errors.AsType[*coord.WriteError](err); ok && failure.Outcome == coord.InDoubt {
+		if mutant.Planted == mutant.RollsBackInDoubt {
+			t.release(nil)
+		}
+		t.releaseInDoubt()
+		if mutant.Planted == mutant.RetriesInDoubt {
+			return false, nil
+		}
+		return false, fmt.Errorf("%w: %w", errCommitInDoubt, failure.Err)
+	}
+	if result.Response != true {
+		t.heldUp = t.heldUp || err == nil
+		t.release(nil)
+		return false, err
+	}
+	m.count(&m.stats.RecordBytes, len(value))
+	if t.receipt != nil {
+		m.count(&m.stats.ReceiptBytes, len(changes[t.receipt.name].Value))
+	}
+	t.release(changes)
+	return true, nil
+}
+
+// writeReceiptAlone is the planted bug ReceiptAfter.
+func (t *transaction) writeReceiptAlone(receipt coord.Mutation, committed *bool) {
+	if *committed {
+		_, _ = t.m.Update(t.ctx, coord.UpdateRequest{Tenant: t.Tenant, Key: t.receipt.name,
+			Update: func(coord.State, time.Time) (coord.Mutation, any) { return receipt, nil }})
+	}
+}
+
+// detach ends the attempt, and returns its record, which may be nil, and the keys that it has tried to lock.
+func (t *transaction) detach() (r *record, tried []string) {
+	r, t.record = t.record, nil
+	for _, k := range t.keys {
+		if k.tried {
+			tried = append(tried, k.name)
+		}
+		k.tried, k.locked, k.collected = false, false, k.collected && !k.writable
+	}
+	return r, tried
+}
+
+// release ends the attempt, if there is one. Changes is nil unless it has committed. The unlocks are
+// queued when it returns, so they precede this coordinator's later operations on the keys.
+func (t *transaction) release(changes map[string]coord.Mutation) {
+	r, keys := t.detach()
+	if r == nil {
+		return
+	}
+	m := t.m
+	if r.failure != nil && len(keys) == 0 {
+		m.recycle(r, false, nil) // does not wait
+		return
+	}
+	unlocks := m.startUnlocks(r.tenant, r.id, keys, changes)
+	m.active.Go(func() {
+		var err error
+		if mutant.Planted != mutant.ReusesEarly {
+			err = unlocks.await(m.life)
+		}
+		m.recycle(r, changes != nil, err)
+	})
+}
+
+// releaseInDoubt ends an attempt whose commit may have taken effect. Only an abort finds out.
+func (t *transaction) releaseInDoubt() {
+	r, keys := t.detach()
+	if r == nil {
+		return
+	}
+	m := t.m
+	m.active.Go(func() {
+		changes, err := m.abort(m.life, r.tenant, r.lock)
+		if err == nil {
+			err = m.startUnlocks(r.tenant, r.id, keys, changes).await(m.life)
+		}
+		m.recycle(r, true, err)
+	})
+}
+
+// recycle opens a record for the next transaction, and returns it to its pool. Err is that of the
+// unlocks. Those who wait for the remaining locks will remove them.
+func (m *Manager) recycle(r *record, committed bool, err error) {
+	m.options.Report(m.life, "unlock the keys of a transaction", err)
+	if committed && err == nil {
+		r.finished = r.id
+	}
+	r.renew()
+	if committed && err != nil {
+		r.failure = err
+	} else if r.failure == nil {
+		r.failure = m.open(m.life, r)
+		m.options.Report(m.life, "open a transaction record", r.failure)
+	}
+	m.pools.put(r)
+}
+
+// open opens a record for its id.
+func (m *Manager) open(ctx context.Context, r *record) (err error) {
+	next := coord.Mutation{Kind: coord.MutationSet, Value: encodeOpen(r.id)}
+	r.change, err = m.replace(ctx, r.tenant, r.key, r.finished, func(*coord.State) coord.Mutation { return next })
+	r.open = err == nil
+	return err
+}
+
+// replace changes a record as next says. If that holds a commit other than finished, it applies
+// the changes first.
+func (m *Manager) replace(ctx context.Context, tenant, key string, finished coord.TransactionID, next func(*coord.State) coord.Mutation) (coord.ChangeID, error) {
+	for {
+		applied := finished // the function may outlive this call
+		result, err := m.store.Update(ctx, coord.UpdateRequest{
+			Tenant: tenant, Key: key, NeedsValue: true,
+			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+				mutation := next(&found)
+				switch held, err := decodeEntry(&found); {
+				case err != nil:
+					return coord.Mutation{}, err
+				case mutation.Kind != coord.MutationNone && held.committed && held.id != applied && mutant.Planted != mutant.DropsRecord:
+					return coord.Mutation{}, held
+				}
+				return mutation, nil
+			},
+		})
+		switch response := result.Response.(type) {
+		case nil:
+			return result.Change, err
+		case error:
+			return coord.ChangeID{}, response
+		case entry:
+			if err := m.apply(ctx, tenant, &response); err != nil {
+				return coord.ChangeID{}, err
+			}
+			finished = response.id
+		}
+	}
+}
+
+// abort deletes the record of a lock if it is still open. It returns the changes if the transaction
+// has committed, and nil if it never will.
+func (m *Manager) abort(ctx context.Context, tenant string, lock *coord.Lock) (map[string]coord.Mutation, error) {
+	result, err := m.store.Update(ctx, coord.UpdateRequest{
+		Tenant: tenant, Key: coord.RecordKey(lock.Record), NeedsValue: true,
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			if held, _ := decodeEntry(&found); held.openFor(lock.ID) || held.id == lock.ID && mutant.Planted == mutant.AbortsCommitted {
+				return coord.Mutation{Kind: coord.MutationDelete}, nil
+			}
+			return coord.Mutation{}, found
+		},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("abort transaction %v: %w", lock.ID, err)
+	}
+	found, kept := result.Response.(coord.State)
+	if !kept {
+		m.count(&m.stats.Aborts, 1)
+	}
+	held, err := decodeEntry(&found)
+	if err != nil {
+		return nil, err
+	}
+	return held.changesOf(lock.ID)
+}

@@ -1,0 +1,92 @@
+package txn
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// The value of a record:
+//
+//	state (1 byte) | transaction (16 bytes) | changes, if it is committed
+//
+// Each change is
+//
+//	size of the key | key | kind | expiry | size of the value | value
+//
+// Integers are unsigned varints. A new format gets new states.
+const (
+	stateOpen      = 1
+	stateCommitted = 2
+)
+
+// entry is the value of a record. The zero entry stands for an absent record.
+type entry struct {
+	id        coord.TransactionID
+	committed bool
+	changes   []byte
+}
+
+var errCorrupt = fmt.Errorf("decode transaction record: %w", coord.ErrCorrupt)
+
+func encodeOpen(id coord.TransactionID) []byte { return append([]byte{stateOpen}, id[:]...) }
+
+func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation) []byte {
+	size := 1 + len(id)
+	for key, change := range changes {
+		size += len(key) + len(change.Value) + 2*binary.MaxVarintLen64
+	}
+	b := append(append(make([]byte, 0, size), stateCommitted), id[:]...)
+	for key, change := range changes {
+		b = append(binary.AppendUvarint(b, uint64(len(key))), key...)
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(change.Kind)), uint64(change.Expires))
+		b = append(binary.AppendUvarint(b, uint64(len(change.Value))), change.Value...)
+	}
+	return b
+}
+
+// decodeEntry returns the entry in a record. It refers to the record's value.
+func decodeEntry(record *coord.State) (e entry, err error) {
+	b := record.Value
+	switch {
+	case !record.Exists:
+		return entry{}, nil
+	case len(b) <= len(e.id) || b[0] != stateOpen && b[0] != stateCommitted:
+		return entry{}, errCorrupt
+	}
+	return entry{coord.TransactionID(b[1:]), b[0] == stateCommitted, b[1+len(e.id):]}, nil
+}
+
+func (e *entry) openFor(id coord.TransactionID) bool { return e.id == id && !e.committed }
+
+// changesOf returns the changes if the entry is the commit of a transaction, and otherwise nil.
+func (e *entry) changesOf(id coord.TransactionID) (map[string]coord.Mutation, error) {
+	if e.id != id || !e.committed {
+		return nil, nil
+	}
+	rest, valid := e.changes, true
+	number := func() uint64 {
+		v, n := binary.Uvarint(rest)
+		rest, valid = rest[max(n, 0):], valid && n > 0
+		return v
+	}
+	bytes := func() []byte {
+		size := number()
+		if valid = valid && size <= uint64(len(rest)); !valid {
+			return nil
+		}
+		b := rest[:size:size]
+		rest = rest[size:]
+		return b
+	}
+	changes := map[string]coord.Mutation{}
+	for len(rest) > 0 {
+		key, kind, expires, value := bytes(), number(), number(), bytes()
+		if !valid || kind != uint64(coord.MutationSet) && kind != uint64(coord.MutationDelete) {
+			return nil, errCorrupt
+		}
+		changes[string(key)] = coord.Mutation{Kind: coord.MutationKind(kind), Value: value, Expires: int64(expires)}
+	}
+	return changes, nil
+}

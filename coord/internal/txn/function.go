@@ -1,0 +1,138 @@
+package txn
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// declare adds the keys that the request names.
+func (t *transaction) declare() error {
+	t.byName = make(map[string]*key, len(t.Writes)+len(t.Reads))
+	for _, name := range t.Writes {
+		if err := t.add(name, true); err != nil {
+			return err
+		}
+	}
+	for _, name := range t.Reads {
+		if err := t.add(name, false); err != nil {
+			return err
+		}
+	}
+	if t.locks && t.IdempotencyKey != "" {
+		t.receipt = &key{name: coord.ReceiptKey(t.IdempotencyKey), writable: true}
+		t.keys = append(t.keys, t.receipt)
+	}
+	return nil
+}
+
+// add adds a key of the client, or makes a known one writable.
+func (t *transaction) add(name string, writable bool) error {
+	k := t.byName[name]
+	switch {
+	case k != nil:
+	case coord.IsInternalKey(name):
+		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
+	case len(t.byName) == coord.MaxTransactionKeys:
+		return fmt.Errorf("%w: want at most %d keys", coord.ErrTransactionLimit, coord.MaxTransactionKeys)
+	default:
+		k = &key{name: name}
+		t.keys, t.byName[name] = append(t.keys, k), k
+	}
+	if writable && !k.writable {
+		k.writable, k.collected, t.locks = true, false, true
+	}
+	return nil
+}
+
+// discover adds a key that the function needs.
+func (t *transaction) discover(name string, writable bool) error {
+	if t.byName[name] == nil {
+		if t.undeclared++; t.undeclared > coord.MaxUndeclaredKeys {
+			return fmt.Errorf("%w: want at most %d keys that it has not declared", coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
+		}
+	}
+	return t.add(name, writable)
+}
+
+// at returns the state of a collected key at a later time.
+func (k *key) at(now time.Time) coord.State {
+	s := coord.State{Change: k.state.Change}
+	if k.state.Exists && (k.state.Expires == 0 || now.UnixNano() < k.state.Expires) {
+		s.Exists, s.Value, s.Expires = true, k.state.Value, k.state.Expires
+	}
+	return s
+}
+
+// decide runs the function on the checked keys, unless a receipt has its response. If it needs other
+// keys or locks, the transaction is incomplete afterwards.
+func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, result coord.TransactionResult, err error) {
+	if t.receipt != nil {
+		if stored := t.receipt.at(now); stored.Exists {
+			result, err = t.recall(stored.Value)
+			return nil, result, err
+		}
+	}
+	var rejected error
+	changes, result.Response, err = t.Run(func(name string) (coord.State, bool) {
+		if k := t.byName[name]; k != nil && k.collected {
+			return k.at(now), true
+		}
+		rejected = cmp.Or(rejected, t.discover(name, false))
+		return coord.State{}, false
+	}, now)
+	if rejected != nil || !t.complete() {
+		return nil, result, rejected
+	}
+	if err != nil {
+		return nil, result, err
+	}
+	changes = maps.Collect(maps.All(changes)) // the function may have returned nil, or a map that it keeps
+	size := 0
+	for name, change := range changes {
+		if change.Kind == coord.MutationNone {
+			delete(changes, name)
+		} else if err := t.discover(name, true); err != nil {
+			return nil, result, err
+		}
+		size += len(change.Value)
+	}
+	if size > coord.MaxChangedBytes {
+		return nil, result, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
+	}
+	if t.receipt != nil {
+		changes[t.receipt.name], err = t.remember(result.Response, now)
+	}
+	return changes, result, err
+}
+
+// A receipt makes a transaction with an idempotency key take effect at most once. It is one more key of
+// the transaction, so it is committed together with the changes. Its value is the fingerprint of the
+// request, followed by the response.
+
+// remember returns the change that creates the receipt.
+func (t *transaction) remember(response any, now time.Time) (coord.Mutation, error) {
+	encoded := t.Encode(response)
+	if len(encoded) > coord.MaxReceiptBytes {
+		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key", coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
+	}
+	value := append(bytes.Clone(t.Fingerprint[:]), encoded...)
+	return coord.Mutation{Kind: coord.MutationSet, Value: value, Expires: now.Add(t.m.options.IdempotencyTTL).UnixNano()}, nil
+}
+
+// recall returns the result in a receipt.
+func (t *transaction) recall(receipt []byte) (coord.TransactionResult, error) {
+	encoded, same := bytes.CutPrefix(receipt, t.Fingerprint[:])
+	if !same {
+		return coord.TransactionResult{}, coord.ErrIdempotencyConflict
+	}
+	response, err := t.Decode(encoded)
+	if err != nil {
+		return coord.TransactionResult{}, fmt.Errorf("response in the receipt of a transaction: %w", err)
+	}
+	return coord.TransactionResult{Response: response, Duplicate: true}, nil
+}

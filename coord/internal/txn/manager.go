@@ -1,0 +1,123 @@
+package txn
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// Store runs operations on single keys, and does not wait for locks. It is a *kv.Executor.
+type Store interface {
+	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
+	StartRead(coord.ReadRequest, protocol.ReadOptions, coord.Waiter)
+	// Update and StartUpdate run the operations on one key in the order of their calls.
+	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
+	StartUpdate(coord.UpdateRequest, func(coord.UpdateResult, error))
+	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
+	// Trip returns the usual round trip to the replicas of a key.
+	Trip(tenant, key string) time.Duration
+}
+
+// Options configures a Manager. All fields are required.
+type Options struct {
+	// These mean the same as in engine.Options.
+	DefaultLevel                              coord.Level
+	WriteTimeout, ReadTimeout, IdempotencyTTL time.Duration
+
+	NodeID func() string    // of this coordinator, for the names of its records
+	Wall   func() time.Time // the cluster's clock
+	// Report receives the result of background work, which may be nil.
+	Report func(ctx context.Context, what string, err error)
+}
+
+// Manager runs the transactions of one coordinator, and the reads and conditional operations that may
+// meet a lock. It is safe for concurrent use.
+type Manager struct {
+	options Options
+	store   Store
+	pools   pools
+	waits   waits
+	readers sync.Pool // of *reader
+
+	life context.Context // of the background work
+	stop context.CancelFunc
+
+	mu       sync.Mutex
+	draining bool
+	active   sync.WaitGroup // transactions, until their keys are unlocked
+	stats    coord.TransactionStats
+}
+
+// New returns a Manager.
+func New(store Store, options Options) *Manager {
+	m := &Manager{options: options, store: store, readers: sync.Pool{New: func() any { return new(reader) }}}
+	m.life, m.stop = context.WithCancel(context.Background())
+	m.pools.byTenant = map[string]*pool{}
+	m.waits.byKey, m.waits.verdicts = map[address]*wait{}, map[coord.TransactionID]*verdict{}
+	return m
+}
+
+// Run waits until ctx ends, and then ends the background work. Drain must have been called by then.
+func (m *Manager) Run(ctx context.Context) {
+	<-ctx.Done()
+	m.waits.mu.Lock()
+	m.stop()
+	m.waits.mu.Unlock()
+	m.active.Wait()
+	m.waits.running.Wait()
+}
+
+// Drain rejects new transactions, and waits until the others have unlocked their keys or ctx ends.
+func (m *Manager) Drain(ctx context.Context) error {
+	m.mu.Lock()
+	m.draining = true
+	m.mu.Unlock()
+	idle := make(chan struct{})
+	go func() {
+		m.active.Wait()
+		close(idle)
+	}()
+	select {
+	case <-idle:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("wait for transactions: %w", ctx.Err())
+	}
+}
+
+// admit counts a new transaction as active.
+func (m *Manager) admit() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.draining {
+		return coord.ErrShuttingDown
+	}
+	m.active.Add(1)
+	return nil
+}
+
+// Stats returns the totals since the start.
+func (m *Manager) Stats() coord.TransactionStats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.stats
+}
+
+// count adds to a field of m.stats.
+func (m *Manager) count(total *uint64, n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	*total += uint64(n)
+}
+
+// bound returns ctx with the earliest of its own deadline, a request's, which may be zero, and a timeout.
+func bound(ctx context.Context, deadline time.Time, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if own := time.Now().Add(timeout); deadline.IsZero() || own.Before(deadline) {
+		deadline = own
+	}
+	return context.WithDeadline(ctx, deadline)
+}

@@ -1,0 +1,125 @@
+package txn
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"maps"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+const (
+	// maxRecords limits the records of a coordinator for one tenant. Further transactions wait.
+	maxRecords = 256
+	// restTime is how long a record that has failed is avoided.
+	restTime = time.Minute
+	// poolLifetime is how long an unused pool is kept. Its records are deleted some time later.
+	poolLifetime = coord.RecordLifetime / 4
+)
+
+// record is the key in which transactions commit, one after another. Reusing it leaves no tombstone
+// per transaction. Whoever has taken it from its pool owns it.
+type record struct {
+	pool              *pool
+	tenant, name, key string
+
+	id       coord.TransactionID // of the current or next attempt
+	open     bool                // for id, when it had change
+	change   coord.ChangeID
+	lock     *coord.Lock         // of the current attempt
+	finished coord.TransactionID // the last commit whose changes were all applied
+	failure  error               // why it must rest: it lacks a quorum, or its commit could not be applied
+	rests    time.Time           // since
+}
+
+// renew gives the record the id of another attempt.
+func (r *record) renew() {
+	rand.Read(r.id[:])
+	r.open, r.lock = false, nil
+}
+
+// pool holds the records of one tenant.
+type pool struct {
+	places  chan struct{} // has a token for each record in use
+	ready   []*record
+	resting []*record // the one that has rested longest first
+	made    int
+	users   int // that have a record or wait for one
+	used    time.Time
+}
+
+// pools holds the records of a coordinator.
+type pools struct {
+	mu       sync.Mutex
+	byTenant map[string]*pool
+	pruned   time.Time
+}
+
+// take returns a record, after waiting for one if all are in use.
+func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) (*record, error) {
+	p := ps.join(tenant)
+	select {
+	case p.places <- struct{}{}:
+	case <-ctx.Done():
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		p.users--
+		return nil, cluster.AbandonError(ctx)
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	var r *record
+	switch last := len(p.ready) - 1; {
+	case last >= 0:
+		r, p.ready = p.ready[last], p.ready[:last]
+	case len(p.resting) > 0 && (p.made == maxRecords || time.Since(p.resting[0].rests) > restTime):
+		r, p.resting = p.resting[0], p.resting[1:]
+	default:
+		name := nodeID() + "/" + strconv.Itoa(p.made)
+		r = &record{pool: p, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name)}
+		r.renew()
+		p.made++
+	}
+	r.failure = nil
+	return r, nil
+}
+
+func (ps *pools) join(tenant string) *pool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	now := time.Now()
+	if now.Sub(ps.pruned) > poolLifetime {
+		maps.DeleteFunc(ps.byTenant, func(_ string, p *pool) bool { return p.users == 0 && now.Sub(p.used) > poolLifetime })
+		ps.pruned = now
+	}
+	p := ps.byTenant[tenant]
+	if p == nil {
+		p = &pool{places: make(chan struct{}, maxRecords)}
+		ps.byTenant[strings.Clone(tenant)] = p
+	}
+	p.users, p.used = p.users+1, now
+	return p
+}
+
+// put returns a record. Requests for a tenant that does not exist leave no pool behind.
+func (ps *pools) put(r *record) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	p := r.pool
+	if r.failure != nil && mutant.Planted != mutant.SameRecordAgain {
+		r.rests, p.resting = time.Now(), append(p.resting, r)
+	} else {
+		p.ready = append(p.ready, r)
+	}
+	if p.users--; p.users == 0 && errors.Is(r.failure, coord.ErrTenantNotFound) {
+		delete(ps.byTenant, r.tenant)
+	}
+	<-p.places
+}

@@ -1,0 +1,180 @@
+package txn
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// Read returns the value of a key, or coord.ErrKeyNotFound. If the key is locked, it waits.
+func (m *Manager) Read(ctx context.Context, req coord.ReadRequest) (coord.ReadResult, error) {
+	return m.read(ctx, req, protocol.ReadOptions{})
+}
+
+func (m *Manager) read(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions) (coord.ReadResult, error) {
+	found, err := m.store.Read(ctx, req, options)
+	if found.Lock == nil {
+		return found, err
+	}
+	return m.readPast(ctx, req, options, found, err)
+}
+
+// StartRead is like Read, but returns at once.
+func (m *Manager) StartRead(req coord.ReadRequest, w coord.Waiter) {
+	r := m.readers.Get().(*reader)
+	*r = reader{w, m, req}
+	m.store.StartRead(req, protocol.ReadOptions{}, r)
+}
+
+// reader passes the result of a read on, unless the key is locked.
+type reader struct {
+	coord.Waiter
+	m   *Manager
+	req coord.ReadRequest
+}
+
+// Found implements coord.Waiter.
+func (r *reader) Found(found coord.ReadResult, err error) {
+	if found.Lock != nil {
+		go r.wait(found, err)
+		return
+	}
+	m, w := r.m, r.Waiter
+	*r = reader{}
+	m.readers.Put(r)
+	w.Found(found, err)
+}
+
+func (r *reader) wait(found coord.ReadResult, err error) {
+	r.Waiter.Found(r.m.readPast(context.Background(), r.req, protocol.ReadOptions{}, found, err))
+}
+
+// readPast continues a read that has found a lock, until that is gone. Even an open transaction
+// may already have taken place, because a plain write may have replaced another of its locks since
+// its check. A later lock was set during the read, so the value under it was current then.
+func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error) (coord.ReadResult, error) {
+	if mutant.Planted == mutant.ReadsUnder || mutant.Planted == mutant.ReadsAbsent && err != nil || mutant.Planted == mutant.ReadsWhileOpen && m.isOpen(ctx, req.Tenant, found.Lock) {
+		return found, err
+	}
+	m.count(&m.stats.Waits, 1)
+	ctx, cancel := bound(ctx, req.Deadline, m.options.ReadTimeout)
+	defer cancel()
+	waiting := ctx
+	one := req.Level == coord.One || req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One
+	if one = one && mutant.Planted != mutant.OneWaitsLikeQuorum; one {
+		deadline, _ := ctx.Deadline()
+		waiting, cancel = context.WithTimeout(ctx, min(patientTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
+		defer cancel()
+	}
+	req.Trace = nil // it ends with the first operation
+	for first := found; ; {
+		if failure := m.await(waiting, address{req.Tenant, req.Key}, waiter{lock: first.Lock.ID}); failure != nil {
+			if one {
+				return found, err
+			}
+			return coord.ReadResult{}, failure
+		}
+		// The value under a later lock may expire before that transaction renews it.
+		now := m.options.Wall()
+		if options.At = first.Now; mutant.Planted == mutant.ExpiryAfterWait {
+			options.At = now
+		}
+		found, err = m.store.Read(ctx, req, options)
+		switch {
+		case found.Lock != nil && found.Lock.ID == first.Lock.ID:
+		case found.Lock != nil || unlessAbsent(err) != nil:
+			return found, err
+		case found.Expires == 0 || now.UnixNano() < found.Expires:
+			found.Now = now
+			return found, err
+		default: // it may have been written after its expiry, so only a read that begins now can tell
+			options.At = time.Time{}
+			if found, err = m.store.Read(ctx, req, options); found.Lock == nil {
+				return found, err
+			}
+			first = found
+		}
+	}
+}
+
+// isOpen is a part of the planted bug ReadsWhileOpen.
+func (m *Manager) isOpen(ctx context.Context, tenant string, lock *coord.Lock) bool {
+	_, ended, err := m.ask(ctx, tenant, lock, false)
+	return !ended && err == nil
+}
+
+// settleWindow is how many locked keys Settle reads at once.
+const settleWindow = 64
+
+// Settle replaces each locked version by the one that Read finds, which may have a later lock. It
+// may omit their values if headOnly is set.
+func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(settleWindow)
+	for i := range keys {
+		k := &keys[i]
+		if k.Version.Lock == nil {
+			continue
+		}
+		group.Go(func() error {
+			found := new(protocol.Transfer)
+			req := coord.ReadRequest{Tenant: tenant, Key: k.Key, Level: coord.Quorum}
+			if _, err := m.read(ctx, req, protocol.ReadOptions{Transfer: found, HeadOnly: headOnly}); unlessAbsent(err) != nil {
+				return err
+			}
+			k.Version = found.Version
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// inspectTimeout is how long LockOf waits for a silent replica.
+const inspectTimeout = protocol.RequestPatience
+
+// LockOf returns the lock of a key, or nil. It goes by the highest versions among the replicas that
+// respond, and changes nothing.
+func (m *Manager) LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error) {
+	version, err := m.highest(ctx, tenant, key)
+	if err != nil || version.Lock == nil {
+		return nil, err
+	}
+	status := &coord.LockStatus{Lock: *version.Lock}
+	var held entry
+	if version, status.Err = m.highest(ctx, tenant, coord.RecordKey(status.Record)); status.Err == nil {
+		held, status.Err = decodeEntry(&coord.State{Exists: version.Exists() && !version.Tombstone, Value: version.Value})
+	}
+	switch {
+	case status.Err != nil:
+	case held.id != status.ID:
+		status.State = "aborted"
+	case held.committed:
+		status.State = "committed"
+	default:
+		status.State = "open"
+	}
+	return status, nil
+}
+
+// highest returns the highest version of a key. It fails if no replica responds.
+func (m *Manager) highest(ctx context.Context, tenant, key string) (highest coord.Version, err error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	copies, err := m.store.Inspect(ctx, tenant, key)
+	responded := false
+	for _, c := range copies {
+		if responded, err = responded || c.Err == nil, errors.Join(err, c.Err); c.Highest {
+			highest = c.Version
+		}
+	}
+	if responded {
+		return highest, nil
+	}
+	return highest, err
+}

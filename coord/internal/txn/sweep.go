@@ -1,0 +1,45 @@
+package txn
+
+import (
+	"context"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// sweepWindow limits the deletions of records in flight.
+const sweepWindow = 8
+
+// Sweep removes what no request may ever meet: the locks of keys that a scan has found, and the records
+// of coordinators that are gone. A record stays if it has changed since the scan.
+func (m *Manager) Sweep(ctx context.Context, found []cluster.FoundKey) error {
+	if mutant.Planted == mutant.NoSweep {
+		return nil
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(sweepWindow)
+	for _, k := range found {
+		tenant := coord.TenantOfKeyspace(k.Keyspace)
+		if lock := k.Newest.Lock; lock != nil {
+			m.Follow(tenant, k.Key, lock.ID)
+			continue
+		}
+		group.Go(func() error {
+			_, err := m.replace(ctx, tenant, k.Key, coord.TransactionID{}, func(record *coord.State) coord.Mutation {
+				if record.Change != k.Newest.Change() {
+					return coord.Mutation{}
+				}
+				return coord.Mutation{Kind: coord.MutationDelete}
+			})
+			if err != nil {
+				return fmt.Errorf("delete record %q of tenant %q: %w", k.Key, tenant, err)
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}

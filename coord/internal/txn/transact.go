@@ -1,0 +1,203 @@
+package txn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// transaction is one request. Only the goroutine of its caller uses it.
+type transaction struct {
+	coord.TransactionRequest
+	m     *Manager
+	ctx   context.Context // ends at Deadline
+	began time.Time
+	since coord.Since
+
+	keys       []*key
+	byName     map[string]*key
+	undeclared int
+	receipt    *key // nil without an idempotency key
+	locks      bool // some key is writable
+
+	record     *record // of the current attempt; nil between attempts, and without locks
+	badRecords int     // that could not be used
+	heldUp     bool    // by other requests
+	waited     bool    // for a lock or a claim
+	// collectTook and checkTook are the durations of the last such phases.
+	collectTook, checkTook time.Duration
+}
+
+// key is a key of a transaction.
+type key struct {
+	name      string
+	writable  bool
+	state     coord.State
+	collected bool        // state is current as far as is known, and a writable key is locked
+	tried     bool        // this attempt has tried to lock it
+	locked    bool        // by this attempt, when it was seen last
+	obstacle  coord.Since // of the oldest lock or claim in the way; 0: none
+}
+
+// Transact runs a transaction. Every error is a *coord.WriteError with the outcome.
+func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
+	if err := m.admit(); err != nil {
+		return coord.TransactionResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
+	}
+	defer m.active.Done()
+	timeout := m.options.WriteTimeout
+	if mutant.Planted == mutant.ChecksLate {
+		timeout = time.Hour
+	}
+	ctx, cancel := bound(ctx, req.Deadline, timeout)
+	defer cancel()
+	wall := m.options.Wall()
+	t := &transaction{TransactionRequest: req, m: m, ctx: ctx, began: time.Now(), since: coord.NewSince(wall)}
+	t.Deadline, _ = ctx.Deadline()
+	if t.Trace != nil {
+		t.Trace.Begin(wall)
+		defer t.endTrace()
+	}
+	result, err := t.run()
+	t.release(nil)
+	failure, _ := errors.AsType[*coord.WriteError](err)
+	switch {
+	case err == nil && result.Committed:
+		m.count(&m.stats.Committed, 1)
+	case err == nil:
+		m.count(&m.stats.Unchanged, 1)
+	case errors.Is(err, errCommitInDoubt):
+		m.count(&m.stats.InDoubt, 1)
+		return result, &coord.WriteError{Outcome: coord.InDoubt, Err: err}
+	default:
+		// The outcome of a lock says nothing about that of the transaction.
+		if failure != nil {
+			err = failure.Err
+		}
+		if t.heldUp && errors.Is(err, context.DeadlineExceeded) {
+			err = errHeldUp
+		}
+		m.count(&m.stats.NotApplied, 1)
+		return result, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
+	}
+	return result, nil
+}
+
+var errHeldUp = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline", coord.ErrContention)
+
+func (t *transaction) run() (coord.TransactionResult, error) {
+	if err := t.declare(); err != nil {
+		return coord.TransactionResult{}, err
+	}
+	if !t.locks {
+		t.m.count(&t.m.stats.Attempts, 1)
+	}
+	for {
+		err := t.inTime()
+		switch {
+		case err != nil:
+		case t.obstacle() != 0:
+			err = t.phase("wait", t.wait)
+		case t.locks && t.record == nil:
+			err = t.phase("open", t.open)
+		case !t.complete():
+			err = t.phase("collect", t.collect)
+		default:
+			var result *coord.TransactionResult
+			if result, err = t.conclude(); result != nil {
+				return *result, nil
+			}
+		}
+		if err != nil {
+			return coord.TransactionResult{}, err
+		}
+	}
+}
+
+// inTime fails if the deadline has passed. A transaction that others have held up ends a little earlier,
+// so that its client learns why, and no commit begins that cannot end.
+func (t *transaction) inTime() error {
+	const trips, responseMargin = 4, 10 * time.Millisecond
+	left := time.Until(t.Deadline)
+	switch {
+	case left <= 0 || t.ctx.Err() != nil:
+		return cluster.AbandonError(t.ctx)
+	case t.heldUp && left < t.Deadline.Sub(t.began)/4 && left < trips*t.trip()+responseMargin:
+		return errHeldUp
+	}
+	return nil
+}
+
+// conclude checks the keys, runs the function, and commits its changes. It returns neither a result
+// nor an error if the transaction must go on.
+func (t *transaction) conclude() (*coord.TransactionResult, error) {
+	// With a later time, a value that is renewed just after its check would count as expired.
+	now := t.m.options.Wall()
+	if err := t.phase("check", func() error { return t.check(now) }); err != nil {
+		return nil, err
+	}
+	if !t.complete() {
+		t.heldUp = true
+		return nil, nil
+	}
+	// A later check could miss that a key was written, deleted and collected.
+	if !time.Now().Before(t.Deadline) {
+		return nil, cluster.AbandonError(t.ctx)
+	}
+	if mutant.Planted == mutant.NowAfterCheck {
+		now = t.m.options.Wall()
+	}
+	changes, result, err := t.decide(now)
+	if err != nil || !t.complete() {
+		return nil, err
+	}
+	if len(changes) == 0 {
+		return &result, nil
+	}
+	err = t.phase("commit", func() (err error) {
+		result.Committed, err = t.commit(changes)
+		return err
+	})
+	if !result.Committed {
+		return nil, err
+	}
+	return &result, nil
+}
+
+// complete reports whether all keys are collected.
+func (t *transaction) complete() bool {
+	return !slices.ContainsFunc(t.keys, func(k *key) bool { return !k.collected })
+}
+
+// trip returns the usual round trip. The first key stands for all.
+func (t *transaction) trip() time.Duration {
+	name := ""
+	if len(t.keys) > 0 {
+		name = t.keys[0].name
+	}
+	return t.m.store.Trip(t.Tenant, name)
+}
+
+// phase runs a part of the transaction, and records it in the trace.
+func (t *transaction) phase(name string, run func() error) error {
+	if t.Trace == nil {
+		return run()
+	}
+	began := time.Now()
+	err := run()
+	t.Trace.Record(coord.TraceStep{At: began.Sub(t.began), Kind: coord.TraceTransaction, What: name, Took: time.Since(began), Err: err})
+	return err
+}
+
+func (t *transaction) endTrace() {
+	t.Trace.Record(coord.TraceStep{At: time.Since(t.began), Kind: coord.TraceResponse})
+	if t.Trace.Ended != nil {
+		t.Trace.Ended(t.Trace)
+	}
+}

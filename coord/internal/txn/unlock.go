@@ -1,0 +1,80 @@
+package txn
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// unlockTries is how often a key is tried. An unlock can be repeated, because it acts only on its own lock.
+const unlockTries = 2
+
+// unlocks are the unlocks of one transaction that are in flight.
+type unlocks struct {
+	store   Store
+	tenant  string
+	id      coord.TransactionID
+	changes map[string]coord.Mutation
+	results chan unlockResult // has room for all
+}
+
+type unlockResult struct {
+	key string
+	try int
+	err error
+}
+
+// startUnlocks queues the removal of a transaction's locks. Changes is nil unless it has committed.
+func (m *Manager) startUnlocks(tenant string, id coord.TransactionID, keys []string, changes map[string]coord.Mutation) *unlocks {
+	u := &unlocks{m.store, tenant, id, changes, make(chan unlockResult, len(keys))}
+	for _, key := range keys {
+		u.start(key, 1)
+	}
+	return u
+}
+
+func (u *unlocks) start(key string, try int) {
+	change := u.changes[key]
+	change.Unlock = true
+	u.store.StartUpdate(coord.UpdateRequest{
+		Tenant: u.tenant, Key: key, Locking: true,
+		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+			if found.Lock != nil && (found.Lock.ID == u.id || mutant.Planted == mutant.UnlocksAny) || found.Lock == nil && mutant.Planted == mutant.AppliesAlways {
+				return change, nil
+			}
+			return coord.Mutation{}, nil
+		},
+	}, func(_ coord.UpdateResult, err error) { u.results <- unlockResult{key, try, err} })
+}
+
+// await waits for all unlocks, and returns the error of one that has failed.
+func (u *unlocks) await(ctx context.Context) (failure error) {
+	for left := cap(u.results); left > 0; {
+		select {
+		case r := <-u.results:
+			if r.err != nil && r.try < unlockTries {
+				u.start(r.key, r.try+1)
+			} else if left--; r.err != nil {
+				failure = fmt.Errorf("unlock for transaction %v: %w", u.id, r.err)
+			}
+		case <-ctx.Done():
+			return cluster.AbandonError(ctx)
+		}
+	}
+	return failure
+}
+
+// apply unlocks the keys that a commit changes.
+func (m *Manager) apply(ctx context.Context, tenant string, commit *entry) error {
+	changes, err := commit.changesOf(commit.id)
+	if err != nil {
+		return err
+	}
+	return m.startUnlocks(tenant, commit.id, slices.Collect(maps.Keys(changes)), changes).await(ctx)
+}

@@ -1,0 +1,49 @@
+package txn
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Update runs a conditional operation, once its key is neither locked nor claimed by an older
+// transaction. Every error is a *coord.WriteError with the outcome.
+func (m *Manager) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
+	result, err := m.store.Update(ctx, req)
+	if !result.Blocked {
+		return result, err
+	}
+	return m.updateLater(ctx, req, result)
+}
+
+// StartUpdate is like Update, but returns at once. The callback must not block.
+func (m *Manager) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	m.store.StartUpdate(req, func(result coord.UpdateResult, err error) {
+		if result.Blocked {
+			go m.callBackLater(req, result, callback)
+		} else {
+			callback(result, err)
+		}
+	})
+}
+
+func (m *Manager) callBackLater(req coord.UpdateRequest, blocked coord.UpdateResult, callback func(coord.UpdateResult, error)) {
+	callback(m.updateLater(context.Background(), req, blocked))
+}
+
+// updateLater repeats an operation that was blocked, and so has had no effect.
+func (m *Manager) updateLater(ctx context.Context, req coord.UpdateRequest, result coord.UpdateResult) (_ coord.UpdateResult, err error) {
+	m.count(&m.stats.Waits, 1)
+	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
+	defer cancel()
+	req.Since = coord.NewSince(m.options.Wall())
+	req.Trace = nil // it ends with the first operation
+	for began := time.Now(); result.Blocked; {
+		if err := m.await(ctx, address{req.Tenant, req.Key}, waiter{lock: result.Lock, since: req.Since, began: began}); err != nil {
+			return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
+		}
+		result, err = m.store.Update(ctx, req)
+	}
+	return result, err
+}

@@ -1,0 +1,102 @@
+package txn
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/mutant"
+)
+
+// abortAfter is how long a transaction may keep others waiting.
+const abortAfter = time.Second
+
+// verdict is what this coordinator knows about the end of a transaction. The waits for its
+// keys share it, so that they do not all read the record. waits.mu protects what changes.
+type verdict struct {
+	lock  *coord.Lock
+	found time.Time // the first of its locks
+	users int
+
+	asking  bool
+	asked   time.Time
+	failure error // of the last question
+	ended   bool
+	changes map[string]coord.Mutation // nil unless it has committed
+}
+
+// join returns the verdict for the lock that a wait has found, instead of an earlier one, which may be nil.
+func (ws *waits) join(earlier *verdict, w *wait, lock *coord.Lock) *verdict {
+	if earlier != nil && earlier.lock.ID == lock.ID {
+		return earlier
+	}
+	ws.leave(earlier)
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	v := ws.verdicts[lock.ID]
+	if v == nil || mutant.Planted == mutant.RecordReadPerKey {
+		v = &verdict{lock: lock, found: time.Now()}
+		if w.followed == lock.ID {
+			v.found = w.found
+		}
+		ws.verdicts[lock.ID] = v
+	}
+	v.users++
+	return v
+}
+
+// leave ends the use of a verdict, which may be nil.
+func (ws *waits) leave(v *verdict) {
+	if v == nil {
+		return
+	}
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if v.users--; v.users == 0 {
+		delete(ws.verdicts, v.lock.ID)
+	}
+}
+
+// resolve removes the lock of the key if its transaction has ended, and ends one that takes too long.
+func (w *wait) resolve(v *verdict, trip time.Duration) error {
+	m, age := w.m, time.Since(v.found)
+	if age < patientTrips*trip || mutant.Planted == mutant.WaitsForever {
+		return nil
+	}
+	m.waits.mu.Lock()
+	if !v.ended && !v.asking && time.Since(v.asked) >= max(trip, min(age/patientTrips, maxPause)/2) {
+		v.asking = true
+		m.waits.mu.Unlock()
+		changes, ended, err := m.ask(m.life, w.tenant, v.lock, age >= abortAfter)
+		m.waits.mu.Lock()
+		v.asking, v.asked, v.changes, v.ended, v.failure = false, time.Now(), changes, ended && err == nil, err
+	}
+	ended, err := v.ended, v.failure
+	m.waits.mu.Unlock()
+	if ended {
+		err = m.startUnlocks(w.tenant, v.lock.ID, []string{w.key}, v.changes).await(m.life)
+	}
+	m.waits.mu.Lock()
+	defer m.waits.mu.Unlock()
+	w.failure = err
+	return err
+}
+
+// ask finds out whether the transaction of a lock has ended, and returns its changes if it has committed.
+func (m *Manager) ask(ctx context.Context, tenant string, lock *coord.Lock, abort bool) (changes map[string]coord.Mutation, ended bool, err error) {
+	if abort && mutant.Planted != mutant.NoAbort {
+		changes, err = m.abort(ctx, tenant, lock)
+		return changes, true, err
+	}
+	found, err := m.store.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: coord.RecordKey(lock.Record), Level: coord.Quorum}, protocol.ReadOptions{})
+	if unlessAbsent(err) != nil {
+		return nil, false, err
+	}
+	held, err := decodeEntry(new(found.State(err == nil)))
+	if err != nil {
+		return nil, false, err
+	}
+	changes, err = held.changesOf(lock.ID)
+	return changes, abort || !held.openFor(lock.ID), err
+}

@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/urfave/cli/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/ctxio"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// maxTransactionFile has room for the largest transaction in base64.
+const maxTransactionFile = 2 * coord.MaxValueBytes
+
+func (in *invocation) transactCommand() *cli.Command {
+	return &cli.Command{
+		Name: "transact", ArgsUsage: "FILE", Usage: "Read and change several keys at one moment; with - as FILE, read standard input",
+		Description: `FILE is a TransactRequest as JSON, with values in base64. If all comparisons hold,
+the steps of "then" run. If not, those of "otherwise" run, and the exit code is 4.
+The response is printed as JSON.
+
+{"compare": [{"key": "b", "present": true}],
+ "then": [{"kind": "KIND_INCREMENT", "key": "a", "delta": -10, "min": 0},
+          {"kind": "KIND_INCREMENT", "key": "b", "delta": 10}]}
+
+Tests are absent, present, version and value. The other kinds are KIND_WRITE,
+KIND_DELETE and KIND_READ.`,
+		Flags: in.flags("tenant idempotency-key", in.traceFlag()), Action: in.does(transact),
+	}
+}
+
+func transact(ctx context.Context, in *invocation) error {
+	req, err := readTransaction(ctx, in)
+	if err != nil {
+		return err
+	}
+	switch {
+	case req.TenantId != "" && req.TenantId != in.tenant && in.command.IsSet("tenant"):
+		return wrongUsage("the tenant is %q, but tenant_id in the file is %q", in.tenant, req.TenantId)
+	case req.IdempotencyKey != "" && in.idempotencyKey != "" && req.IdempotencyKey != in.idempotencyKey:
+		return wrongUsage("-idempotency-key differs from idempotency_key in the file")
+	}
+	req.TenantId, req.IdempotencyKey = cmp.Or(req.TenantId, in.tenant), cmp.Or(req.IdempotencyKey, in.idempotencyKey)
+	a, err := callTraced(ctx, in, pb.CoordinatorServiceClient.Transact, req)
+	if err != nil {
+		return err
+	}
+	in.json = true
+	if err := in.output(a, nil); err != nil || a.GetMatched() {
+		return err
+	}
+	return &exit{code: ExitCondition}
+}
+
+func readTransaction(ctx context.Context, in *invocation) (*pb.TransactRequest, error) {
+	name, source := "standard input", in.Stdin
+	if in.args[0] != "-" {
+		file, err := os.Open(in.args[0])
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		name, source = in.args[0], file
+	}
+	text, err := io.ReadAll(io.LimitReader(ctxio.Reader(ctx, source), maxTransactionFile+1))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	if len(text) > maxTransactionFile {
+		return nil, fmt.Errorf("%s has more than %d bytes; a transaction stores at most %d", name, maxTransactionFile, coord.MaxChangedBytes)
+	}
+	req := new(pb.TransactRequest)
+	if err := protojson.Unmarshal(text, req); err != nil {
+		return nil, fmt.Errorf("%s is not a transaction (-h has an example): %w", name, err)
+	}
+	return req, nil
+}

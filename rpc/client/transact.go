@@ -1,0 +1,98 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/grpc/codes"
+)
+
+// Transact runs f as a transaction: its changes take effect together, and only if no key that it has
+// read has changed since. Otherwise f runs again, until ctx or Options.Timeout ends; Transact then fails
+// with ErrContention. So f must have no other effects.
+//
+// A run that is repeated may have seen keys at different moments. So an error of f is returned, and
+// nothing is changed, only once its reads are known to be of one moment.
+//
+// If the outcome is in doubt, Transact returns that error. With Options.IdempotentWrites, it finds out.
+func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
+	if f == nil {
+		return invalid(true, "f is nil, want a function")
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
+	defer cancel()
+	for round := 1; ; round++ {
+		tx := &Tx{client: c, ctx: ctx, values: map[string][]byte{}}
+		rejection := f(tx)
+		switch {
+		case tx.failure != nil:
+			return tx.failure
+		case rejection != nil:
+			tx.request.Then = nil
+		}
+		if len(tx.request.Then) == 0 && len(tx.request.Compare) <= 1 {
+			return rejection
+		}
+		if result, err := c.Commit(ctx, tx.request); err != nil {
+			return err
+		} else if result.Matched {
+			return rejection
+		}
+		if sleep(ctx, rand.N(exponential(round, time.Millisecond, maxUpdateBackoff))) != nil {
+			return &Error{
+				Code: codes.Aborted, Reason: "CONTENTION", Message: "others have changed the keys of the transaction in every round",
+				Outcome: NotApplied, Attempts: round, cause: ctx.Err(),
+			}
+		}
+	}
+}
+
+// Tx is one run of the function of Client.Transact, on the keys of Options.Tenant. It is not safe for
+// concurrent use, and must not be used after the function has returned.
+type Tx struct {
+	client  *Client
+	ctx     context.Context
+	values  map[string][]byte // that were read or written; nil: absent
+	request TransactRequest
+	failure *Error // of a read
+}
+
+// Get returns the value of a key, including the transaction's own changes. It fails with
+// ErrKeyNotFound if the key is absent. Any other error also ends the transaction.
+func (tx *Tx) Get(key string) ([]byte, error) {
+	value, known := tx.values[key]
+	if !known {
+		found, err := tx.client.Read(tx.ctx, ReadRequest{Key: key, Level: Quorum})
+		failed, _ := errors.AsType[*Error](err)
+		switch {
+		case errors.Is(err, ErrKeyNotFound):
+			tx.request.Compare = append(tx.request.Compare, IfAbsent(key))
+		case failed != nil:
+			tx.failure = new(*failed)
+			tx.failure.Outcome = NotApplied
+			return nil, tx.failure
+		default:
+			tx.request.Compare, value = append(tx.request.Compare, IfVersion(key, found.Version)), found.Value
+		}
+		tx.values[key] = value
+	}
+	if value == nil {
+		return nil, errNotFound
+	}
+	return bytes.Clone(value), nil
+}
+
+// Put writes a value when the transaction commits. The value does not expire.
+func (tx *Tx) Put(key string, value []byte) {
+	tx.values[key] = append([]byte{}, value...)
+	tx.request.Then = append(tx.request.Then, Step{Kind: StepWrite, Key: key, Value: tx.values[key]})
+}
+
+// Delete deletes a key when the transaction commits.
+func (tx *Tx) Delete(key string) {
+	tx.values[key] = nil
+	tx.request.Then = append(tx.request.Then, Step{Kind: StepDelete, Key: key})
+}

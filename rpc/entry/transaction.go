@@ -1,0 +1,148 @@
+package entry
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// Transaction is a transaction as a protocol has built it. The gate sets its deadline.
+type Transaction struct {
+	coord.TransactionRequest
+	Bytes int // of the values that the client has sent
+}
+
+// StepError is the response of a transaction that one of its steps has ended without effect.
+type StepError struct {
+	Index int
+	Err   error
+}
+
+func (e *StepError) Error() string { return fmt.Sprintf("step %d: %v", e.Index, e.Err) }
+func (e *StepError) Unwrap() error { return e.Err }
+
+// CheckStep returns the function that a write, a delete or an increment is in a transaction. By is nil
+// except for an increment. The response of the function is an error, the new number, or nil.
+func (g *Gate) CheckStep(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
+	write, err := g.checkWrite(r, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	if by != nil {
+		return increment(*by, write.TTL), by.check(r)
+	}
+	condition, err := checkCondition(r)
+	return writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), err
+}
+
+// Transact runs a transaction. Each key counts as one operation in the limits of the tenant. A response
+// of the function that is an error becomes the error of the request.
+func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionResult, error) {
+	t.Trace = g.trace(ctx, &KeyRequest{Tenant: t.Tenant, Trace: t.Trace}, coord.Quorum)
+	return g.transact(ctx, t, time.Now())
+}
+
+// StartTransaction starts a transaction like StartWrite. The response of its function is o.Response.
+func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transaction, w Waiter) {
+	o.Method, o.gate, o.waiter, o.Tenant = Transact, g, w, t.Tenant
+	if g.opts.Tracing != nil {
+		t.Trace, o.endSpan = g.opts.Tracing.Operation(ctx, "", o.Method.Name, t.Tenant, "", coord.Quorum)
+	}
+	run := func() (err error) {
+		defer catch(&err)
+		if err := o.Caller.mayReach(t.Tenant); err != nil {
+			return err
+		}
+		result, err := g.transact(context.WithoutCancel(ctx), t, o.Began)
+		o.Response = result.Response
+		return err
+	}
+	go func() { o.end(run()) }()
+}
+
+func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (coord.TransactionResult, error) {
+	keys, err := checkTransaction(t)
+	if err != nil {
+		return coord.TransactionResult{}, err
+	}
+	_ = g.learnTenant(ctx, t.Tenant) // the engine reports its error
+	req := t.TransactionRequest
+	req.Deadline = earlier(ctx, began.Add(g.opts.WriteTimeout))
+	grant, err := g.limiter.Admit(t.Tenant, limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}, time.Until(req.Deadline).Round(time.Millisecond))
+	if err != nil {
+		return coord.TransactionResult{}, err
+	}
+	defer grant.Release()
+	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t}
+	req.Run = meter.run
+	result, err := g.engine().Transact(ctx, req)
+	g.limiter.Leave(pass, meter.found, err)
+	if err == nil && len(t.Writes) == 0 && !g.limiter.AccountOf(pass).MayKeep(meter.found) {
+		return coord.TransactionResult{}, ErrNoMemory
+	}
+	if err == nil {
+		err, _ = result.Response.(error)
+	}
+	return result, err
+}
+
+// checkTransaction returns the number of different keys.
+func checkTransaction(t *Transaction) (int, error) {
+	if err := checkTenant(t.Tenant); err != nil {
+		return 0, err
+	}
+	if err := checkText("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes); err != nil {
+		return 0, err
+	}
+	keys := slices.Concat(t.Writes, t.Reads)
+	slices.Sort(keys)
+	if keys = slices.Compact(keys); len(keys) > coord.MaxTransactionKeys {
+		return 0, fmt.Errorf("%w: it has %d keys, want at most %d", coord.ErrTransactionLimit, len(keys), coord.MaxTransactionKeys)
+	}
+	for _, key := range keys {
+		if err := CheckKey(key); err != nil {
+			return 0, err
+		}
+	}
+	return len(keys), nil
+}
+
+// meter applies the size limit of values and the tenant's quota to what a transaction stores, which only
+// its result shows. They permit every transaction that needs no more space.
+type meter struct {
+	*Transaction
+	gate     *Gate
+	found    int // bytes of the values that the function has looked at
+	admitted int // by the quota, in earlier runs
+}
+
+func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+	m.found = 0
+	changes, response, err := m.Run(func(key string) (coord.State, bool) {
+		found, ok := get(key)
+		m.found += len(found.Value)
+		return found, ok
+	}, now)
+	more := 0
+	for key, change := range changes {
+		before, _ := get(key)
+		if len(change.Value) > max(m.gate.opts.MaxValue, len(before.Value)) {
+			return nil, nil, checkValue(change.Value, m.gate.opts.MaxValue)
+		}
+		if before.Exists {
+			more -= len(key) + len(before.Value)
+		}
+		if change.Kind == coord.MutationSet {
+			more += len(key) + len(change.Value)
+		}
+	}
+	if err == nil && more > m.admitted {
+		err = m.gate.limiter.Store(m.Tenant, more-m.admitted)
+		m.admitted = more
+	}
+	return changes, response, err
+}

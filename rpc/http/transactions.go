@@ -1,0 +1,125 @@
+package http
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"reflect"
+
+	"github.com/danielgtaylor/huma/v2"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/steps"
+)
+
+type transactInput struct {
+	Request
+	Tenant         string `path:"tenant"`
+	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
+	RawBody        []byte `contentType:"application/json"`
+}
+
+// transaction describes the body for OpenAPI. It is decoded as a message of gRPC, so that all its
+// spellings in JSON are accepted.
+type transaction struct {
+	Compare   []comparison `json:"compare,omitempty"`
+	Then      []step       `json:"then,omitempty" doc:"runs if all comparisons hold"`
+	Otherwise []step       `json:"otherwise,omitempty" doc:"runs if one does not"`
+}
+
+type comparison struct {
+	Key     string `json:"key"`
+	Absent  bool   `json:"absent,omitempty" doc:"set exactly one of absent, present, version and value"`
+	Present bool   `json:"present,omitempty"`
+	Version string `json:"version,omitempty"`
+	Value   []byte `json:"value,omitempty"`
+}
+
+type step struct {
+	Kind        string `json:"kind" enum:"KIND_WRITE,KIND_DELETE,KIND_READ,KIND_INCREMENT"`
+	Key         string `json:"key"`
+	Value       []byte `json:"value,omitempty" doc:"of a write"`
+	TTLSeconds  int64  `json:"ttl_seconds,omitempty" doc:"of a write or increment"`
+	KeepTTL     bool   `json:"keep_ttl,omitempty" doc:"of a write"`
+	ExpiresAtMs int64  `json:"expires_at_ms,omitempty" doc:"of a write"`
+	Delta       int64  `json:"delta,omitempty" doc:"of an increment, like min, max and initial"`
+	Min         int64  `json:"min,omitempty"`
+	Max         int64  `json:"max,omitempty"`
+	Initial     int64  `json:"initial,omitempty"`
+}
+
+type transactOutput struct {
+	Body struct {
+		Success     bool         `json:"success"`
+		Matched     bool         `json:"matched" doc:"all comparisons held"`
+		Results     []stepResult `json:"results" nullable:"false" doc:"one for each step that has run"`
+		IsDuplicate bool         `json:"is_duplicate"`
+	}
+}
+
+type stepResult struct {
+	Absent       bool   `json:"absent"`
+	Value        []byte `json:"value" doc:"of a read; of an increment, the number as text"`
+	ValueOmitted bool   `json:"value_omitted" doc:"the response is full"`
+	Version      string `json:"version" doc:"of a read; empty if an earlier step has changed the key"`
+	ExpiresAtMs  int64  `json:"expires_at_ms"`
+}
+
+// transactions adds the route for transactions.
+func (s *service) transactions(api huma.API) {
+	const path = "/v1/tenants/{tenant}/transactions"
+	huma.Register(api, route("transact", http.MethodPost, path, "Read and change several keys at one moment", 0), s.transact)
+	described := api.OpenAPI()
+	described.Paths[path].Post.RequestBody.Content["application/json"].Schema = described.Components.Schemas.Schema(reflect.TypeFor[transaction](), true, "")
+}
+
+func (s *service) transact(ctx context.Context, in *transactInput) (*transactOutput, error) {
+	out := new(transactOutput)
+	return out, s.serve(ctx, &in.Request, entry.Transact.Name, about{tenant: in.Tenant}, func(ctx context.Context) error {
+		req, err := in.request()
+		if err != nil {
+			return err
+		}
+		program, err := steps.Compile(s.gate, req)
+		if err != nil {
+			return err
+		}
+		response, err := program.Execute(ctx)
+		if err != nil {
+			return err
+		}
+		b := &out.Body
+		b.Success, b.Matched, b.IsDuplicate, b.Results = true, response.Matched, response.IsDuplicate, make([]stepResult, len(response.Results))
+		for i, r := range response.Results {
+			if b.Results[i] = (stepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, r.ExpiresAtMs}); r.Value == nil {
+				b.Results[i].Value = []byte{} // not null
+			}
+		}
+		return nil
+	})
+}
+
+func (in *transactInput) request() (*pb.TransactRequest, error) {
+	// Many empty elements take far more memory when they are decoded, so they are counted first.
+	var lists struct{ Compare, Then, Otherwise []struct{} }
+	if json.Unmarshal(in.RawBody, &lists) != nil {
+		return nil, invalid("the body is not a JSON object with lists of objects in compare, then and otherwise")
+	}
+	req := new(pb.TransactRequest)
+	if longest := max(len(lists.Compare), len(lists.Then), len(lists.Otherwise)); longest > steps.MaxElements {
+		return nil, steps.CheckLengths(longest, 0, 0)
+	}
+	switch err := protojson.Unmarshal(in.RawBody, req); {
+	case err != nil:
+		return nil, invalid("%.200s; values are in base64", err)
+	case req.TenantId != "" && req.TenantId != in.Tenant:
+		return nil, invalid("tenant_id differs from the tenant in the path")
+	case req.IdempotencyKey != "" && in.IdempotencyKey != "" && req.IdempotencyKey != in.IdempotencyKey:
+		return nil, invalid("idempotency_key differs from the header Idempotency-Key")
+	}
+	req.TenantId, req.IdempotencyKey = in.Tenant, cmp.Or(in.IdempotencyKey, req.IdempotencyKey)
+	return req, nil
+}

@@ -1,0 +1,101 @@
+package steps
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+func (p *Program) compile(req *pb.TransactRequest) (err error) {
+	if err := CheckLengths(len(req.Compare), len(req.Then), len(req.Otherwise)); err != nil {
+		return err
+	}
+	for i, m := range req.Compare {
+		holds, err := compileTest(m)
+		if err == nil {
+			err = entry.CheckKey(m.Key)
+		}
+		if err != nil {
+			return fmt.Errorf("compare[%d]: %w", i, err)
+		}
+		p.compare, p.Reads, p.Bytes = append(p.compare, comparison{m.Key, holds}), append(p.Reads, m.Key), p.Bytes+len(m.GetValue())
+	}
+	if p.then, err = p.compileSteps("then", req.Then); err != nil {
+		return err
+	}
+	p.otherwise, err = p.compileSteps("otherwise", req.Otherwise)
+	return err
+}
+
+// CheckLengths checks the numbers of comparisons and steps of a request.
+func CheckLengths(compare, then, otherwise int) error {
+	switch longest := max(compare, then, otherwise); {
+	case longest == 0:
+		return fmt.Errorf("%w: the transaction is empty, want a comparison or a step", coord.ErrInvalidRequest)
+	case longest > MaxElements:
+		return fmt.Errorf("%w: a list has %d elements, want at most %d, with at most %d keys", coord.ErrTransactionLimit, longest, MaxElements, coord.MaxTransactionKeys)
+	}
+	return nil
+}
+
+func compileTest(m *pb.Comparison) (func(*coord.State) bool, error) {
+	switch test := m.GetTest().(type) {
+	case *pb.Comparison_Version:
+		version, err := coord.ParseChangeID(test.Version)
+		if err != nil {
+			return nil, fmt.Errorf("%w: version: %w", coord.ErrInvalidRequest, err)
+		}
+		return func(found *coord.State) bool { return found.Exists && found.Change == version }, nil
+	case *pb.Comparison_Value:
+		return func(found *coord.State) bool { return found.Exists && bytes.Equal(found.Value, test.Value) }, nil
+	}
+	if present := m.GetPresent(); present || m.GetAbsent() {
+		return func(found *coord.State) bool { return found.Exists == present }, nil
+	}
+	return nil, fmt.Errorf("%w: the test is empty or false, want absent, present, version or value", coord.ErrInvalidRequest)
+}
+
+func (p *Program) compileSteps(branch string, messages []*pb.Step) ([]step, error) {
+	steps := make([]step, len(messages))
+	for i, m := range messages {
+		change, err := p.compileStep(m)
+		if err != nil {
+			return nil, fmt.Errorf("%s[%d]: %w", branch, i, err)
+		}
+		if steps[i] = (step{m.Key, change}); change == nil {
+			p.Reads = append(p.Reads, m.Key)
+		} else {
+			p.Writes, p.Bytes = append(p.Writes, m.Key), p.Bytes+len(m.Value)
+		}
+	}
+	return steps, nil
+}
+
+func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
+	r := entry.KeyRequest{
+		Tenant: p.Tenant, Key: m.Key, Value: m.Value, Delete: m.Kind == pb.Step_KIND_DELETE,
+		TTLSeconds: m.TtlSeconds, KeepTTL: m.KeepTtl, ExpiresAt: m.ExpiresAtMs,
+	}
+	by := entry.Increment{Delta: m.Delta, Min: m.Min, Max: m.Max, Initial: m.Initial}
+	fault := ""
+	switch {
+	case m.Kind < pb.Step_KIND_WRITE || m.Kind > pb.Step_KIND_INCREMENT:
+		fault = "kind is empty or unknown, want KIND_WRITE, KIND_DELETE, KIND_READ or KIND_INCREMENT"
+	case m.Kind == pb.Step_KIND_INCREMENT && len(m.Value) > 0:
+		fault = "an increment has a value, want delta"
+	case m.Kind == pb.Step_KIND_INCREMENT:
+		return p.gate.CheckStep(&r, &by)
+	case by != entry.Increment{}:
+		fault = "delta, min, max or initial is set, want them only for KIND_INCREMENT"
+	case m.Kind != pb.Step_KIND_READ:
+		return p.gate.CheckStep(&r, nil)
+	case len(m.Value) > 0 || m.TtlSeconds != 0 || m.KeepTtl || m.ExpiresAtMs != 0:
+		fault = "a read has a value or an expiry, want neither"
+	default:
+		return nil, entry.CheckKey(m.Key)
+	}
+	return nil, fmt.Errorf("%w: %s", coord.ErrInvalidRequest, fault)
+}

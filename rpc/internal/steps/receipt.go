@@ -1,0 +1,56 @@
+package steps
+
+import (
+	"crypto/sha256"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/pairdb/coordinator/coord"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// The first byte of a stored response.
+const (
+	storedResponse = iota + 1
+	storedRejection
+)
+
+// makeIdempotent makes a request with an idempotency key take effect at most once.
+func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
+	if p.IdempotencyKey = req.IdempotencyKey; p.IdempotencyKey == "" || len(p.Writes) == 0 {
+		return nil
+	}
+	// Unlike that of package proto, this encoding is fixed by the generated code.
+	content, err := (&pb.TransactRequest{Compare: req.Compare, Then: req.Then, Otherwise: req.Otherwise}).MarshalVT()
+	if err != nil {
+		return fmt.Errorf("fingerprint the request: %w", err)
+	}
+	sum := sha256.Sum256(content)
+	p.Fingerprint, p.Encode, p.Decode = coord.Fingerprint(sum[:16]), encode, decode
+	return nil
+}
+
+func encode(response any) []byte {
+	m, ok := response.(*pb.TransactResponse)
+	if !ok {
+		return append([]byte{storedRejection}, entry.EncodeResponse(response)...)
+	}
+	b, err := proto.MarshalOptions{}.MarshalAppend([]byte{storedResponse}, m)
+	if err != nil {
+		return nil // decode rejects it
+	}
+	return b
+}
+
+func decode(b []byte) (any, error) {
+	m := new(pb.TransactResponse)
+	switch {
+	case len(b) > 0 && b[0] == storedRejection:
+		return entry.DecodeResponse(b[1:])
+	case len(b) > 0 && b[0] == storedResponse && proto.Unmarshal(b[1:], m) == nil:
+		return m, nil
+	}
+	return nil, coord.ErrCorrupt
+}

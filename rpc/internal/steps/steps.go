@@ -1,0 +1,113 @@
+// Package steps runs a TransactRequest as a transaction, for gRPC and HTTP.
+package steps
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// MaxElements limits the comparisons of a request, and the steps of each branch.
+const MaxElements = 4096
+
+const (
+	// responseBytes is the size of the largest message that gRPC clients accept by default.
+	responseBytes = 4 << 20
+	// rememberedBytes limits the values of a response that a receipt must hold.
+	rememberedBytes = 64 << 10
+	// resultBytes is the maximum size of a result without the value of a read.
+	resultBytes = 64
+)
+
+// Compile validates a request, and returns it as a transaction.
+func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
+	p := &Program{gate: gate}
+	p.Tenant, p.Run = req.TenantId, p.run
+	if err := gate.CheckBatch(req.TenantId, ""); err != nil {
+		return nil, err
+	}
+	if err := p.compile(req); err != nil {
+		return nil, err
+	}
+	return p, p.makeIdempotent(req)
+}
+
+// Execute runs the transaction.
+func (p *Program) Execute(ctx context.Context) (*pb.TransactResponse, error) {
+	result, err := p.gate.Transact(ctx, &p.Transaction)
+	if err != nil {
+		return nil, err
+	}
+	response := result.Response.(*pb.TransactResponse)
+	response.IsDuplicate = result.Duplicate
+	return response, nil
+}
+
+// Program is a valid request.
+type Program struct {
+	entry.Transaction
+	gate            *entry.Gate
+	compare         []comparison
+	then, otherwise []step
+}
+
+type comparison struct {
+	key   string
+	holds func(*coord.State) bool
+}
+
+type step struct {
+	key    string
+	change coord.UpdateFunc // nil for a read
+}
+
+// run implements coord.TransactionFunc.
+func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+	keys, steps := coord.NewDraft(get, now), p.then
+	response := &pb.TransactResponse{Success: true, Matched: true}
+	for _, c := range p.compare {
+		if !c.holds(new(keys.Get(c.key))) {
+			steps, response.Matched = p.otherwise, false
+			break
+		}
+	}
+	room := responseBytes - (len(steps)+1)*resultBytes
+	if p.Encode != nil {
+		room = rememberedBytes
+	}
+	for i, s := range steps {
+		found, result := keys.Get(s.key), new(pb.StepResult)
+		response.Results = append(response.Results, result)
+		if s.change == nil {
+			room -= describe(result, &found, room)
+			continue
+		}
+		change, outcome := s.change(found, now)
+		switch outcome := outcome.(type) {
+		case error:
+			return nil, &entry.StepError{Index: i, Err: outcome}, nil
+		case int64:
+			result.Value, result.ExpiresAtMs = strconv.AppendInt(nil, outcome, 10), milliseconds(change.Expires)
+		}
+		keys.Apply(s.key, change)
+	}
+	return keys.Changes(), response, nil
+}
+
+// describe fills in the result of a read, and returns how much of the room its value takes.
+func describe(result *pb.StepResult, found *coord.State, room int) int {
+	if result.Absent = !found.Exists; result.Absent {
+		return 0
+	}
+	result.Version, result.ExpiresAtMs = found.Change.String(), milliseconds(found.Expires)
+	if result.ValueOmitted = len(found.Value) > room; !result.ValueOmitted {
+		result.Value = found.Value
+	}
+	return len(result.Value)
+}
+
+func milliseconds(expires int64) int64 { return expires / int64(time.Millisecond) }

@@ -1,0 +1,152 @@
+package command
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// Joint is what a command or a MULTI block does to several keys at one moment.
+type Joint struct {
+	Reads, Writes []string
+	Bytes         int                                // of the values that the client has sent
+	Run           func(keys *coord.Draft) resp.Reply // must be pure, like a Func
+}
+
+// Keys returns all keys, possibly repeated.
+func (j *Joint) Keys() []string { return slices.Concat(j.Writes, j.Reads) }
+
+// Transaction implements coord.TransactionFunc. The response is a resp.Reply.
+func (j *Joint) Transaction(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+	keys := coord.NewDraft(get, now)
+	reply := j.Run(keys)
+	return keys.Changes(), reply, nil
+}
+
+// Task returns the cheapest task that is atomic: with a single key, it needs no transaction.
+func (j *Joint) Task() Task {
+	all := j.Keys()
+	switch {
+	case len(all) == 0:
+		return Replied(j.Run(nil))
+	case slices.ContainsFunc(all, func(key string) bool { return key != all[0] }):
+		return OnKey(Step{Key: all[0], Joint: j})
+	}
+	return OnKey(Step{Key: all[0], ReadOnly: len(j.Writes) == 0, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+		keys := coord.NewDraft(func(string) (coord.State, bool) { return *found, true }, now)
+		reply := j.Run(keys)
+		return keys.Changes()[all[0]], reply
+	}})
+}
+
+// Declare adds the keys of a task.
+func (j *Joint) Declare(t *Task) {
+	for i := range t.Steps {
+		switch s := &t.Steps[i]; {
+		case s.Joint != nil:
+			j.Reads, j.Writes, j.Bytes = append(j.Reads, s.Joint.Reads...), append(j.Writes, s.Joint.Writes...), j.Bytes+s.Joint.Bytes
+		case s.ReadOnly:
+			j.Reads = append(j.Reads, s.Key)
+		case s.Write != nil:
+			j.Writes, j.Bytes = append(j.Writes, s.Key), j.Bytes+len(s.Write.Value)
+		default:
+			j.Writes, j.Bytes = append(j.Writes, s.Key), j.Bytes+len(s.Value)
+		}
+	}
+}
+
+// RunOn runs the steps of a task as a part of a Joint that has declared it.
+func (t *Task) RunOn(keys *coord.Draft) resp.Reply {
+	if len(t.Steps) == 0 {
+		return t.Reply
+	}
+	replies := make([]resp.Reply, len(t.Steps))
+	for i := range t.Steps {
+		s := &t.Steps[i]
+		if s.Joint != nil {
+			replies[i] = s.Joint.Run(keys)
+			continue
+		}
+		var change coord.Mutation
+		change, replies[i] = s.Run(new(keys.Get(s.Key)), keys.Now)
+		keys.Apply(s.Key, change)
+	}
+	return t.Result(replies)
+}
+
+func parseMSetNX(env Env, args [][]byte) Task {
+	if len(args)%2 == 0 {
+		return Rejected("ERR wrong number of arguments for 'msetnx' command")
+	}
+	set, j := parseMSet(env, args), new(Joint)
+	j.Declare(&set)
+	j.Run = func(keys *coord.Draft) resp.Reply {
+		if slices.ContainsFunc(j.Writes, func(key string) bool { return keys.Get(key).Exists }) {
+			return resp.Integer(0)
+		}
+		set.RunOn(keys)
+		return resp.Integer(1)
+	}
+	return j.Task()
+}
+
+// copyKey gives a key the value and the expiry of another one.
+func copyKey(keys *coord.Draft, from, to string) {
+	source := keys.Get(from)
+	keys.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Expires: source.Expires})
+}
+
+// parseRename is the parser of RENAME and RENAMENX.
+func parseRename(_ Env, args [][]byte) Task {
+	from, to, onlyNew := string(args[1]), string(args[2]), len(args[0]) == len("renamenx")
+	j := Joint{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
+		switch {
+		case !keys.Get(from).Exists:
+			return resp.Error("ERR no such key")
+		case onlyNew && keys.Get(to).Exists:
+			return resp.Integer(0)
+		case from != to:
+			copyKey(keys, from, to)
+			keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
+		}
+		if onlyNew {
+			return resp.Integer(1)
+		}
+		return resp.OK()
+	}}
+	return j.Task()
+}
+
+func parseCopy(_ Env, args [][]byte) Task {
+	from, to, replace := string(args[1]), string(args[2]), false
+	for i := 3; i < len(args); i++ {
+		switch option := strings.ToUpper(string(args[i])); {
+		case option == "REPLACE":
+			replace = true
+		case option == "DB" && i+1 < len(args):
+			i++
+			if db, valid := entry.ParseNumber(args[i]); !valid {
+				return Rejected(NotIntegerError)
+			} else if db != 0 {
+				return Rejected("ERR DB index is out of range")
+			}
+		default:
+			return Rejected(SyntaxError)
+		}
+	}
+	if from == to {
+		return Rejected("ERR source and destination objects are the same")
+	}
+	j := Joint{Reads: []string{from}, Writes: []string{to}, Run: func(keys *coord.Draft) resp.Reply {
+		if !keys.Get(from).Exists || !replace && keys.Get(to).Exists {
+			return resp.Integer(0)
+		}
+		copyKey(keys, from, to)
+		return resp.Integer(1)
+	}}
+	return j.Task()
+}
