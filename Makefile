@@ -15,6 +15,7 @@ TEST    = $(GO) test -vet=off
 PROCESS = PAIRDB_TEST_PROGRAM="$(CURDIR)/coordinator" $(TEST)
 SIM     = ./coord/internal/sim
 CLUSTER = ./ops/test/cluster
+TXN     = ./ops/test/transactions
 DOCS    = ./ops/test/docs
 
 .PHONY: build release dev test test-ci test-soak test-docs soak race lint vuln golden proto fuzz sim cluster faults \
@@ -89,7 +90,7 @@ race: build ## the quick tests of the packages RACE, with the race detector; nee
 lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
 	$(GO) vet -tags soak,overload,hostile ./...
-	$(GO) vet -tags mutant ./coord/... $(CLUSTER)
+	$(GO) vet -tags mutant ./coord/... $(CLUSTER) $(TXN)
 	$(GO) run $(STATICCHECK) -tags soak ./...
 
 vuln: ## known vulnerabilities in dependencies; needs the network
@@ -125,7 +126,7 @@ faults: build ## real processes under load with random faults for FOR=1m; SEED=n
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
 planted: ## show that the simulator and cluster runs find planted bugs
-	$(TEST) -tags mutant -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER)
+	$(TEST) -tags mutant -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER) $(TXN)
 
 mutants: ## the same for the simulator, with more checks; keeps the seeds that find them in testdata
 	$(TEST) -tags mutant -v -run 'TestPlantedBugs|TestDirections|TestHistoriesFindBugs' -timeout 1h $(SIM) -sim.record

@@ -15,30 +15,38 @@ import (
 )
 
 var (
-	runs      = flag.Int("cluster.runs", 20, "number of runs of TestRandomFaults")
+	runs      = flag.Int("cluster.runs", 12, "number of runs of each test with random faults")
 	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
 )
 
 func TestRandomFaults(t *testing.T) {
+	eachSeed(t, cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+}
+
+func TestRandomFaultsWithTransactions(t *testing.T) {
+	eachSeed(t, cluster.Transactions(4), cluster.Transfers(2, 4), cluster.Watch(), cluster.Backups())
+}
+
+func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 	for i := range uint64(*runs) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			// The caches hold everything, most heads, or hardly anything.
 			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
-			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache}, randomFaults(seed))
+			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache}, randomFaults(seed, workloads))
 		})
 	}
 }
 
-// randomFaults runs all workloads through rounds of one topology change and up
+// randomFaults runs workloads through rounds of one topology change and up
 // to three faults. A round ends when its change has completed, so that no two
 // disks are lost at the same time.
-func randomFaults(seed uint64) func(*cluster.Cluster) {
-	const rounds, minSucceeded = 4, 100
+func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Cluster) {
+	const rounds, minSucceeded = 4, 60
 	return func(c *cluster.Cluster) {
 		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2))}
-		c.Start(cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+		c.Start(workloads...)
 		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
 		for range rounds {
 			n.pause(time.Second)

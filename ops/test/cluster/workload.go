@@ -128,11 +128,15 @@ func (a attempt) String() string {
 // send sends a request to a random coordinator. If it is idempotent, send
 // retries it through the next ones.
 func (c *Cluster) send(idempotent bool, request func(context.Context, *engine.Coordinator) error) attempt {
+	return c.sendWithin(requestTimeout, idempotent, request)
+}
+
+func (c *Cluster) sendWithin(timeout time.Duration, idempotent bool, request func(context.Context, *engine.Coordinator) error) attempt {
 	a := attempt{called: c.Now(), outcome: notApplied}
 	first := c.Rand.IntN(len(c.Coordinators))
 	for i := range maxAttempts {
 		co := c.Coordinators[(first+i)%len(c.Coordinators)]
-		ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
+		ctx, cancel := context.WithTimeout(c.ctx, timeout)
 		err := co.Call(ctx, request)
 		cancel()
 		a.path += " " + co.ID

@@ -53,6 +53,7 @@ type round struct {
 	uncertain int64             // those in doubt
 	leader    *client.Lease     // the last one that was acquired
 	locked    time.Time         // until when a client of a Redis library has the lock
+	bank      bank
 }
 
 const (
@@ -97,6 +98,9 @@ func (r *round) run(ctx context.Context) {
 	for id := range faultClients {
 		running.Go(func() { r.use(ctx, id) })
 	}
+	for i, s := range r.coordinators() {
+		running.Go(func() { r.bankThrough(ctx, s, rand.New(rand.NewPCG(r.seed, uint64(lanes+faultClients+i)))) })
+	}
 	running.Go(func() { r.list(ctx) })
 	running.Wait()
 }
@@ -138,13 +142,20 @@ func (r *round) strike(ctx context.Context, f fault, s *server, lasts time.Durat
 		return
 	}
 	s.mustRun()
+	meanwhile := func() {}
+	if f.name == "kill" && s.role == roleCoordinator {
+		meanwhile = r.beforeDeath(s)
+	}
 	o := r.beginOutage(outage{fault: f, server: s})
 	s.unharmed = func(step func()) {
 		r.endOutage(o)
 		step()
 		o = r.beginOutage(outage{fault: f, server: s, continued: true})
 	}
-	f.strike(s, func() { harness.Pause(ctx, lasts) })
+	f.strike(s, func() {
+		meanwhile()
+		harness.Pause(ctx, lasts)
+	})
 	r.endOutage(o)
 }
 
@@ -293,7 +304,7 @@ const lockTime = time.Second
 // lock takes a lock with a library for Redis, and holds it for a moment, unless another
 // client has it.
 func (r *round) lock(ctx context.Context, rng *rand.Rand) {
-	s := r.servers[slices.IndexFunc(r.servers, func(s *server) bool { return s.role == roleCoordinator })+rng.IntN(2)]
+	s := r.coordinators()[rng.IntN(2)]
 	redis := driver.NewClient(&driver.Options{Addr: *s.redis.Load()})
 	defer redis.Close()
 	began := time.Now()
@@ -429,6 +440,7 @@ func (r *round) judge() {
 		}
 	}
 	r.seen.Check(r.t)
+	r.judgeBank()
 	if r.counted > 0 {
 		var value []byte
 		harness.Eventually(r.t, harness.StartTimeout, func() (err error) {

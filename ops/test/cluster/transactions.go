@@ -1,0 +1,293 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+)
+
+// Values are keys with their values. The empty value stands for an absent key.
+type Values map[string]string
+
+// Transaction returns a request that passes the values of keys to decide, and writes those that it
+// returns. The response is the values that it has found.
+func Transaction(reads, writes []string, decide func(found Values) Values) coord.TransactionRequest {
+	return coord.TransactionRequest{
+		Tenant: Tenant, Reads: reads, Writes: writes,
+		Run: func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
+			found, changes := Values{}, map[string]coord.Mutation{}
+			for _, key := range slices.Concat(reads, writes) {
+				state, ok := get(key)
+				if !ok {
+					return nil, nil, nil
+				}
+				found[key] = string(state.Value)
+			}
+			for key, value := range decide(found) {
+				if changes[key] = (coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}); value == "" {
+					changes[key] = coord.Mutation{Kind: coord.MutationDelete}
+				}
+			}
+			return changes, found, nil
+		},
+		Encode: func(response any) []byte {
+			b, _ := json.Marshal(response) // it has only strings
+			return b
+		},
+		Decode: func(b []byte) (response any, err error) {
+			var found Values
+			err = json.Unmarshal(b, &found)
+			return found, err
+		},
+	}
+}
+
+// Transfer returns a transaction that moves an amount from one number to another.
+func Transfer(from, to string, amount int) coord.TransactionRequest {
+	return Transaction(nil, []string{from, to}, func(found Values) Values {
+		return Values{from: strconv.Itoa(number(found[from]) - amount), to: strconv.Itoa(number(found[to]) + amount)}
+	})
+}
+
+// number returns 0 for an absent key.
+func number(value string) int {
+	n, _ := strconv.Atoi(value)
+	return n
+}
+
+// transact sends a transaction, with an idempotency key for half of those that write. Some do not
+// declare all their keys, and some oversleep between their check and their commit.
+func (c *Cluster) transact(req coord.TransactionRequest) (found Values, a attempt) {
+	const timeout = 2 * time.Second // long enough to be aborted
+	if len(req.Writes) > 0 {
+		req.IdempotencyKey = c.idempotencyKey(c.uniqueID())
+	}
+	if c.Rand.IntN(8) == 0 {
+		req.Reads, req.Writes = nil, req.Writes[:min(len(req.Writes), 1)]
+	}
+	if run, nap := req.Run, upTo(c.Rand, timeout); c.Rand.IntN(30) == 0 {
+		req.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+			time.Sleep(nap)
+			nap = 0
+			return run(get, now)
+		}
+	}
+	a = c.sendWithin(timeout, req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
+		result, err := e.Transact(ctx, req)
+		if err != nil {
+			return err
+		}
+		if found != nil && !maps.Equal(found, result.Response.(Values)) {
+			c.Errorf("transaction %s has found %v, and its retry %v", req.IdempotencyKey, found, result.Response)
+		}
+		found = result.Response.(Values)
+		return nil
+	})
+	return found, a
+}
+
+// Transfers moves amounts between accounts, and reads all of them. Their total must always be 0.
+func Transfers(clients, accounts int) Workload {
+	return func(c *Cluster) func() {
+		names := numbered("account/", accounts)
+		audit := func() attempt {
+			found, a := c.transact(Transaction(names, nil, func(Values) Values { return nil }))
+			total := 0
+			for _, value := range found {
+				total += number(value)
+			}
+			if total != 0 {
+				c.Errorf("the accounts have the total %d: %v %v", total, found, a)
+			}
+			return a
+		}
+		for range clients {
+			c.Client(400*time.Millisecond, func() {
+				if order := c.Rand.Perm(accounts); c.Rand.IntN(3) > 0 {
+					c.transact(Transfer(names[order[0]], names[order[1]], 1+c.Rand.IntN(1000)))
+				} else {
+					audit()
+				}
+			})
+		}
+		return func() {
+			c.AwaitUnlocked()
+			c.Until("an audit succeeds", func() bool { return audit().outcome == succeeded })
+		}
+	}
+}
+
+// AwaitUnlocked waits until no member holds a lock. It does not read the keys.
+func (c *Cluster) AwaitUnlocked() {
+	c.Eventually("no lock is left", func() error {
+		for _, n := range c.Members() {
+			for _, item := range n.Contents() {
+				if lock := item.Head.Lock; lock != nil {
+					return fmt.Errorf("%s has the lock %+v of key %q", n.ID, *lock, item.Position.Key)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// jointKeys is the number of keys of Transactions.
+const jointKeys = 4
+
+// jointOperation is a request of any kind on the keys of Transactions.
+type jointOperation struct {
+	attempt
+	expected, written Values // it writes only if it finds what it expects
+	found             Values // if it has succeeded
+}
+
+func (o jointOperation) String() string {
+	return fmt.Sprintf("expected=%q written=%q found=%q %v", o.expected, o.written, o.found, o.attempt)
+}
+
+// Transactions runs transactions, plain reads and writes, and compare-and-swaps on the same keys.
+// Their one history must be strictly serializable.
+func Transactions(clients int) Workload {
+	return func(c *Cluster) func() {
+		names := numbered("joint/", jointKeys)
+		var mu sync.Mutex
+		var history []jointOperation
+		record := func(o jointOperation) {
+			mu.Lock()
+			defer mu.Unlock()
+			history = append(history, o)
+		}
+		for range clients {
+			known := Values{}
+			c.Client(250*time.Millisecond, func() {
+				o := c.operateJointly(names, known)
+				record(o)
+				maps.Copy(known, o.found)
+				maps.Copy(known, o.written)
+			})
+		}
+		return func() {
+			c.AwaitUnlocked()
+			for _, key := range names {
+				o := c.readRegister(key)
+				if record(jointOperation{attempt: o.attempt, found: Values{key: o.found}}); o.outcome != succeeded {
+					c.Errorf("the final read of key %s failed: %v", key, o)
+				}
+			}
+			if !serializable(names, history) {
+				slices.SortFunc(history, func(a, b jointOperation) int { return cmp.Compare(a.called, b.called) })
+				c.Errorf("the history is not strictly serializable:%s", lines(history))
+			}
+		}
+	}
+}
+
+func (c *Cluster) operateJointly(names []string, known Values) jointOperation {
+	var keys []string
+	for _, i := range c.Rand.Perm(len(names))[:2+c.Rand.IntN(len(names)-1)] {
+		keys = append(keys, names[i])
+	}
+	value := func() string {
+		if c.Rand.IntN(8) == 0 {
+			return ""
+		}
+		return c.uniqueID()
+	}
+	key, o := keys[0], jointOperation{written: Values{}}
+	writes := keys[:1+c.Rand.IntN(len(keys))]
+	switch n := c.Rand.IntN(12); {
+	case n < 2:
+		r := c.readRegister(key)
+		return jointOperation{attempt: r.attempt, found: Values{key: r.found}}
+	case n < 4:
+		r := c.writeRegister(key, value())
+		return jointOperation{attempt: r.attempt, written: Values{key: r.written}}
+	case n < 5:
+		r := c.swapRegister(key, known[key])
+		return jointOperation{r.attempt, Values{key: r.expected}, Values{key: r.written}, Values{key: r.found}}
+	case n < 7:
+		writes = nil
+	case n < 9:
+		key = pick(c.Rand, keys)
+		o.expected = Values{key: known[key]}
+	}
+	for _, key := range writes {
+		o.written[key] = value()
+	}
+	o.found, o.attempt = c.transact(Transaction(keys[len(writes):], writes, func(found Values) Values {
+		if !found.contains(o.expected) {
+			return nil
+		}
+		return o.written
+	}))
+	return o
+}
+
+func (v Values) contains(part Values) bool {
+	for key, value := range part {
+		if v[key] != value {
+			return false
+		}
+	}
+	return true
+}
+
+// serializable is linearizable for an object that consists of all keys.
+func serializable(names []string, ops []jointOperation) bool {
+	seen := map[string]time.Duration{"": math.MaxInt64} // by when each value was found
+	for _, o := range ops {
+		values, at := o.found, o.returned
+		if o.outcome != succeeded {
+			values, at = o.expected, math.MaxInt64
+		}
+		for _, value := range values {
+			if before, ok := seen[value]; value != "" && (!ok || at < before) {
+				seen[value] = at
+			}
+		}
+	}
+	var checked []porcupine.Operation
+	for _, o := range ops {
+		returned, matters := o.returned, o.outcome == succeeded
+		if o.outcome == inDoubt {
+			// It may take effect at any later time, but has done so once one of its values was found.
+			returned, o.found = math.MaxInt64, nil
+			for _, value := range o.written {
+				if at, ok := seen[value]; ok {
+					returned, matters = max(min(returned, at), o.called), true
+				}
+			}
+		}
+		if matters {
+			checked = append(checked, porcupine.Operation{Input: o, Call: int64(o.called), Return: int64(returned)})
+		}
+	}
+	type state [jointKeys]string
+	return porcupine.CheckOperations(porcupine.Model{
+		Init: func() any { return state{} },
+		Step: func(before, input, _ any) (bool, any) {
+			o, next, now := input.(jointOperation), before.(state), Values{}
+			for i, name := range names {
+				now[name] = next[i]
+			}
+			if now.contains(o.expected) {
+				for key, value := range o.written {
+					next[slices.Index(names, key)] = value
+				}
+			}
+			return now.contains(o.found), next
+		},
+	}, checked)
+}

@@ -1,0 +1,186 @@
+//go:build ci || soak
+
+package faults
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	driver "github.com/redis/go-redis/v9"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const accounts = 8
+
+func account(i int) string { return fmt.Sprint("account-", i) }
+
+// bank counts what the transfers of a round have shown. The round's mutex protects it.
+type bank struct {
+	transfers, audits int
+	deaths            []failure // reads of all accounts just after a coordinator was killed
+	locksLeft         int       // deaths after which an account was locked
+}
+
+// coordinators returns both coordinators.
+func (r *round) coordinators() []*server {
+	first := slices.IndexFunc(r.servers, func(s *server) bool { return s.role == roleCoordinator })
+	return r.servers[first : first+2]
+}
+
+// bankThrough moves amounts between accounts through gRPC and Redis until ctx ends, and checks
+// that their total stays 0.
+func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
+	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*2*faultClients/float64(*faultsRate)*float64(time.Second))) {
+		order, amount, began := rng.Perm(accounts), 1+rng.Int64N(1000), time.Now()
+		from, to := account(order[0]), account(order[1])
+		switch rng.IntN(6) {
+		case 0, 1:
+			req := client.TransactRequest{Then: []client.Step{{Kind: client.StepIncrement, Key: from, Delta: -amount}, {Kind: client.StepIncrement, Key: to, Delta: amount}}}
+			if rng.IntN(2) == 0 {
+				req.IdempotencyKey = fmt.Sprint(rng.Uint64())
+			}
+			_, err := r.client.Commit(context.Background(), req)
+			r.count(failure{what: "transfer", from: began, write: true, err: err})
+			r.transferred(err)
+		case 2, 3:
+			r.transferred(transferWithRedis(ctx, s, from, to, amount))
+		case 4:
+			r.count(failure{what: "audit", from: began, err: r.audit()})
+		default:
+			var balances *driver.SliceCmd
+			if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
+				r.checkTotal(len(balances.Val()), func(i int) string { text, _ := balances.Val()[i].(string); return text })
+			}
+		}
+	}
+}
+
+func allAccounts() (names []string) {
+	for i := range accounts {
+		names = append(names, account(i))
+	}
+	return names
+}
+
+// withRedis sends a MULTI block once.
+func withRedis(ctx context.Context, s *server, queue func(driver.Pipeliner)) error {
+	redis := driver.NewClient(&driver.Options{Addr: *s.redis.Load(), MaxRetries: -1, DialerRetries: 1})
+	defer redis.Close()
+	_, err := redis.TxPipelined(ctx, func(p driver.Pipeliner) error { queue(p); return nil })
+	return err
+}
+
+func transferWithRedis(ctx context.Context, s *server, from, to string, amount int64) error {
+	return withRedis(ctx, s, func(p driver.Pipeliner) {
+		p.DecrBy(ctx, from, amount)
+		p.IncrBy(ctx, to, amount)
+	})
+}
+
+func (r *round) transferred(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err == nil {
+		r.bank.transfers++
+	}
+}
+
+// audit reads all accounts in one transaction.
+func (r *round) audit() error {
+	var req client.TransactRequest
+	for _, name := range allAccounts() {
+		req.Then = append(req.Then, client.Step{Kind: client.StepRead, Key: name})
+	}
+	found, err := r.client.Commit(context.Background(), req)
+	if err == nil {
+		r.checkTotal(len(found.Results), func(i int) string { return string(found.Results[i].Value) })
+	}
+	return err
+}
+
+func (r *round) checkTotal(count int, balance func(i int) string) {
+	var total int64
+	var all []string
+	for i := range count {
+		n, _ := strconv.ParseInt(balance(i), 10, 64) // an absent account has nothing
+		total, all = total+n, append(all, balance(i))
+	}
+	if total != 0 || count != accounts {
+		r.t.Errorf("the accounts have the total %d: %q", total, all)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.bank.audits++
+}
+
+// beforeDeath keeps a coordinator busy with transfers, so that it dies with locks. The returned function
+// is called when it is dead, and reads all accounts through the other one.
+func (r *round) beforeDeath(s *server) (dead func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	for i := 0; i < accounts; i += 2 {
+		running.Go(func() {
+			for ctx.Err() == nil && transferWithRedis(ctx, s, account(i), account(i+1), 1) == nil {
+			}
+		})
+	}
+	time.Sleep(50 * time.Millisecond)
+	other := r.api(1 - slices.Index(r.coordinators(), s))
+	return func() {
+		read := failure{what: "read of all accounts after a death", from: time.Now()}
+		cancel()
+		errs, locked := make([]error, accounts), make([]bool, accounts)
+		for i := range accounts {
+			running.Go(func() {
+				ctx, cancel := context.WithTimeout(context.Background(), 2*slowAfter)
+				defer cancel()
+				running.Go(func() {
+					explained, _ := other.Explain(ctx, &pb.ExplainRequest{TenantId: "default", Key: account(i)})
+					locked[i] = explained.GetLock() != nil
+				})
+				_, errs[i] = other.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "default", Key: account(i)})
+				if reason, _ := harness.InfoOf(errs[i]); reason == "KEY_NOT_FOUND" {
+					errs[i] = nil
+				}
+			})
+		}
+		running.Wait()
+		read.to, read.err = time.Now(), errors.Join(errs...)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.bank.deaths = append(r.bank.deaths, read); slices.Contains(locked, true) {
+			r.bank.locksLeft++
+		}
+	}
+}
+
+// judgeBank checks the final total, and how soon the accounts could be read after each death.
+func (r *round) judgeBank() {
+	harness.Eventually(r.t, harness.StartTimeout, r.audit)
+	var slowest time.Duration
+	judged := 0
+	for _, read := range r.bank.deaths {
+		// The read has no other coordinator to turn to, and one that has just started knows no tenant.
+		if r.excused(read) || slices.ContainsFunc(r.near(read), func(o *outage) bool { return o.server.role == rolePostgres && read.err != nil }) {
+			continue
+		}
+		judged++
+		if slowest = max(slowest, read.to.Sub(read.from)); read.err != nil || read.to.Sub(read.from) > slowAfter && *faultsQuick {
+			r.t.Errorf("%s", r.describe(read))
+		}
+	}
+	r.t.Logf("%d transfers, %d audits; %d coordinators killed, %d with locks; %d times the accounts were read, within %v",
+		r.bank.transfers, r.bank.audits, len(r.bank.deaths), r.bank.locksLeft, judged, slowest.Round(time.Millisecond))
+	if r.bank.transfers == 0 {
+		r.t.Error("no transfer has succeeded")
+	}
+}
