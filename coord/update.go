@@ -4,8 +4,9 @@ import "time"
 
 // State is the value of a key that an UpdateFunc finds.
 type State struct {
-	Exists  bool     // there is a value, which has not expired
-	Value   []byte   // nil without a value, or if it was not fetched (see UpdateRequest.NeedsValue)
+	Exists  bool   // there is a value, which has not expired
+	Value   []byte // nil without a value, or if it was not fetched (see UpdateRequest.NeedsValue)
+	Type    ValueType
 	Expires int64    // in nanoseconds since 1970; 0: never
 	Change  ChangeID // also known if the key was deleted or has expired
 	// Age is how long a replica has held the value, by its own clock (see Heartbeat.Clock).
@@ -57,8 +58,9 @@ const (
 // Mutation is how an UpdateFunc changes a key.
 type Mutation struct {
 	Kind    MutationKind
-	Value   []byte // for MutationSet; it must not be changed afterwards
-	Expires int64  // for MutationSet, as in State
+	Value   []byte    // for MutationSet; it must not be changed afterwards
+	Type    ValueType // for MutationSet
+	Expires int64     // for MutationSet, as in State
 	// Lock locks the key, and Unlock removes its lock. They need UpdateRequest.Locking. With
 	// MutationNone, the key keeps its value, its ChangeID and its clock.
 	Lock   *Lock

@@ -24,6 +24,26 @@ func (w Writer) compare(x Writer) int {
 	return cmp.Compare(w.Incarnation, x.Incarnation)
 }
 
+// ValueType says how to read the bytes of a value. The engine only carries it along.
+type ValueType uint8
+
+// A plain write stores a string. Package collection has the format of the other types.
+const (
+	TypeString ValueType = iota
+	TypeHash
+	TypeSet
+	TypeSortedSet
+	TypeList
+)
+
+// String returns the name that Redis has for the type.
+func (t ValueType) String() string {
+	if names := [...]string{"string", "hash", "set", "zset", "list"}; int(t) < len(names) {
+		return names[t]
+	}
+	return fmt.Sprintf("type %d", t)
+}
+
 // Head is a version without its value. Timestamp and Writer are its identity.
 // Clock shows why it replaced the previous version. The zero Head represents a
 // key that was never written, and is less than every other.

@@ -8,44 +8,49 @@ import (
 
 // Reply is the reply to a command. The zero Reply is Null.
 type Reply struct {
-	kind  replyKind
+	kind  Kind
 	text  string // of a status or an error
-	data  []byte // of a bulk string
+	data  []byte // of a bulk string, a verbatim one or a double
 	n     int64
 	items []Reply
 }
 
-type replyKind uint8
+// Kind is the type of a reply in RESP3.
+type Kind uint8
 
+// Each kind has a function of the same name that makes such a reply.
 const (
-	replyNull replyKind = iota
-	replyNullArray
-	replyStatus
-	replyError
-	replyInteger
-	replyBulk
-	replyText
-	replyArray
-	replyMap
+	KindNull Kind = iota
+	KindNullArray
+	KindStatus
+	KindError
+	KindInteger
+	KindBulk
+	KindVerbatim
+	KindDouble
+	KindArray
+	KindMap
+	KindSet
+	KindPairs
 )
 
 // Null returns the reply for a missing value.
 func Null() Reply { return Reply{} }
 
 // NullArray returns the reply for a missing array. Only RESP2 distinguishes it from Null.
-func NullArray() Reply { return Reply{kind: replyNullArray} }
+func NullArray() Reply { return Reply{kind: KindNullArray} }
 
 // OK returns the status "OK".
 func OK() Reply { return Status("OK") }
 
 // Status returns a simple string. The text must not contain a line break.
-func Status(text string) Reply { return Reply{kind: replyStatus, text: text} }
+func Status(text string) Reply { return Reply{kind: KindStatus, text: text} }
 
 // Error returns an error, whose first word is its code. Line breaks are sent as spaces.
-func Error(text string) Reply { return Reply{kind: replyError, text: text} }
+func Error(text string) Reply { return Reply{kind: KindError, text: text} }
 
 // Integer returns an integer.
-func Integer(n int64) Reply { return Reply{kind: replyInteger, n: n} }
+func Integer(n int64) Reply { return Reply{kind: KindInteger, n: n} }
 
 // Boolean returns the integer 1 or 0.
 func Boolean(condition bool) Reply {
@@ -56,28 +61,46 @@ func Boolean(condition bool) Reply {
 }
 
 // Bulk returns a bulk string. It does not copy data.
-func Bulk(data []byte) Reply { return Reply{kind: replyBulk, data: data} }
+func Bulk(data []byte) Reply { return Reply{kind: KindBulk, data: data} }
 
 // String returns a bulk string.
 func String(s string) Reply { return Bulk([]byte(s)) }
 
 // Verbatim returns text for people. RESP2 sends it as a bulk string.
-func Verbatim(data []byte) Reply { return Reply{kind: replyText, data: data} }
+func Verbatim(data []byte) Reply { return Reply{kind: KindVerbatim, data: data} }
 
 // Array returns an array. It does not copy items.
-func Array(items ...Reply) Reply { return Reply{kind: replyArray, items: items} }
+func Array(items ...Reply) Reply { return Reply{kind: KindArray, items: items} }
 
-// Elements returns the items of an array, and nil for other replies.
+// Elements returns the items of an array, a map, a set or pairs, and nil for other replies.
 func (r Reply) Elements() []Reply { return r.items }
 
 // Map returns a map of alternating keys and values. RESP2 sends it as an array.
-func Map(items ...Reply) Reply { return Reply{kind: replyMap, items: items} }
+func Map(items ...Reply) Reply { return Reply{kind: KindMap, items: items} }
+
+// Set returns a set. RESP2 sends it as an array.
+func Set(items ...Reply) Reply { return Reply{kind: KindSet, items: items} }
+
+// Pairs returns an array of pairs, whose items alternate. RESP2 sends it as one flat array.
+func Pairs(items ...Reply) Reply { return Reply{kind: KindPairs, items: items} }
+
+// Double returns a floating-point number. RESP2 sends it as a bulk string.
+func Double(f float64) Reply { return Reply{kind: KindDouble, data: AppendDouble(nil, f)} }
+
+// AppendDouble appends a number as Redis prints a score.
+func AppendDouble(b []byte, f float64) []byte { return strconv.AppendFloat(b, f, 'g', -1, 64) }
+
+// Kind returns the type of the reply.
+func (r *Reply) Kind() Kind { return r.kind }
+
+// Text returns the content of a status, an error, a string or a double.
+func (r *Reply) Text() string { return r.text + string(r.data) }
 
 // IsError reports whether the reply is an error.
-func (r *Reply) IsError() bool { return r.kind == replyError }
+func (r *Reply) IsError() bool { return r.kind == KindError }
 
 // IsStatus reports whether the reply is a simple string.
-func (r *Reply) IsStatus() bool { return r.kind == replyStatus }
+func (r *Reply) IsStatus() bool { return r.kind == KindStatus }
 
 // Int returns the value of an integer, and 0 for other replies.
 func (r *Reply) Int() int64 { return r.n }
@@ -101,23 +124,27 @@ func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 		b = append(strconv.AppendInt(append(b, mark), n, 10), "\r\n"...)
 	}
 	switch r.kind {
-	case replyNull, replyNullArray:
+	case KindNull, KindNullArray:
 		switch {
 		case resp3:
 			b = append(b, "_\r\n"...)
-		case r.kind == replyNull:
+		case r.kind == KindNull:
 			b = append(b, "$-1\r\n"...)
 		default:
 			b = append(b, "*-1\r\n"...)
 		}
-	case replyStatus:
+	case KindStatus:
 		b = append(append(append(b, '+'), r.text...), "\r\n"...)
-	case replyError:
+	case KindError:
 		b = append(append(append(b, '-'), oneLine.Replace(r.text)...), "\r\n"...)
-	case replyInteger:
+	case KindInteger:
 		header(':', r.n)
-	case replyBulk, replyText:
-		if r.kind == replyText && resp3 {
+	case KindBulk, KindVerbatim, KindDouble:
+		if r.kind == KindDouble && resp3 {
+			b = append(append(append(b, ','), r.data...), "\r\n"...)
+			break
+		}
+		if r.kind == KindVerbatim && resp3 {
 			header('=', int64(len(r.data)+4))
 			b = append(b, "txt:"...)
 		} else {
@@ -126,17 +153,23 @@ func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 		_, _ = w.Write(b)
 		_, _ = w.Write(r.data)
 		b = append(w.AvailableBuffer(), "\r\n"...)
-	case replyArray:
-		header('*', int64(len(r.items)))
-	case replyMap:
-		if resp3 {
-			header('%', int64(len(r.items)/2))
-		} else {
-			header('*', int64(len(r.items)))
+	default:
+		switch n := int64(len(r.items)); {
+		case !resp3 || r.kind == KindArray:
+			header('*', n)
+		case r.kind == KindSet:
+			header('~', n)
+		case r.kind == KindMap:
+			header('%', n/2)
+		default:
+			header('*', n/2)
 		}
 	}
 	_, _ = w.Write(b)
 	for i := range r.items {
+		if r.kind == KindPairs && resp3 && i%2 == 0 {
+			_, _ = w.WriteString("*2\r\n")
+		}
 		r.items[i].Encode(w, resp3)
 	}
 }
