@@ -15,7 +15,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		contract  = ".coord coord/keyname coord/mutant ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster"
-		tools     = contract + " rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
+		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
 	)
 	// The first line that matches a package applies.
 	ours := []struct{ room, may string }{
@@ -33,6 +33,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/engine", contract + " coord/internal"},
 		{"coord", contract},
 		{"backends", contract + " backends"},
+		{"rpc/collection", ".coord"},
 		{"rpc", contract + " rpc"},
 		{"ops/test", "coord ring rpc backends ops"}, // tests start servers and stores
 		{"ops/process", contract + " coord/engine rpc backends ops/config ops/internal"},

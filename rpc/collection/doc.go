@@ -1,0 +1,13 @@
+// Package collection defines how a hash, a set, a sorted set or a list is stored as one value, and
+// how it is shown as JSON. The type is not in the bytes: it is a part of the version (coord.ValueType).
+//
+// A stored collection has at least one member. Numbers and lengths are unsigned varints:
+//
+//	collection      format (1 byte, 0x01), number of members, members
+//	set, list       length, name
+//	hash            length, name, length, value
+//	sorted set      length, name, score (IEEE 754, 8 bytes, big-endian; neither NaN nor -0)
+//
+// Only a list may repeat a name. A sorted set is ordered by Compare. The others keep the order
+// in which they were encoded.
+package collection
