@@ -69,9 +69,16 @@ server {
 # Flag: -redis-listen.
 # redis {
 #   listen = "127.0.0.1:6379"
+#
+#   # How many members a hash, a set, a sorted set or a list may have, 1 to 65536.
+#   # Every change rewrites the whole collection.
+#   max_members = 4096
+#
+#   # Whether clients may run Lua scripts.
+#   scripts = true
 # }
 
-# An address for the HTTP API, with the same settings. Without this block there is none,
+# An address for the HTTP API, with listen and tls as above. Without this block there is none,
 # except with -dev: 127.0.0.1:50080. Flag: -http-listen.
 # http {
 #   listen = "127.0.0.1:8080"

@@ -19,7 +19,7 @@ type Config struct {
 	Insecure     bool     // others may connect without TLS and tokens
 	AllowedHosts []string // names under which HTTP is served without tokens, besides localhost and IP addresses
 	Server       Server
-	Redis        Listener
+	Redis        RedisListener
 	HTTP         Listener
 	Metadata     Metadata
 	Idempotency  Idempotency
@@ -54,6 +54,13 @@ type Server struct {
 type Listener struct {
 	Listen string     // empty: nowhere
 	TLS    *ServerTLS // nil: plain text
+}
+
+// RedisListener is where Redis clients connect, and what they may do.
+type RedisListener struct {
+	Listener
+	MaxMembers int  // of a hash, a set, a sorted set or a list
+	Scripts    bool // clients may run Lua scripts
 }
 
 // ServerTLS names PEM files. With ClientCAFile, clients need a certificate. With
@@ -247,6 +254,7 @@ func defaults(dev bool) *Config {
 			WriteTimeout:    10 * time.Second,
 			ShutdownTimeout: 30 * time.Second,
 		},
+		Redis:       RedisListener{MaxMembers: 4096, Scripts: true},
 		Idempotency: Idempotency{TTL: coord.DefaultIdempotencyTTL},
 		HashRing:    HashRing{VirtualNodes: 150, UpdateInterval: 30 * time.Second},
 		Consistency: Consistency{

@@ -18,6 +18,7 @@ const (
 	maxTimeout = time.Hour
 	// maxEmbedded limits the storage nodes in one process.
 	maxEmbedded = 64
+	maxMembers  = 1 << 16
 	maxCount    = 1_000_000_000
 )
 
@@ -31,8 +32,8 @@ func (b *block) file(c *Config) postgresAddress {
 	b.boolean(&c.Insecure, "insecure")
 	b.texts(&c.AllowedHosts, "allowed_hosts", checkAllowedHost)
 	b.server(&c.Server)
-	b.listener(&c.Redis, "redis")
-	b.listener(&c.HTTP, "http")
+	b.redis(&c.Redis)
+	b.single("http", func(b *block) { b.listener(&c.HTTP) })
 	address := b.metadata(&c.Metadata)
 	b.idempotency(&c.Idempotency)
 	nodes := b.blocks("storage_node", "id")
@@ -63,10 +64,16 @@ func (b *block) server(c *Server) {
 }
 
 // listener decodes the block of another protocol than gRPC.
-func (b *block) listener(c *Listener, kind string) {
-	b.single(kind, func(b *block) {
-		b.text(&c.Listen, "listen", checkListen)
-		b.serverTLS(&c.TLS)
+func (b *block) listener(c *Listener) {
+	b.text(&c.Listen, "listen", checkListen)
+	b.serverTLS(&c.TLS)
+}
+
+func (b *block) redis(c *RedisListener) {
+	b.single("redis", func(b *block) {
+		b.listener(&c.Listener)
+		b.integer(&c.MaxMembers, "max_members", 1, maxMembers)
+		b.boolean(&c.Scripts, "scripts")
 	})
 }
 

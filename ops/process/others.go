@@ -41,7 +41,10 @@ func (c *coordinator) serveOthers(o others) (stop func(context.Context) error, e
 	var stops []func(context.Context) error
 	connections := c.maxConnections(c.cfg.Server.MaxConnections)
 	if o.redis != nil {
-		server, err := redis.New(redis.Options{Gate: c.gate, Version: Version(), Secure: c.guard.Redis, MaxConnections: connections})
+		server, err := redis.New(redis.Options{
+			Gate: c.gate, Version: Version(), Secure: c.guard.Redis, MaxConnections: connections,
+			MaxMembers: c.cfg.Redis.MaxMembers, NoScripts: !c.cfg.Redis.Scripts,
+		})
 		if err != nil {
 			return nil, err
 		}

@@ -83,7 +83,7 @@ func (w *wave) reserve(keys ...string) {
 // Commands for the same key run in their order.
 func (c *connection) advance(jobs []job) (done int) {
 	if j := &jobs[0]; !j.done && j.Serial != nil {
-		j.Reply, j.done = j.Serial(), true
+		j.Reply, j.done = j.Serial(c), true
 		c.hold(j, j.Reply.Size())
 	}
 	for !jobs[0].done {
@@ -190,16 +190,11 @@ func (c *connection) start(j *job) {
 	case s.Write != nil:
 		gate.StartWrite(c.ctx, o, &r, "", &c.wave)
 	default:
-		run := s.Run
+		step := *s // the function may outlive the job
 		gate.StartUpdate(c.ctx, o, &r, func(found coord.State, now time.Time) (coord.Mutation, any) {
-			return apply(run, &found, now)
+			return step.Apply(&found, now)
 		}, "", &c.wave)
 	}
-}
-
-func apply(run command.Func, found *coord.State, now time.Time) (coord.Mutation, any) {
-	update, reply := run(found, now)
-	return update, reply
 }
 
 // finishWave takes the results of a wave that has ended.
@@ -269,7 +264,7 @@ func (s startedStep) finish() {
 		s.Reply = rejection(o.Failure)
 	case s.ReadOnly:
 		found := o.Read.State(o.Failure == nil)
-		_, s.Reply = s.Run(&found, o.Read.Now)
+		_, s.Reply = s.Apply(&found, o.Read.Now)
 	case s.Write != nil:
 		s.Reply = resp.OK()
 	default:

@@ -40,6 +40,7 @@ type connection struct {
 	name     string
 
 	resp3  bool
+	db     int // the selected database
 	tenant string
 	caller *entry.Caller
 	// denied is why commands are rejected until the client has sent AUTH; nil: they are not.
@@ -149,8 +150,8 @@ func (c *connection) flush() {
 
 // take adds a command to the batch.
 func (c *connection) take(args [][]byte) {
-	cmd := c.server.commands[strings.ToLower(string(args[0][:min(len(args[0]), maxNameBytes)]))]
-	if cmd != nil && cmd.session {
+	cmd := c.server.commands.Lookup(args[0])
+	if cmd != nil && cmd.Is(command.Session) {
 		// It changes what the commands before it depend on.
 		if c.flush(); c.ending {
 			return
@@ -169,7 +170,7 @@ func (c *connection) take(args [][]byte) {
 		c.discard()
 	case !accepted:
 		x.broken = x.broken || x.open || cmd != nil && cmd.Name == "watch"
-	case x.open && !cmd.control:
+	case x.open && !cmd.Is(command.Immediate):
 		t = c.queue(t, size)
 	}
 	// The arguments count as a part of the reader's buffer. EXEC takes over its transaction.
@@ -181,7 +182,7 @@ func (c *connection) take(args [][]byte) {
 }
 
 // parse makes a task of a command. If the command is not accepted, the task replies why.
-func (c *connection) parse(cmd *handler, args [][]byte, overhead int) (t command.Task, accepted bool) {
+func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t command.Task, accepted bool) {
 	switch {
 	case cmd == nil:
 		name := resp.Printable(args[0])
@@ -192,34 +193,35 @@ func (c *connection) parse(cmd *handler, args [][]byte, overhead int) (t command
 		return command.Rejected("ERR unknown command '" + name + "'"), false
 	case !cmd.Accepts(len(args)):
 		c.count(rejections.InvalidRequest)
-		return command.Rejected("ERR wrong number of arguments for '" + cmd.Name + "' command"), false
-	case c.denied != nil && !cmd.open:
+		return command.Rejected(command.ArityError(cmd.Name)), false
+	case c.denied != nil && !cmd.Is(command.BeforeAuth):
 		c.count(rejections.Unauthenticated)
 		return command.Rejected("NOAUTH Authentication required."), false
-	case cmd.session && !cmd.control && c.transaction.open: // the queued commands would run as another tenant
+	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open: // the queued commands would run as another tenant
 		c.count(rejections.InvalidRequest)
 		return command.Rejected("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
-		return command.Replied(rejection(c.fail(entry.ErrNoMemory, cmd.ReadOnly))), false
+		return command.Replied(rejection(c.fail(entry.ErrNoMemory, !cmd.Is(command.Write)))), false
+	case cmd.Name == "ping" && c.loading():
+		return command.Replied(postponement(entry.Explain(c.closed, ""))), true
+	case cmd.Name == "select":
+		c.noDatabase = true // until it succeeds
 	}
-	t = cmd.parse(c, args)
+	t = cmd.Parse(c, args)
 	switch usesKeys := len(t.Steps) > 0 || t.Serial != nil; {
 	case !usesKeys:
 		if t.Invalid {
 			c.count(rejections.InvalidRequest)
 		}
 	case c.noDatabase:
-		return command.Replied(rejection(c.fail(errNoDatabase, cmd.ReadOnly))), false
+		return command.Replied(rejection(c.fail(errNoDatabase, !cmd.Is(command.Write)))), false
 	case c.noTenant:
-		return command.Replied(rejection(c.fail(errNoTenant, cmd.ReadOnly))), false
+		return command.Replied(rejection(c.fail(errNoTenant, !cmd.Is(command.Write)))), false
 	case c.closed != nil:
-		return command.Replied(postponement(c.fail(c.closed, cmd.ReadOnly))), false
+		return command.Replied(postponement(c.fail(c.closed, !cmd.Is(command.Write)))), false
 	}
-	return t, true
+	return t, !t.Refused
 }
-
-// Own implements command.Env.
-func (c *connection) Own(argument []byte) []byte { return c.in.Own(argument) }
 
 // ID implements entry.Source.
 func (c *connection) ID() string { return entry.RandomID() }

@@ -14,7 +14,7 @@ import (
 // floating-point number.
 const cursorShift = 64 - command.CursorBits
 
-// ListKeys implements command.Env. It returns keys of the tenant. The cursor is the high bits of
+// ListKeys implements command.Keyspace. It returns keys of the tenant. The cursor is the high bits of
 // the ring token at which the next page begins.
 func (c *connection) ListKeys(prefix string, cursor uint64, limit int) (keys []string, next uint64, failed *resp.Reply) {
 	gate := c.server.opts.Gate

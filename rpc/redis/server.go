@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 )
 
 // Options configure a Server. A zero field takes the default in brackets.
@@ -24,13 +26,17 @@ type Options struct {
 	Secure func(net.Conn) net.Conn
 	// MaxConnections is how many connections may be open at once [1000]; see package admission.
 	MaxConnections int
+	// MaxMembers is how many members a hash, a set, a sorted set or a list may have [4096].
+	MaxMembers int
+	// NoScripts turns EVAL and its relatives off.
+	NoScripts bool
 }
 
 // Server serves Redis clients. Its methods are safe for concurrent use.
 type Server struct {
 	opts        Options
 	connections *admission.Pool
-	commands    map[string]*handler
+	commands    *command.Table
 	operations  sync.Pool // of *entry.Operation
 	writers     sync.Pool // of *bufio.Writer
 
@@ -43,14 +49,12 @@ type Server struct {
 
 // New returns a server. Serve starts it.
 func New(opts Options) (*Server, error) {
-	if opts.Gate == nil || opts.MaxConnections < 0 {
+	if opts.Gate == nil || opts.MaxConnections < 0 || opts.MaxMembers < 0 {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
 	}
-	if opts.MaxConnections == 0 {
-		opts.MaxConnections = 1000
-	}
+	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, 1000), cmp.Or(opts.MaxMembers, 4096)
 	return &Server{
-		opts: opts, commands: handlers(), open: map[*connection]struct{}{},
+		opts: opts, commands: newTable(), open: map[*connection]struct{}{},
 		connections: opts.Gate.NewPool(rejections.Redis, opts.MaxConnections, entry.AuthenticationTimeout),
 		operations:  sync.Pool{New: func() any { return new(entry.Operation) }},
 		writers:     sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 16<<10) }},

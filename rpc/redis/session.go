@@ -25,23 +25,6 @@ func (c *connection) loading() bool {
 	return c.closed != nil && !errors.Is(c.closed, coord.ErrShuttingDown)
 }
 
-func parsePing(c *connection, args [][]byte) command.Task {
-	if c.loading() {
-		return command.Replied(postponement(entry.Explain(c.closed, "")))
-	}
-	switch len(args) {
-	case 1:
-		return command.Replied(resp.Status("PONG"))
-	case 2:
-		return command.Replied(resp.String(string(args[1])))
-	}
-	return command.Rejected("ERR wrong number of arguments for 'ping' command")
-}
-
-func parseEcho(_ *connection, args [][]byte) command.Task {
-	return command.Replied(resp.String(string(args[1])))
-}
-
 func parseQuit(c *connection, _ [][]byte) command.Task {
 	c.ending = true
 	return command.Replied(resp.OK())
@@ -49,23 +32,12 @@ func parseQuit(c *connection, _ [][]byte) command.Task {
 
 func parseReset(c *connection, _ [][]byte) command.Task {
 	c.discard()
-	c.resp3, c.name, c.tenant, c.noDatabase, c.noTenant = false, "", defaultTenant, false, false
+	c.resp3, c.name, c.tenant, c.noTenant = false, "", defaultTenant, false
+	c.Select(0)
 	caller, err := c.server.opts.Gate.Authenticate(noToken)
 	c.caller = caller
 	c.deny(err)
 	return command.Replied(resp.Status("RESET"))
-}
-
-func parseSelect(c *connection, args [][]byte) command.Task {
-	n, valid := entry.ParseNumber(args[1])
-	c.noDatabase = !valid || n != 0 || c.noDatabase && c.transaction.open // which may be discarded
-	switch {
-	case !valid:
-		return command.Rejected(command.NotIntegerError)
-	case n != 0:
-		return command.Rejected("ERR DB index is out of range; tenants take the place of databases, and the user name selects the tenant")
-	}
-	return command.Replied(resp.OK())
 }
 
 func parseAuth(c *connection, args [][]byte) command.Task {
@@ -84,7 +56,7 @@ func parseAuth(c *connection, args [][]byte) command.Task {
 }
 
 // namesOtherTenant reports whether AUTH or HELLO, even a malformed one, asks for another tenant.
-func (c *connection) namesOtherTenant(cmd *handler, args [][]byte) bool {
+func (c *connection) namesOtherTenant(cmd *command.Command, args [][]byte) bool {
 	at := slices.IndexFunc(args, func(argument []byte) bool { return bytes.EqualFold(argument, []byte("auth")) })
 	if at < 0 || cmd.Name == "reset" || len(args) < at+3 {
 		return false
@@ -206,31 +178,4 @@ func parseInfo(c *connection, _ [][]byte) command.Task {
 	return command.Replied(resp.Verbatim(fmt.Appendf(nil, "# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\npairdb_version:%s\r\n\r\n"+
 		"# Clients\r\nconnected_clients:%d\r\n\r\n# Persistence\r\nloading:%d\r\n\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
 		redisVersion, c.server.opts.Version, c.server.Connections(), loading.Int())))
-}
-
-func parseCommand(c *connection, args [][]byte) command.Task {
-	if len(args) == 1 {
-		all := []resp.Reply{}
-		for _, cmd := range c.server.commands {
-			all = append(all, cmd.Describe())
-		}
-		return command.Replied(resp.Array(all...))
-	}
-	switch strings.ToUpper(string(args[1])) {
-	case "COUNT":
-		return command.Replied(resp.Integer(int64(len(c.server.commands))))
-	case "DOCS":
-		return command.Replied(resp.Map())
-	case "INFO":
-		found := []resp.Reply{}
-		for _, name := range args[2:min(len(args), maxBatch)] {
-			if cmd := c.server.commands[strings.ToLower(string(name))]; cmd != nil {
-				found = append(found, cmd.Describe())
-			} else {
-				found = append(found, resp.NullArray())
-			}
-		}
-		return command.Replied(resp.Array(found...))
-	}
-	return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try COMMAND HELP.")
 }

@@ -114,7 +114,7 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 	read := command.Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for _, argument := range args[1:] {
 		key := string(argument)
-		read.Steps = append(read.Steps, command.Step{Key: key, ReadOnly: true, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+		read.Steps = append(read.Steps, command.Step{Key: key, ReadOnly: true, Other: command.PreserveOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 			if seen[key] == nil {
 				seen[key] = new(found.Observe())
 			}
@@ -136,7 +136,7 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 	if !slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil }) {
 		return t
 	}
-	return command.Task{Serial: func() resp.Reply { return c.execWithListings(t, x.tasks) }}
+	return command.Task{Serial: func(command.Keyspace) resp.Reply { return c.execWithListings(t, x.tasks) }}
 }
 
 // task returns the transaction as one atomic task.
@@ -182,7 +182,7 @@ func (c *connection) execWithListings(t command.Task, tasks []command.Task) resp
 	}
 	for i := range tasks {
 		if tasks[i].Serial != nil {
-			replies[i] = tasks[i].Serial()
+			replies[i] = tasks[i].Serial(c)
 		}
 	}
 	return resp.Array(replies...)

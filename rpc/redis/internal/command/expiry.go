@@ -10,6 +10,19 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
+func expiryCommands() []Command {
+	return []Command{
+		{Name: "expire", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseExpire},
+		{Name: "pexpire", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseExpire},
+		{Name: "expireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseExpire},
+		{Name: "pexpireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseExpire},
+		{Name: "persist", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(Step{Run: persist, Frees: true, Other: PreserveOther})},
+		{Name: "ttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(ttl)},
+		{Name: "pttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(pttl)},
+		{Name: "expiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(expireTime)},
+	}
+}
+
 // expiry is when a value ends: after a time, or at a time. The zero expiry is never.
 type expiry struct {
 	after time.Duration
@@ -26,12 +39,6 @@ func (e expiry) from(now time.Time) int64 {
 
 // maxMilliseconds is the highest time that fits into 64 bits in nanoseconds, in the year 2262.
 const maxMilliseconds = math.MaxInt64 / int64(time.Millisecond)
-
-// Error replies that many commands share.
-const (
-	NotIntegerError = "ERR value is not an integer or out of range"
-	SyntaxError     = "ERR syntax error"
-)
 
 // parseExpiry parses a time in the unit of an option or command: EX, PX, EXAT or PXAT.
 func parseExpiry(unit string, text []byte, command string) (e expiry, rejection string) {
@@ -84,7 +91,7 @@ func parseExpire(_ Env, args [][]byte) Task {
 	case rejection != "":
 		return Rejected(rejection)
 	}
-	return OnKey(Step{Key: string(args[1]), Frees: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(Step{Key: string(args[1]), Frees: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		until, next := found.Expires, end.from(now)
 		if end == (expiry{}) {
 			next = now.UnixNano()

@@ -36,7 +36,7 @@ func (j *Joint) Task() Task {
 	case slices.ContainsFunc(all, func(key string) bool { return key != all[0] }):
 		return OnKey(Step{Key: all[0], Joint: j})
 	}
-	return OnKey(Step{Key: all[0], ReadOnly: len(j.Writes) == 0, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(Step{Key: all[0], ReadOnly: len(j.Writes) == 0, Other: ReplaceOther, whole: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		keys := coord.NewDraft(func(string) (coord.State, bool) { return *found, true }, now)
 		reply := j.Run(keys)
 		return keys.Changes()[all[0]], reply
@@ -72,7 +72,7 @@ func (t *Task) RunOn(keys *coord.Draft) resp.Reply {
 			continue
 		}
 		var change coord.Mutation
-		change, replies[i] = s.Run(new(keys.Get(s.Key)), keys.Now)
+		change, replies[i] = s.Apply(new(keys.Get(s.Key)), keys.Now)
 		keys.Apply(s.Key, change)
 	}
 	return t.Result(replies)
@@ -97,7 +97,7 @@ func parseMSetNX(env Env, args [][]byte) Task {
 // copyKey gives a key the value and the expiry of another one.
 func copyKey(keys *coord.Draft, from, to string) {
 	source := keys.Get(from)
-	keys.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Expires: source.Expires})
+	keys.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires})
 }
 
 // parseRename is the parser of RENAME and RENAMENX.

@@ -2,20 +2,36 @@ package command
 
 import (
 	"bytes"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
+
+func keyCommands() []Command {
+	return []Command{
+		{Name: "del", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete},
+		{Name: "unlink", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete},
+		{Name: "delifeq", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseDeleteIfEqual},
+		{Name: "exists", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists},
+		{Name: "touch", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists},
+		{Name: "type", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(typeOf)},
+		{Name: "rename", Arity: 3, Keys: twoKeys(), Flags: Write, Parser: parseRename},
+		{Name: "renamenx", Arity: 3, Keys: twoKeys(), Flags: Write, Parser: parseRename},
+		{Name: "copy", Arity: -3, Keys: twoKeys(), Flags: Write, Parser: parseCopy},
+	}
+}
+
+// inspecting is the parser of a command that reads its one argument, a key of any type.
+func inspecting(run Func) Parser {
+	return keyOnly(Step{Run: run, ReadOnly: true, Other: PreserveOther})
+}
 
 // each makes a step of each key.
 func each(keys [][]byte, run Func, readOnly bool) []Step {
 	steps := make([]Step, len(keys))
 	for i, key := range keys {
-		steps[i] = Step{Key: string(key), Run: run, ReadOnly: readOnly}
+		steps[i] = Step{Key: string(key), Run: run, ReadOnly: readOnly, Other: PreserveOther}
 	}
 	return steps
 }
@@ -73,78 +89,5 @@ func typeOf(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 	if !found.Exists {
 		return Keep(resp.Status("none"))
 	}
-	return Keep(resp.Status("string"))
-}
-
-// scanPage is how many keys SCAN examines if the client does not say, and maxScanPage how many
-// at most.
-const (
-	scanPage    = 10
-	maxScanPage = 1000
-)
-
-// CursorBits is the size of a cursor of SCAN.
-const CursorBits = 53
-
-func parseScan(env Env, args [][]byte) Task {
-	cursor, err := strconv.ParseUint(string(args[1]), 10, CursorBits)
-	if err != nil {
-		return Rejected("ERR invalid cursor")
-	}
-	pattern, count, hasType := []byte("*"), int64(scanPage), true
-	for i := 2; i < len(args); i += 2 {
-		if i+1 == len(args) {
-			return Rejected(SyntaxError)
-		}
-		switch argument := args[i+1]; strings.ToUpper(string(args[i])) {
-		case "MATCH":
-			pattern = argument
-		case "COUNT":
-			var valid bool
-			if count, valid = entry.ParseNumber(argument); !valid {
-				return Rejected(NotIntegerError)
-			}
-			if count < 1 {
-				return Rejected(SyntaxError)
-			}
-		case "TYPE":
-			hasType = strings.EqualFold(string(argument), "string")
-		default:
-			return Rejected(SyntaxError)
-		}
-	}
-	match, prefix, possible := compileGlob(pattern)
-	if !hasType || !possible {
-		return Replied(resp.Array(resp.String("0"), resp.Array()))
-	}
-	return Task{Serial: func() resp.Reply {
-		// One key more makes progress, because the last one is also the first of the next page.
-		keys, next, err := env.ListKeys(string(prefix), cursor, int(min(count, maxScanPage-1))+1)
-		if err != nil {
-			return *err
-		}
-		found := []resp.Reply{}
-		for _, key := range keys {
-			if match.matches(key) {
-				found = append(found, resp.String(key))
-			}
-		}
-		return resp.Array(resp.String(strconv.FormatUint(next, 10)), resp.Array(found...))
-	}}
-}
-
-func parseDBSize(env Env, _ [][]byte) Task {
-	return Task{Serial: func() resp.Reply {
-		total := int64(0)
-		for cursor := uint64(0); ; {
-			keys, next, err := env.ListKeys("", cursor, maxScanPage)
-			if err != nil {
-				return *err
-			}
-			total += int64(len(keys))
-			if cursor = next; cursor == 0 {
-				return resp.Integer(total)
-			}
-		}
-	}}
+	return Keep(resp.Status(found.Type.String()))
 }

@@ -12,6 +12,28 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
+func stringCommands() []Command {
+	return []Command{
+		{Name: "get", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(Step{Run: get, ReadOnly: true})},
+		{Name: "set", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseSet},
+		{Name: "setnx", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseSetNX},
+		{Name: "setex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: parseSetEX},
+		{Name: "psetex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: parseSetEX},
+		{Name: "getset", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseGetSet},
+		{Name: "getdel", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(Step{Run: getDel, Frees: true})},
+		{Name: "getex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseGetEX},
+		{Name: "mget", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseMGet},
+		{Name: "mset", Arity: -3, Keys: Keys{First: 1, Last: -1, Paired: true}, Flags: Write, Parser: parseMSet},
+		{Name: "msetnx", Arity: -3, Keys: Keys{First: 1, Last: -1, Paired: true}, Flags: Write, Parser: parseMSetNX},
+		{Name: "strlen", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(Step{Run: strLen, ReadOnly: true})},
+		{Name: "append", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseAppend},
+		{Name: "incr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: parseIncrement},
+		{Name: "decr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: parseIncrement},
+		{Name: "incrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseIncrement},
+		{Name: "decrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseIncrement},
+	}
+}
+
 // value returns the reply with the value that was found.
 func value(found *coord.State) resp.Reply {
 	if !found.Exists {
@@ -35,7 +57,7 @@ func getDel(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 
 // writing is a command that sets a value, whatever the key holds.
 func writing(key string, value []byte, end expiry, reply resp.Reply) Step {
-	s := Step{Key: key, Run: func(_ *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	s := Step{Key: key, Other: ReplaceOther, Run: func(_ *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		return store(value, end.from(now), reply)
 	}}
 	if end.at == 0 && reply.IsStatus() {

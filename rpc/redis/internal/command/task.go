@@ -16,11 +16,13 @@ type Task struct {
 	Steps []Step
 	// Invalid is set if the arguments are wrong or ask for something unsupported.
 	Invalid bool
+	// Refused is set if they are so wrong that a MULTI block with the command must not run.
+	Refused bool
 	// Join combines the replies of the steps. It is nil if there is only one step.
 	Join func(replies []resp.Reply) resp.Reply
 	// Serial replaces Steps in a command that needs more than the values of keys.
-	// It runs after all earlier commands.
-	Serial func() resp.Reply
+	// It runs after all earlier commands. Such a command has the flag NoScript.
+	Serial func(Keyspace) resp.Reply
 	// Guard, unless it is nil, is called when the earlier commands on the same keys have ended. If it
 	// returns a reply, the steps do not run.
 	Guard func() *resp.Reply
@@ -28,16 +30,47 @@ type Task struct {
 
 // Step is the part of a command that concerns one key.
 type Step struct {
-	Key      string
-	Run      Func
-	ReadOnly bool        // Run changes nothing
-	Write    *BlindWrite // if not nil, it is equivalent to Run and needs no consensus
-	Deletes  bool        // Run does not need the value
-	Frees    bool        // Run stores no more than the key has, so a full quota permits it
-	Value    []byte      // that Run may store, if the client has sent one
-	Joint    *Joint      // replaces all of the above if the step needs several keys at once; Key is one of them
+	Key      string          // a stored key
+	Run      Func            // only Apply calls it
+	Type     coord.ValueType // of the values that Run finds and stores; the zero Type is a string
+	Other    OtherType       // what happens if the key holds another type
+	ReadOnly bool            // Run changes nothing
+	Write    *BlindWrite     // if not nil, it is equivalent to Run and needs no consensus
+	Deletes  bool            // Run does not need the value
+	Frees    bool            // Run stores no more than the key has, so a full quota permits it
+	Value    []byte          // that Run may store, if the client has sent one
+	Joint    *Joint          // replaces all of the above if the step needs several keys at once; Key is one of them
+	whole    bool            // Run is a Joint on one key, which chooses the type itself
 
 	Reply resp.Reply // valid when the step has run
+}
+
+// OtherType is what a step does with a value that does not have its type.
+type OtherType uint8
+
+const (
+	RefuseOther   OtherType = iota // the reply is WrongTypeError
+	PreserveOther                  // Run gets the value, and what it stores keeps that type
+	ReplaceOther                   // Run gets the value, and what it stores has the type of the step
+)
+
+// Apply runs the function of the step. It checks the type of what was found, and sets that of what is stored.
+func (s *Step) Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	stored := s.Type
+	if found.Exists && found.Type != s.Type {
+		switch s.Other {
+		case RefuseOther:
+			return Keep(resp.Error(WrongTypeError))
+		case PreserveOther:
+			stored = found.Type
+		case ReplaceOther:
+		}
+	}
+	change, reply := s.Run(found, now)
+	if change.Kind == coord.MutationSet && !s.whole {
+		change.Type = stored
+	}
+	return change, reply
 }
 
 // BlindWrite is a write that does not depend on the current value.
@@ -48,6 +81,9 @@ type BlindWrite struct {
 
 // Rejected returns the task of an invalid command, which only replies with an error.
 func Rejected(text string) Task { return Task{Reply: resp.Error(text), Invalid: true} }
+
+// Refused is Rejected for a command that also discards its MULTI block.
+func Refused(text string) Task { return Task{Reply: resp.Error(text), Invalid: true, Refused: true} }
 
 // Replied returns a task that only replies.
 func Replied(r resp.Reply) Task { return Task{Reply: r} }

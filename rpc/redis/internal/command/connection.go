@@ -1,0 +1,55 @@
+package command
+
+import (
+	"strconv"
+
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// connectionCommands returns the commands of a connection that scripts may call, too.
+func connectionCommands() []Command {
+	return []Command{
+		{Name: "ping", Arity: -1, Parser: parsePing, Differs: "The reply is `LOADING` until the coordinator can serve keys."},
+		{Name: "echo", Arity: 2, Parser: parsePing},
+		{Name: "select", Arity: 2, Parser: parseSelect,
+			Differs: "After it has failed, commands on keys fail until it succeeds, so that a client which ignores the error cannot use the wrong database."},
+	}
+}
+
+// parsePing is the parser of PING and ECHO.
+func parsePing(env Env, args [][]byte) Task {
+	switch len(args) {
+	case 1:
+		return Replied(resp.Status("PONG"))
+	case 2:
+		return Replied(resp.Bulk(env.Own(args[1])))
+	}
+	return Rejected(ArityError("ping"))
+}
+
+func parseSelect(env Env, args [][]byte) Task {
+	db, rejection := parseDatabase(args[1])
+	if rejection != "" {
+		return Rejected(rejection)
+	}
+	env.Select(db)
+	return Replied(resp.OK())
+}
+
+func parseDatabase(text []byte) (db int, rejection string) {
+	switch n, valid := entry.ParseNumber(text); {
+	case !valid:
+		return 0, NotIntegerError
+	case n < 0 || n >= keyname.Databases:
+		return 0, "ERR DB index is out of range"
+	default:
+		return int(n), ""
+	}
+}
+
+func parseTime(env Env, _ [][]byte) Task {
+	now := env.Now()
+	return Replied(resp.Array(resp.String(strconv.FormatInt(now.Unix(), 10)), resp.String(strconv.Itoa(now.Nanosecond()/1000))))
+}

@@ -1,0 +1,90 @@
+package command
+
+import (
+	"strings"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+func (t *Table) serverCommands() []Command {
+	return []Command{
+		{Name: "time", Arity: 1, Parser: parseTime},
+		{Name: "command", Arity: -1, Flags: NoScript, Parser: t.parseCommand,
+			Differs: "Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, key specifications or subcommands, and `DOCS` is empty."},
+	}
+}
+
+func (t *Table) parseCommand(env Env, args [][]byte) Task {
+	sub, found := "INFO", []resp.Reply{}
+	if len(args) > 1 {
+		sub = strings.ToUpper(string(args[1]))
+	}
+	switch {
+	case sub == "COUNT" && len(args) == 2:
+		return Replied(resp.Integer(int64(len(t.byName))))
+	case sub == "DOCS": // redis-cli then uses its own, which have the arguments
+		return Replied(resp.Map())
+	case sub == "GETKEYS" && len(args) > 2:
+		return t.keysOf(env, args[2:])
+	case sub == "LIST" && len(args) == 2:
+		for _, c := range t.All() {
+			found = append(found, resp.String(c.Name))
+		}
+	case sub == "INFO" && len(args) <= 2:
+		for _, c := range t.All() {
+			found = append(found, c.describe())
+		}
+	case sub == "INFO" && len(args) <= maxDescribed:
+		for _, name := range args[2:] {
+			found = append(found, t.Lookup(name).describe())
+		}
+	default:
+		return Rejected(SubcommandError("COMMAND", args[1]))
+	}
+	return Replied(resp.Array(found...))
+}
+
+// maxDescribed limits the arguments of COMMAND INFO, whose reply is much larger than they are.
+const maxDescribed = 1024
+
+// SubcommandError is the error reply to an unknown subcommand, or to one with wrong arguments.
+func SubcommandError(command string, sub []byte) string {
+	return "ERR unknown subcommand or wrong number of arguments for '" + resp.Printable(sub) + "'. Try " + command + " HELP."
+}
+
+func (t *Table) keysOf(env Env, args [][]byte) Task {
+	var keys []resp.Reply
+	switch c := t.Lookup(args[0]); {
+	case c == nil:
+		return Rejected("ERR Invalid command specified")
+	case c.Keys == Keys{}:
+		return Rejected("ERR The command has no key arguments")
+	case !c.Accepts(len(args)):
+		return Rejected("ERR Invalid number of arguments specified for command")
+	case !c.Keys.each(args, func(i int) { keys = append(keys, resp.Bulk(env.Own(args[i]))) }):
+		return Rejected("ERR Invalid arguments specified for command")
+	}
+	return Replied(resp.Array(keys...))
+}
+
+// describe returns the entry of a command, which may be nil, in the reply to COMMAND.
+func (c *Command) describe() resp.Reply {
+	if c == nil {
+		return resp.Null()
+	}
+	var flags []resp.Reply
+	flag := func(name string, has bool) {
+		if has {
+			flags = append(flags, resp.Status(name))
+		}
+	}
+	flag("write", c.Is(Write))
+	flag("readonly", c.Is(ReadOnly))
+	flag("noscript", c.Is(NoScript))
+	flag("no_auth", c.Is(BeforeAuth))
+	flag("movablekeys", c.Keys.Count > 0)
+	step := min(c.Keys.First, 1) * c.Keys.step()
+	return resp.Array(resp.String(c.Name), resp.Integer(int64(c.Arity)), resp.Set(flags...),
+		resp.Integer(int64(c.Keys.First)), resp.Integer(int64(c.Keys.Last)), resp.Integer(int64(step)),
+		resp.Set(), resp.Set(), resp.Set(), resp.Set())
+}

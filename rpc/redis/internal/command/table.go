@@ -1,0 +1,63 @@
+package command
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Family is commands that belong together. Its name is that of their group in Redis, such as "sorted-set".
+type Family struct {
+	Name     string
+	Commands []Command
+}
+
+// Table is all commands. It determines how they are parsed, who may call them, what COMMAND
+// reports and what the documentation says. It is safe for concurrent use.
+type Table struct {
+	byName   map[string]*Command
+	families []string
+}
+
+// NewTable returns the commands of this package together with others. Families of the same name are merged.
+func NewTable(others ...Family) *Table {
+	t := &Table{byName: map[string]*Command{}}
+	for _, f := range append([]Family{
+		{"string", stringCommands()},
+		{"generic", keyCommands()},
+		{"generic", expiryCommands()},
+		{"generic", keyspaceCommands()},
+
+		{"connection", connectionCommands()},
+		{"server", t.serverCommands()},
+	}, others...) {
+		if !slices.Contains(t.families, f.Name) {
+			t.families = append(t.families, f.Name)
+		}
+		for _, c := range f.Commands {
+			c.family = f.Name
+			t.byName[c.Name] = &c
+		}
+	}
+	return t
+}
+
+// maxNameBytes is more than the name of any command has.
+const maxNameBytes = 32
+
+// Lookup returns the command of a name in any case, or nil.
+func (t *Table) Lookup(name []byte) *Command {
+	var buffer [maxNameBytes]byte
+	lower := buffer[:copy(buffer[:], name)]
+	for i, c := range lower {
+		if 'A' <= c && c <= 'Z' {
+			lower[i] += 'a' - 'A'
+		}
+	}
+	return t.byName[string(lower)]
+}
+
+// All returns the commands in the order of their names.
+func (t *Table) All() []*Command {
+	return slices.SortedFunc(maps.Values(t.byName), func(a, b *Command) int { return strings.Compare(a.Name, b.Name) })
+}
