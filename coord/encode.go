@@ -22,7 +22,8 @@ import (
 //
 //	transaction (16 bytes) | since | name of the record
 //
-// With a history, expires is stored as it is, because it may be before the timestamp.
+// The three highest bits of the flags are the type. With a history, expires is stored as it is, because it
+// may be before the timestamp.
 //
 // Integers are unsigned varints. A string is its length as a varint, followed
 // by its bytes. Updated is stored as timestamp - updated, which is small, and
@@ -34,7 +35,7 @@ const (
 	flagHistory   = 1 << 2
 	flagStripped  = 1 << 3 // only with flagExpires
 	flagLock      = 1 << 4 // only with flagHistory
-	knownFlags    = flagTombstone | flagExpires | flagHistory | flagStripped | flagLock
+	typeShift     = 5
 )
 
 // ErrCorrupt is wrapped by every decoding error.
@@ -42,7 +43,7 @@ var ErrCorrupt = errors.New("corrupt record")
 
 // AppendHead appends the binary form of h to dst. h must exist.
 func AppendHead(dst []byte, h *Head) []byte {
-	var flags byte
+	flags := byte(h.Type) << typeShift
 	if h.Tombstone {
 		flags |= flagTombstone
 	}
@@ -119,12 +120,14 @@ func DecodeHead(b []byte, intern func([]byte) string) (h Head, rest []byte, err 
 	if len(b) < 2 {
 		return Head{}, nil, fmt.Errorf("decode version: %w: %d bytes", ErrCorrupt, len(b))
 	}
-	if b[0] != headFormat || b[1]&^knownFlags != 0 {
+	if h.Type = ValueType(b[1] >> typeShift); b[0] != headFormat || !h.Type.Known() {
 		return Head{}, nil, fmt.Errorf("decode version: %w: format %d, flags %#x; this release knows format %d",
 			ErrCorrupt, b[0], b[1], headFormat)
 	}
 	d := decoder{rest: b[2:], intern: intern}
-	h.Tombstone = b[1]&flagTombstone != 0
+	if h.Tombstone = b[1]&flagTombstone != 0; h.Tombstone && h.Type != TypeString {
+		d.fail("tombstone with a type")
+	}
 	h.Timestamp = d.int63("timestamp")
 	h.Writer.ID = d.id("writer")
 	h.Writer.Incarnation = d.uvarint("incarnation")

@@ -53,8 +53,8 @@ type HintBacklog struct {
 type Hints interface {
 	// PutHints stores a group of hints, all or none. Of two hints for the same
 	// node, tenant and key, it keeps the one with the higher version. Hints
-	// that exceed the store's limits of count and bytes are not stored. Their
-	// ranges are marked as dirty for the node in the same transaction.
+	// that exceed the store's limits of count, bytes or key size are not stored.
+	// Their ranges are marked as dirty for the node in the same transaction.
 	// Coordinator is the id of the writer.
 	PutHints(ctx context.Context, coordinator string, hints []Hint) error
 	// Hints lists hints for node in order of position, starting after a

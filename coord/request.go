@@ -41,7 +41,7 @@ func (l Level) String() string {
 // member of every other majority.
 func Majority(n int) int { return n/2 + 1 }
 
-// WriteRequest asks the engine to write a value or, if Delete is set, to
+// WriteRequest asks the engine to write a string or, if Delete is set, to
 // delete a key. The caller must already have checked the sizes and characters
 // of its fields.
 type WriteRequest struct {
@@ -88,6 +88,7 @@ type ReadRequest struct {
 // has only Change, Now, Remembered, Lock and Claim.
 type ReadResult struct {
 	Value     []byte
+	Type      ValueType
 	Clock     Clock
 	Change    ChangeID // of an absent key: that of its tombstone or expired value, if one is left
 	Expires   int64    // in nanoseconds since 1970; 0: never
@@ -103,16 +104,21 @@ type ReadResult struct {
 
 // State returns the result as an UpdateFunc would find it. Exists is false after ErrKeyNotFound.
 func (r *ReadResult) State(exists bool) State {
-	return State{Exists: exists, Value: r.Value, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered, Lock: r.Lock, Claim: r.Claim}
+	return State{Exists: exists, Value: r.Value, Type: r.Type, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered, Lock: r.Lock, Claim: r.Claim}
 }
+
+// AllDatabases as KeysRequest.Database lists the keys of every database.
+const AllDatabases = -1
 
 // KeysRequest asks for a page of a tenant's keys.
 type KeysRequest struct {
 	Tenant string
-	Prefix string
-	After  *Position // Next of the previous page; nil: from the start
-	Limit  int       // maximum number of keys, 1 to MaxScanPage
-	Leases bool      // list the leases that are held instead; Prefix is that of their names
+	// Database is the only one whose keys are listed (see package keyname), or AllDatabases.
+	Database int
+	Prefix   string    // of the stored keys
+	After    *Position // Next of the previous page; nil: from the start
+	Limit    int       // maximum number of keys, 1 to MaxScanPage
+	Leases   bool      // list the leases that are held instead; Prefix is that of their names
 	// Undecided also lists a dead key if it is locked, or its deletion or expiry may not be committed.
 	Undecided bool
 	Values    bool // fill in KeysPage.Values
@@ -121,9 +127,11 @@ type KeysRequest struct {
 // KeysPage is a page of keys, in the order of their tokens. Next is nil at the
 // end.
 type KeysPage struct {
-	Keys   []string
-	Leases []HeldLease // instead of Keys, with KeysRequest.Leases
-	Next   *Position
+	Keys     []string
+	Types    []ValueType // of each key
+	Expiring int         // how many of the keys have an expiry
+	Leases   []HeldLease // instead of Keys, with KeysRequest.Leases
+	Next     *Position
 	// Values belong to some of the keys, in order: to those whose value is short and committed, up to a total size.
 	Values []ListedValue
 }

@@ -121,7 +121,7 @@ const MaxReplicationFactor = 10
 // configuration may only lower them.
 const (
 	MaxTenantBytes = 256      // a tenant's id
-	MaxKeyBytes    = 1 << 10  // a key
+	MaxKeyBytes    = 1 << 10  // a key, before it is escaped (see keyname.MaxBytes)
 	MaxValueBytes  = 10 << 20 // a value
 
 	// MaxIDBytes bounds every other name: the ids of coordinators, storage nodes

@@ -103,8 +103,8 @@ func (d *Draft) Apply(name string, m Mutation) {
 	}
 	k := d.key(name)
 	k.state, k.change = State{}, m
-	if m.Kind == MutationSet && (m.Expires == 0 || m.Expires > d.Now.UnixNano()) {
-		k.state = State{Exists: true, Value: m.Value, Type: m.Type, Expires: m.Expires}
+	if m.Expires == 0 || m.Expires > d.Now.UnixNano() {
+		k.state = m.State()
 	}
 }
 

@@ -67,6 +67,14 @@ type Mutation struct {
 	Unlock bool
 }
 
+// State returns the key after a MutationSet or a MutationDelete, without its ChangeID.
+func (m *Mutation) State() State {
+	if m.Kind != MutationSet {
+		return State{}
+	}
+	return State{Exists: true, Value: m.Value, Type: m.Type, Expires: m.Expires}
+}
+
 // UpdateFunc decides how a key changes, depending on its value. Now is the coordinator's clock.
 // The response is returned to the caller. It must be a pure function, because it may
 // run several times. The last response counts.

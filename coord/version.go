@@ -36,6 +36,9 @@ const (
 	TypeList
 )
 
+// Known reports whether the type is one of those above.
+func (t ValueType) Known() bool { return t <= TypeList }
+
 // String returns the name that Redis has for the type.
 func (t ValueType) String() string {
 	if names := [...]string{"string", "hash", "set", "zset", "list"}; int(t) < len(names) {
@@ -55,6 +58,7 @@ type Head struct {
 	Writer    Writer
 	Clock     Clock
 	Tombstone bool
+	Type      ValueType // of the value; TypeString for a tombstone
 	// Stripped is set if a replica has dropped the bytes of this expired value (see
 	// Replica.Strip). It describes one copy, and is no part of the version's identity.
 	Stripped bool

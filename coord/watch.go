@@ -53,7 +53,7 @@ func (i Intent) Reported() bool {
 	return i != IntentRepair
 }
 
-// WatchRequest asks for the changes of a tenant's keys.
+// WatchRequest asks for the changes of a tenant's keys in database 0.
 type WatchRequest struct {
 	Tenant string
 	Prefix string // of the keys

@@ -95,6 +95,8 @@ func checkVersion(v *coord.Version) error {
 		return fmt.Errorf("the value has %d bytes, at most %d are accepted", len(v.Value), maxValueBytes)
 	case v.Tombstone && len(v.Value) > 0:
 		return errors.New("the version is a tombstone with a value")
+	case !v.Type.Known() || v.Tombstone && v.Type != coord.TypeString:
+		return errors.New("the version has an unknown type, or is a tombstone with a type")
 	case v.Stripped && (v.Expires == 0 || len(v.Value) > 0):
 		return errors.New("the version is stripped, but has a value or no expiry")
 	case v.Lock != nil && (v.History == nil || v.Lock.Since <= 0 || v.Lock.Record == "" || len(v.Lock.Record) > coord.MaxRecordNameBytes):

@@ -46,6 +46,7 @@ func Hints(t *testing.T, newStore func(t *testing.T, bounds HintBounds) OpenHint
 		{"put", HintBounds{}, putHints},
 		{"put large value", HintBounds{}, putLargeHint},
 		{"put odd names", HintBounds{}, putOddHints},
+		{"put long keys", HintBounds{}, putLongKeys},
 		{"put newest", HintBounds{}, putNewestHint},
 		{"put replaces whole", HintBounds{}, putReplacesWhole},
 		{"put all or none", HintBounds{}, putAllOrNone},
@@ -176,7 +177,7 @@ func sameHints(t *testing.T, what string, got, want []coord.Hint) {
 	for i := range want {
 		g, w := &got[i], &want[i]
 		if g.Node != w.Node || g.Keyspace != w.Keyspace || g.Key != w.Key || g.Token != w.Token || g.Committed != w.Committed || !g.Since.Equal(w.Since) ||
-			g.Version.Compare(&w.Version.Head) != 0 || g.Version.Tombstone != w.Version.Tombstone ||
+			g.Version.Compare(&w.Version.Head) != 0 || g.Version.Tombstone != w.Version.Tombstone || g.Version.Type != w.Version.Type ||
 			!slices.Equal(g.Version.Clock, w.Version.Clock) || !bytes.Equal(g.Version.Value, w.Version.Value) {
 			t.Errorf("%s: hint %d is %s, want %s", what, i, nameHint(g), nameHint(w))
 		}

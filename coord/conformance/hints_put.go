@@ -3,6 +3,7 @@ package conformance
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -85,6 +87,16 @@ func putOddHints(t *testing.T, h *hintTest) {
 	h.wantBacklogs(t, "by node", backlogs, s, other)
 	h.drop(t, other, all...)
 	h.wantBacklogs(t, "dropped", nil, s, other)
+}
+
+// A key that is too long for the store must not fail the other hints of its group.
+func putLongKeys(t *testing.T, h *hintTest) {
+	s, text := h.open(t), hex.EncodeToString(noise(keyname.MaxBytes))
+	fits, long := missed("n1", text[:2<<10], 1, "v"), missed("n1", text[:keyname.MaxBytes], 1, "v")
+	fits.Version.Type = coord.TypeHash
+	h.put(t, s, "c1", fits, long)
+	h.wantHints(t, "with long keys", "n1", []coord.Hint{fits}, s)
+	h.wantBacklogs(t, "with long keys", []coord.HintBacklog{backlogOf(rangesOf([]coord.Hint{long}), fits)}, s)
 }
 
 // versionsOfOneKey returns hints for one key, from the least version to the

@@ -49,7 +49,8 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 		{"an empty value differs from an absent key", emptyValue},
 		{"small and large values replace each other", sizesInTurn},
 		{"binary values and keys come back as they are", binaryContent},
-		{"a value of 10 MiB under a key of 1 KiB", greatValue},
+		{"a value of 10 MiB under the longest key", greatValue},
+		{"the type is part of the version", typeKept},
 		{"a full clock comes back as it is", fullClock},
 		{"the response belongs to its receiver", responseIsOwned},
 		{"what a call was given remains its caller's", givenIsKept},
@@ -167,7 +168,7 @@ func (c *replicaCase) holds(tenant, key string, want coord.Version) {
 }
 
 func sameHead(a, b coord.Head) bool {
-	return a.Compare(&b) == 0 && a.Tombstone == b.Tombstone && a.Stripped == b.Stripped && a.Expires == b.Expires && slices.Equal(a.Clock, b.Clock)
+	return a.Compare(&b) == 0 && a.Tombstone == b.Tombstone && a.Type == b.Type && a.Stripped == b.Stripped && a.Expires == b.Expires && slices.Equal(a.Clock, b.Clock)
 }
 
 // now returns a timestamp. Within a test, no two calls return the same.
@@ -243,8 +244,10 @@ func malformedRejected(c *replicaCase) {
 	held := version(now(), "c1", "held")
 	c.apply("t", "k", held)
 	for name, spoil := range map[string]func(*coord.Version){
-		"no timestamp": func(v *coord.Version) { v.Timestamp = 0 },
-		"no writer":    func(v *coord.Version) { v.Writer.ID = "" },
+		"no timestamp":    func(v *coord.Version) { v.Timestamp = 0 },
+		"unknown type":    func(v *coord.Version) { v.Type = coord.TypeList + 1 },
+		"typed tombstone": func(v *coord.Version) { v.Type, v.Tombstone, v.Value = coord.TypeSet, true, nil },
+		"no writer":       func(v *coord.Version) { v.Writer.ID = "" },
 		"unsorted clock": func(v *coord.Version) {
 			v.Clock = coord.Clock{{ID: "b", Counter: 1, Updated: 1}, {ID: "a", Counter: 1, Updated: 1}}
 		},

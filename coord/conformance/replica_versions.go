@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -133,13 +134,28 @@ func binaryContent(c *replicaCase) {
 
 func greatValue(c *replicaCase) {
 	c.open()
-	key := string(bytes.Repeat([]byte("k"), 1<<10))
+	key := string(bytes.Repeat([]byte("k"), keyname.MaxBytes))
 	at := now()
 	for i := range 3 {
 		v := version(at+int64(i), "c1", "")
 		v.Value = noise(10<<20 - i)
 		c.apply("t", key, v)
 		c.holds("t", key, v)
+	}
+}
+
+func typeKept(c *replicaCase) {
+	c.open()
+	at := now()
+	for i, t := range []coord.ValueType{coord.TypeHash, coord.TypeSet, coord.TypeString, coord.TypeSortedSet, coord.TypeList} {
+		v := version(at+int64(i), "c1", "value")
+		v.Type = t
+		c.apply("t", "k", v)
+		c.holds("t", "k", v)
+		if t == coord.TypeList && c.suite.Reopen != nil {
+			c.r = c.suite.Reopen(c.t, c.r)
+			c.holds("t", "k", v)
+		}
 	}
 }
 

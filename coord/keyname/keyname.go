@@ -25,6 +25,9 @@ const Databases = 16
 // MaxBytes is the size of the longest stored key for a key of coord.MaxKeyBytes.
 const MaxBytes = len(databaseMark) + 1 + len(escapeMark) + 3*coord.MaxKeyBytes
 
+// MarkByte begins both marks, and every internal key. A stored key without it is a plain key of database 0.
+const MarkByte = 1
+
 const (
 	escapeMark   = "\x01%\x02"
 	databaseMark = "\x01db\x02"
@@ -80,7 +83,7 @@ func plainBytes(key string) int {
 		switch r {
 		case 0:
 			return i
-		case 1:
+		case MarkByte:
 			if i == 0 && (coord.IsInternalKey(key) || strings.HasPrefix(key, databaseMark)) || strings.HasPrefix(key[i:], escapeMark) {
 				return i
 			}

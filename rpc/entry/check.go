@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -50,12 +51,32 @@ func checkTenant(id string) error {
 	return nil
 }
 
-// CheckKey fails unless clients may use a key.
-func CheckKey(key string) error {
+// CheckKey fails unless key is the stored name of a key in database 0 (see package keyname).
+func CheckKey(key string) error { return checkKey(key, false) }
+
+// checkKey is CheckKey, for all databases if raw is set.
+func checkKey(key string, raw bool) error {
+	if strings.IndexByte(key, keyname.MarkByte) < 0 {
+		return checkText("key", key, 1, coord.MaxKeyBytes)
+	}
+	if err := checkStoredKey(key); err != nil {
+		return err
+	}
+	switch db, original, ok := keyname.Parse(key); {
+	case !ok || db != 0 && !raw:
+		return fmt.Errorf("%w: key has a mark that is reserved for escaped keys, want a name as a listing shows it", coord.ErrInvalidRequest)
+	case len(original) > coord.MaxKeyBytes:
+		return fmt.Errorf("%w: key is %d bytes, want at most %d", coord.ErrInvalidRequest, len(original), coord.MaxKeyBytes)
+	}
+	return nil
+}
+
+// checkStoredKey fails unless a tenant can hold a key.
+func checkStoredKey(key string) error {
 	if coord.IsInternalKey(key) {
 		return fmt.Errorf("%w: key begins like those of leases and transactions", coord.ErrInvalidRequest)
 	}
-	return checkText("key", key, 1, coord.MaxKeyBytes)
+	return checkText("key", key, 1, keyname.MaxBytes)
 }
 
 func checkValue(value []byte, most int) error {

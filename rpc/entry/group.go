@@ -35,7 +35,7 @@ func (g *Gate) NewGroup() *Group { return &Group{gate: g} }
 // Add announces an operation.
 func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	p.demand.Operations++
-	err := CheckKey(r.Key)
+	err := checkKey(r.Key, r.Raw)
 	if err == nil && !readOnly && !r.Delete {
 		err = checkValue(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)

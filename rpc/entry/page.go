@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -29,7 +30,7 @@ const (
 const (
 	ringTokenBytes   = 8
 	maxKeyspaceBytes = coord.MaxTenantBytes + coord.MaxKeyspaceBytes
-	maxPageToken     = 1 + binary.MaxVarintLen16 + maxKeyspaceBytes + 1 + ringTokenBytes + coord.MaxKeyBytes
+	maxPageToken     = 1 + binary.MaxVarintLen16 + maxKeyspaceBytes + 1 + ringTokenBytes + keyname.MaxBytes
 )
 
 func tenantsToken(last string) string {
@@ -89,7 +90,7 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 	kind, key := raw[0], string(raw[1+ringTokenBytes:])
 	position := &coord.Position{Token: ring.Token(binary.BigEndian.Uint64(raw[1:]))}
 	switch {
-	case kind == tokenKey && checkText("key", key, 0, coord.MaxKeyBytes) == nil:
+	case kind == tokenKey && checkText("key", key, 0, keyname.MaxBytes) == nil:
 		position.Keyspace, position.Key = tenant, key
 	case kind == tokenBeforeKey && key == "":
 	case kind == tokenBehindKey && key == "":

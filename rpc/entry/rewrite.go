@@ -87,7 +87,7 @@ func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, 
 		if err != nil && !absent {
 			return rewriteSkip, err
 		}
-		_, response := decide(coord.State{Exists: !absent, Value: found.Value, Expires: found.Expires}, time.Now())
+		_, response := decide(found.State(!absent), time.Now())
 		return response.(rewriting), nil
 	}
 	result, err := g.engine().Update(ctx, coord.UpdateRequest{
@@ -105,18 +105,18 @@ func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, 
 	return result.Response.(rewriting), nil
 }
 
-// rewriteAs gives a key the value and the expiry of an earlier version. With onlyAbsent, it
+// rewriteAs gives a key the value, the type and the expiry of an earlier version. With onlyAbsent, it
 // leaves an existing key alone.
 func rewriteAs(v *coord.Version, onlyAbsent bool) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		switch {
 		case v.Expired(now):
 			return coord.Mutation{}, rewriteSkip
-		case found.Exists && found.Expires == v.Expires && bytes.Equal(found.Value, v.Value):
+		case found.Exists && found.Type == v.Type && found.Expires == v.Expires && bytes.Equal(found.Value, v.Value):
 			return coord.Mutation{}, rewriteKeep
 		case found.Exists && onlyAbsent:
 			return coord.Mutation{}, rewriteLeave
 		}
-		return coord.Mutation{Kind: coord.MutationSet, Value: v.Value, Expires: v.Expires}, rewriteChange
+		return coord.Mutation{Kind: coord.MutationSet, Value: v.Value, Type: v.Type, Expires: v.Expires}, rewriteChange
 	}
 }

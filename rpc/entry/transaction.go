@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -13,7 +14,8 @@ import (
 // Transaction is a transaction as a protocol has built it. The gate sets its deadline.
 type Transaction struct {
 	coord.TransactionRequest
-	Bytes int // of the values that the client has sent
+	Bytes int  // of the values that the client has sent
+	Raw   bool // as in KeyRequest
 }
 
 // StepError is the response of a transaction that one of its steps has ended without effect.
@@ -104,7 +106,7 @@ func checkTransaction(t *Transaction) (int, error) {
 		return 0, fmt.Errorf("%w: it has %d keys, want at most %d", coord.ErrTransactionLimit, len(keys), coord.MaxTransactionKeys)
 	}
 	for _, key := range keys {
-		if err := CheckKey(key); err != nil {
+		if err := checkKey(key, t.Raw); err != nil {
 			return 0, err
 		}
 	}
@@ -122,14 +124,21 @@ type meter struct {
 
 func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
 	m.found = 0
+	var invalid error // the function may name keys that the request has not declared
+	checked := func(key string) (coord.State, bool) {
+		if invalid = cmp.Or(invalid, checkKey(key, m.Raw)); invalid != nil {
+			return coord.State{}, false
+		}
+		return get(key)
+	}
 	changes, response, err := m.Run(func(key string) (coord.State, bool) {
-		found, ok := get(key)
+		found, ok := checked(key)
 		m.found += len(found.Value)
 		return found, ok
 	}, now)
 	more := 0
 	for key, change := range changes {
-		before, _ := get(key)
+		before, _ := checked(key)
 		if len(change.Value) > max(m.gate.opts.MaxValue, len(before.Value)) {
 			return nil, nil, checkValue(change.Value, m.gate.opts.MaxValue)
 		}
@@ -139,6 +148,9 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 		if change.Kind == coord.MutationSet {
 			more += len(key) + len(change.Value)
 		}
+	}
+	if invalid != nil {
+		return nil, nil, invalid
 	}
 	if err == nil && more > m.admitted {
 		err = m.gate.limiter.Store(m.Tenant, more-m.admitted)

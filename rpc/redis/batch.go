@@ -166,7 +166,7 @@ func (c *connection) fail(err error, readOnly bool) *entry.Failure {
 }
 
 func (c *connection) request(s *command.Step) entry.KeyRequest {
-	r := entry.KeyRequest{Tenant: c.tenant, Key: s.Key, Value: s.Value, Delete: s.Deletes, Frees: s.Frees}
+	r := entry.KeyRequest{Tenant: c.tenant, Key: s.Key, Value: s.Value, Delete: s.Deletes, Frees: s.Frees, Raw: true}
 	if s.Write != nil {
 		r.Value, r.TTL = s.Write.Value, s.Write.TTL
 	}
@@ -184,7 +184,7 @@ func (c *connection) start(j *job) {
 	switch r := c.request(s); {
 	case s.Joint != nil:
 		req := coord.TransactionRequest{Tenant: c.tenant, Reads: s.Joint.Reads, Writes: s.Joint.Writes, Run: s.Joint.Transaction}
-		gate.StartTransaction(c.ctx, o, &entry.Transaction{TransactionRequest: req, Bytes: s.Joint.Bytes}, &c.wave)
+		gate.StartTransaction(c.ctx, o, &entry.Transaction{TransactionRequest: req, Bytes: s.Joint.Bytes, Raw: true}, &c.wave)
 	case s.ReadOnly:
 		gate.StartRead(c.ctx, o, &r, 0, "", &c.wave)
 	case s.Write != nil:

@@ -24,7 +24,7 @@ func (c *connection) ListKeys(prefix string, cursor uint64, limit int) (keys []s
 		if err := call.Allow(); err != nil {
 			return err
 		}
-		page, err = gate.KeysFrom(ctx, c.tenant, prefix, ring.Token(cursor<<cursorShift), limit)
+		page, err = gate.KeysFrom(ctx, c.tenant, 0, prefix, ring.Token(cursor<<cursorShift), limit)
 		return err
 	})
 	if failure != nil {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
@@ -265,9 +266,9 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		return false, fmt.Errorf("%w: kind %d of operation is unknown", coord.ErrReplicaRejected, op.Kind)
 	}
 	switch {
-	case len(op.Keyspace) > maxKeyspaceBytes || len(op.Key) > coord.MaxKeyBytes:
+	case len(op.Keyspace) > maxKeyspaceBytes || len(op.Key) > keyname.MaxBytes:
 		return false, fmt.Errorf("%w: keyspace has %d bytes, key %d, want at most %d and %d",
-			coord.ErrReplicaRejected, len(op.Keyspace), len(op.Key), maxKeyspaceBytes, coord.MaxKeyBytes)
+			coord.ErrReplicaRejected, len(op.Keyspace), len(op.Key), maxKeyspaceBytes, keyname.MaxBytes)
 	case op.TimeoutMs == 0:
 		return false, fmt.Errorf("%w: the timeout is 0", coord.ErrReplicaRejected)
 	}

@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -29,6 +30,8 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 		return false, fmt.Errorf("%w: version expires at %d, written at %d, tombstone %t", coord.ErrCorrupt, m.Expires, m.Timestamp, m.Tombstone)
 	case m.Stripped && (m.Expires == 0 || len(m.Value) > 0):
 		return false, fmt.Errorf("%w: stripped version expires at %d and has %d bytes, want an expiry and no value", coord.ErrCorrupt, m.Expires, len(m.Value))
+	case m.Type > math.MaxUint8 || !coord.ValueType(m.Type).Known() || m.Tombstone && m.Type != 0:
+		return false, fmt.Errorf("%w: version has type %d, tombstone %t", coord.ErrCorrupt, m.Type, m.Tombstone)
 	case len(m.Lock) > 0 && len(m.History) == 0:
 		return false, fmt.Errorf("%w: version has a lock but no history", coord.ErrCorrupt)
 	case len(m.Value) > coord.MaxValueBytes:
@@ -37,7 +40,7 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	v.Timestamp = m.Timestamp
 	v.Writer = coord.Writer{ID: shared.Copy(m.WriterId), Incarnation: m.WriterIncarnation}
 	v.Tombstone, v.Stripped, v.Expires = m.Tombstone, m.Stripped, m.Expires
-	v.Clock = nil
+	v.Type, v.Clock = coord.ValueType(m.Type), nil
 	if len(m.Clock) > 0 {
 		v.Clock = make(coord.Clock, len(m.Clock))
 		for i, e := range m.Clock {
@@ -98,7 +101,7 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 		o.lock = coord.AppendLock(o.lock[:0], h.Lock)
 		o.version.Lock = o.lock
 	}
-	o.version.Value = value
+	o.version.Value, o.version.Type = value, uint32(h.Type)
 	return &o.version
 }
 

@@ -78,6 +78,10 @@ func decodeHead(b []byte, node, key string) (coord.Head, error) {
 	return head, nil
 }
 
+// maxHintKeyBytes keeps a hint within the 2,704 bytes that PostgreSQL allows for a row of an
+// index. Only escaped keys are longer. Their range is marked dirty, so repair delivers them.
+const maxHintKeyBytes = 2 << 10
+
 // PutHints implements coord.Hints. If a newer version of a hint is too large for
 // the bounds, the older version stays.
 func (s *Store) PutHints(ctx context.Context, coordinator string, hints []coord.Hint) error {
@@ -105,7 +109,7 @@ func (s *Store) PutHints(ctx context.Context, coordinator string, hints []coord.
 				more = 0
 			}
 			d := backlogs.of(h.Node)
-			if more > 0 && count >= s.maxHints || grown > 0 && size+grown > s.maxHintBytes {
+			if len(h.Key) > maxHintKeyBytes || more > 0 && count >= s.maxHints || grown > 0 && size+grown > s.maxHintBytes {
 				d.markDirty(coord.RangeOf(h.Token))
 				continue
 			}

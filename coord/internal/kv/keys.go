@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -45,8 +46,8 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 }
 
 // Only the responses of several nodes together show that a key is dead, so nodes cannot
-// skip dead records. A page that they have left short continues with further scans, until
-// it has skipped maxSkipped of them or taken skipTime.
+// skip dead records. Keys of other databases are skipped like them. A page that they have left short continues
+// with further scans, until it has skipped maxSkipped of them or taken skipTime.
 const (
 	maxSkipped  = 10_000
 	skipTime    = 250 * time.Millisecond
@@ -129,7 +130,7 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses 
 		key := &found[i]
 		var lease *coord.LeaseState
 		listed := key.Newest.Live(now) || l.Undecided && (key.Newest.Lock != nil || !key.Committed(l.view, l.tenant))
-		listed = listed && coord.IsInternalKey(key.Key) == l.Leases
+		listed = listed && coord.IsInternalKey(key.Key) == l.Leases && (l.Database == coord.AllDatabases || l.Database == keyname.Database(key.Key))
 		if listed && l.Leases {
 			lease = leaseOf(key, responses)
 			listed = lease != nil && lease.Left > 0
@@ -147,7 +148,10 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses 
 				l.bytes += len(key.Value)
 				l.page.Values = append(l.page.Values, coord.ListedValue{Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires})
 			}
-			l.page.Keys = append(l.page.Keys, key.Key)
+			l.page.Keys, l.page.Types = append(l.page.Keys, key.Key), append(l.page.Types, key.Newest.Type)
+			if key.Newest.Expires != 0 {
+				l.page.Expiring++
+			}
 		}
 		l.room--
 	}

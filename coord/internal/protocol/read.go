@@ -429,7 +429,7 @@ func (r *Read) respond(fx *Effects) {
 		r.fillTransfer()
 	}
 	if r.best.Live(r.wall) {
-		r.result = coord.ReadResult{Value: r.best.Value, Clock: r.best.Clock, Change: r.best.Change(), Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall}
+		r.result = coord.ReadResult{Value: r.best.Value, Type: r.best.Type, Clock: r.best.Clock, Change: r.best.Change(), Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall}
 	} else {
 		r.result, r.err = coord.ReadResult{Change: r.best.Change(), Now: r.wall}, coord.ErrKeyNotFound
 	}

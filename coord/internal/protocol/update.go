@@ -124,7 +124,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	wall := e.proposer.hlc.wall()
 	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Age: e.proposer.age}
 	if state.Exists {
-		state.Expires = found.Expires
+		state.Type, state.Expires = found.Type, found.Expires
 		if e.proposer.valued {
 			state.Value = notNil(found.Value)
 		}
@@ -155,9 +155,9 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 		}
 		if update.Kind != coord.MutationNone {
 			how, last = changeValue, id.Part
-			state = coord.State{Exists: update.Kind == coord.MutationSet, Change: id}
-			if state.Exists {
-				state.Value, state.Expires = notNil(update.Value), update.Expires
+			state = update.State()
+			if state.Change = id; state.Exists {
+				state.Value = notNil(state.Value)
 			}
 			if mutant.Planted != mutant.OneName {
 				id.Part++
@@ -168,7 +168,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	switch {
 	case how == changeValue:
 		next.History = found.Changed(ballot, last)
-		next.Value, next.Expires, next.Tombstone = state.Value, state.Expires, !state.Exists
+		next.Value, next.Type, next.Expires, next.Tombstone = state.Value, state.Type, state.Expires, !state.Exists
 	case next.Lock != found.Lock:
 		how = changeLock
 	}

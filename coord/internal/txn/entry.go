@@ -3,6 +3,7 @@ package txn
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -13,13 +14,15 @@ import (
 //
 // Each change is
 //
-//	size of the key | key | kind | expiry | size of the value | value
+//	size of the key | key | kind + 16 * type | expiry | size of the value | value
 //
 // Integers are unsigned varints. A new format gets new states.
 const (
 	stateOpen      = 1
 	stateCommitted = 2
 )
+
+const typeShift = 4
 
 // entry is the value of a record. The zero entry stands for an absent record.
 type entry struct {
@@ -40,7 +43,7 @@ func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation) []b
 	b := append(append(make([]byte, 0, size), stateCommitted), id[:]...)
 	for key, change := range changes {
 		b = append(binary.AppendUvarint(b, uint64(len(key))), key...)
-		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(change.Kind)), uint64(change.Expires))
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(change.Kind)|uint64(change.Type)<<typeShift), uint64(change.Expires))
 		b = append(binary.AppendUvarint(b, uint64(len(change.Value))), change.Value...)
 	}
 	return b
@@ -83,10 +86,11 @@ func (e *entry) changesOf(id coord.TransactionID) (map[string]coord.Mutation, er
 	changes := map[string]coord.Mutation{}
 	for len(rest) > 0 {
 		key, kind, expires, value := bytes(), number(), number(), bytes()
-		if !valid || kind != uint64(coord.MutationSet) && kind != uint64(coord.MutationDelete) {
+		m := coord.Mutation{Kind: coord.MutationKind(kind % (1 << typeShift)), Type: coord.ValueType(kind >> typeShift), Value: value, Expires: int64(expires)}
+		if !valid || kind > math.MaxUint8 || !m.Type.Known() || m.Kind != coord.MutationSet && m.Kind != coord.MutationDelete {
 			return nil, errCorrupt
 		}
-		changes[string(key)] = coord.Mutation{Kind: coord.MutationKind(kind), Value: value, Expires: int64(expires)}
+		changes[string(key)] = m
 	}
 	return changes, nil
 }

@@ -63,7 +63,7 @@ func (t *transaction) discover(name string, writable bool) error {
 func (k *key) at(now time.Time) coord.State {
 	s := coord.State{Change: k.state.Change}
 	if k.state.Exists && (k.state.Expires == 0 || now.UnixNano() < k.state.Expires) {
-		s.Exists, s.Value, s.Expires = true, k.state.Value, k.state.Expires
+		s.Exists, s.Value, s.Type, s.Expires = true, k.state.Value, k.state.Type, k.state.Expires
 	}
 	return s
 }
@@ -99,7 +99,7 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 		} else if err := t.discover(name, true); err != nil {
 			return nil, result, err
 		}
-		size += len(change.Value)
+		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0) // the record has no other room for escapes
 	}
 	if size > coord.MaxChangedBytes {
 		return nil, result, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 const (
@@ -249,7 +250,9 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 
 // read reads the logs as far as they are known, up to a number of changes.
 func (w *watch) read(ctx context.Context) error {
-	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && !coord.IsInternalKey(key) }
+	wanted := func(key string) bool {
+		return strings.HasPrefix(key, w.req.Prefix) && !coord.IsInternalKey(key) && keyname.Database(key) == 0
+	}
 	w.unread = 0
 	for id, l := range w.follower.logs {
 		for len(w.follower.pending) < maxPending {

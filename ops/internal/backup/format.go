@@ -30,6 +30,7 @@ import (
 	"hash/crc32"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 const (
@@ -226,7 +227,7 @@ func decodeVersions(b []byte) (*Versions, error) {
 		d.fail("number of versions")
 	}
 	for ; n > 0 && d.err == nil; n-- {
-		one := Version{Key: string(d.bytes("key", coord.MaxKeyBytes)), Head: d.bytes("head", maxHead), Value: d.bytes("value", coord.MaxValueBytes)}
+		one := Version{Key: string(d.bytes("key", keyname.MaxBytes)), Head: d.bytes("head", maxHead), Value: d.bytes("value", coord.MaxValueBytes)}
 		if d.err != nil {
 			break
 		}

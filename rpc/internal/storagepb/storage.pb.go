@@ -858,6 +858,7 @@ type Version struct {
 	History           []byte                 `protobuf:"bytes,8,opt,name=history,proto3" json:"history,omitempty"`    // of a conditional version, as coord.AppendHistory encodes it
 	Stripped          bool                   `protobuf:"varint,9,opt,name=stripped,proto3" json:"stripped,omitempty"` // the value has expired, and its bytes were dropped
 	Lock              []byte                 `protobuf:"bytes,10,opt,name=lock,proto3" json:"lock,omitempty"`         // of a transaction, as coord.AppendLock encodes it
+	Type              uint32                 `protobuf:"varint,11,opt,name=type,proto3" json:"type,omitempty"`        // of the value, as coord.ValueType
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -960,6 +961,13 @@ func (x *Version) GetLock() []byte {
 		return x.Lock
 	}
 	return nil
+}
+
+func (x *Version) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
 }
 
 type ClockEntry struct {
@@ -3175,7 +3183,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	" \x01(\bR\x04busy\x12\x1c\n" +
 	"\tundecided\x18\v \x01(\x10R\tundecided\x12\x14\n" +
 	"\x05claim\x18\f \x01(\x10R\x05claim\x12\x1c\n" +
-	"\texclusive\x18\r \x01(\bR\texclusive\"\xc0\x02\n" +
+	"\texclusive\x18\r \x01(\bR\texclusive\"\xd4\x02\n" +
 	"\aVersion\x12\x1c\n" +
 	"\ttimestamp\x18\x01 \x01(\x10R\ttimestamp\x12\x1b\n" +
 	"\twriter_id\x18\x02 \x01(\tR\bwriterId\x12-\n" +
@@ -3187,7 +3195,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\ahistory\x18\b \x01(\fR\ahistory\x12\x1a\n" +
 	"\bstripped\x18\t \x01(\bR\bstripped\x12\x12\n" +
 	"\x04lock\x18\n" +
-	" \x01(\fR\x04lock\"P\n" +
+	" \x01(\fR\x04lock\x12\x12\n" +
+	"\x04type\x18\v \x01(\rR\x04type\"P\n" +
 	"\n" +
 	"ClockEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
