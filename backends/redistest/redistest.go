@@ -7,6 +7,7 @@
 package redistest
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -29,6 +30,7 @@ import (
 // Options describe a server. The zero value is a single server without a password, TLS or
 // persistence.
 type Options struct {
+	Binary     string // the default is redis-server on the PATH
 	Password   string
 	AppendOnly bool    // keep data across Restart, with appendfsync always
 	ReplicaOf  *Server // the primary, with the same password
@@ -101,7 +103,7 @@ func Launch(opts Options) (*Server, error) {
 const portTries = 5
 
 func launch(s *Server) (*Server, error) {
-	binary, err := exec.LookPath("redis-server")
+	binary, err := exec.LookPath(cmp.Or(s.opts.Binary, "redis-server"))
 	if err != nil {
 		return nil, ErrNoBinary
 	}

@@ -1,0 +1,87 @@
+package command
+
+import (
+	"bytes"
+	"math/big"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// LongDouble is a number of the 80-bit format in which Redis on amd64 computes INCRBYFLOAT and
+// HINCRBYFLOAT. It is immutable, and never NaN. The zero value is 0.
+type LongDouble struct{ f big.Float }
+
+const (
+	mantissaBits = 64
+	// A number other than 0 is m × 2^e with 0.5 ≤ |m| < 1, and e between these.
+	minExponent, maxExponent = -16444, 16384
+	// maxLongDoubleBytes is the size of the longest text that Redis parses.
+	maxLongDoubleBytes = 5<<10 - 1
+)
+
+// longDoubleSyntax matches finite numbers of C in lower case. The groups are the digits and the
+// exponent of a decimal one, and then of a hexadecimal one.
+var longDoubleSyntax = regexp.MustCompile(`^[+-]?(?:(\d+\.?\d*|\.\d+)(?:e([+-]?\d+))?|0x([\da-f]+\.?[\da-f]*|\.[\da-f]+)(?:p([+-]?\d+))?)$`)
+
+// ParseLongDouble parses a number, which may be infinite. It reports false for other text, and for a
+// number that is too large or too small.
+func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
+	if len(text) > maxLongDoubleBytes {
+		return n, false
+	}
+	lower := string(bytes.ToLower(text))
+	switch lower {
+	case "inf", "+inf", "-inf", "infinity", "+infinity", "-infinity":
+		n.f.SetInf(lower[0] == '-')
+		return n, len(lower) == len(text) // ToLower also maps a letter outside ASCII to i
+	}
+	parts := longDoubleSyntax.FindStringSubmatch(lower)
+	if parts == nil {
+		return n, false
+	}
+	if strings.Trim(parts[1]+parts[3], "0.") == "" {
+		return n, true
+	}
+	// The exact fraction is computed only for an exponent that may give a number within the range.
+	if exponent, _ := strconv.Atoi(parts[2] + parts[4]); exponent > maxExponent+len(text) || exponent < minExponent-len(text) {
+		return n, false
+	}
+	exact, valid := new(big.Rat).SetString(lower)
+	if !valid {
+		return n, false
+	}
+	exponent := n.f.SetPrec(mantissaBits).SetRat(exact).MantExp(nil)
+	return n, minExponent <= exponent && exponent <= maxExponent
+}
+
+// IsInf reports whether the number is infinite.
+func (n LongDouble) IsInf() bool { return n.f.IsInf() }
+
+// Add returns the rounded sum. It reports false if that is not finite.
+func (n LongDouble) Add(m LongDouble) (sum LongDouble, finite bool) {
+	if n.IsInf() || m.IsInf() {
+		return sum, false
+	}
+	sum.f.SetPrec(mantissaBits).Add(&n.f, &m.f)
+	return sum, sum.f.MantExp(nil) <= maxExponent
+}
+
+// Text returns a finite number with up to 17 decimals and no exponent.
+func (n LongDouble) Text() []byte {
+	if n.f.MantExp(nil) < -mantissaBits { // the conversion would compute thousands of decimals
+		return []byte("0")
+	}
+	text := bytes.TrimSuffix(bytes.TrimRight(n.f.Append(nil, 'f', 17), "0"), []byte("."))
+	if string(text) == "-0" {
+		return text[1:]
+	}
+	return text
+}
+
+func (n LongDouble) compare(m LongDouble) int { return n.f.Cmp(&m.f) }
+
+func (n LongDouble) negated() (m LongDouble) {
+	m.f.Neg(&n.f)
+	return m
+}
