@@ -1,15 +1,17 @@
 package redis
 
 import (
+	"math/rand/v2"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command/collections"
 )
 
 // newTable returns all commands: those of package command, and those that need a connection.
 func newTable() *command.Table {
 	const signIn = command.BeforeAuth | command.Session
-	return command.NewTable(
+	return command.NewTable(append(collections.Families(),
 		command.Family{Name: "transactions", Commands: []command.Command{
 			own(parseMulti, command.Command{Name: "multi", Arity: 1, Flags: command.Immediate}),
 			own(parseExec, command.Command{Name: "exec", Arity: 1, Flags: command.Immediate}),
@@ -27,7 +29,7 @@ func newTable() *command.Table {
 		command.Family{Name: "server", Commands: []command.Command{
 			own(parseInfo, command.Command{Name: "info", Arity: -1}),
 		}},
-	)
+	)...)
 }
 
 // own completes a command whose parser needs the connection. Scripts have none, so they may not call it.
@@ -56,3 +58,6 @@ func (c *connection) MaxMembers() int { return c.server.opts.MaxMembers }
 
 // Now implements command.Env.
 func (c *connection) Now() time.Time { return time.Now() }
+
+// Seed implements command.Env.
+func (c *connection) Seed() uint64 { return rand.Uint64() }

@@ -20,8 +20,12 @@ var (
 // families returns the generators by name.
 func families() map[string]generator {
 	return map[string]generator{
-		"keys":    keyCommand,
-		"strings": stringCommand,
+		"hashes":     hashCommand,
+		"keys":       keyCommand,
+		"lists":      listCommand,
+		"sets":       setCommand,
+		"sortedsets": sortedSetCommand,
+		"strings":    stringCommand,
 	}
 }
 

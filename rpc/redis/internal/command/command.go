@@ -65,6 +65,9 @@ type Env interface {
 	MaxMembers() int
 	// Now returns the time for TIME.
 	Now() time.Time
+	// Seed returns the seed for the random choices of one command. Each call returns another one.
+	// A script that runs again for the same request must get the same sequence.
+	Seed() uint64
 }
 
 // Error replies that many commands share.

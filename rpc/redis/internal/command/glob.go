@@ -2,9 +2,9 @@ package command
 
 import "github.com/pairdb/coordinator/coord"
 
-// glob is a pattern of Redis, which matches bytes. It has one element for each byte of a
+// Glob is a pattern of Redis, which matches bytes. It has one element for each byte of a
 // key, and one for each run of stars.
-type glob []element
+type Glob []element
 
 // element is a set of bytes, or a star.
 type element struct {
@@ -21,9 +21,9 @@ func (e *element) add(from, to byte) {
 
 func (e *element) has(c byte) bool { return e.bytes[c/64]>>(c%64)&1 != 0 }
 
-// compileGlob translates a pattern in linear time. All keys that match begin with the prefix.
+// CompileGlob translates a pattern in linear time. All keys that match begin with the prefix.
 // Possible is false if the pattern needs more bytes than a key can have.
-func compileGlob(pattern []byte) (g glob, prefix []byte, possible bool) {
+func CompileGlob(pattern []byte) (g Glob, prefix []byte, possible bool) {
 	for needed := 0; len(pattern) > 0; {
 		c, e := pattern[0], element{}
 		pattern = pattern[1:]
@@ -78,10 +78,10 @@ func compileClass(pattern []byte) (e element, rest []byte) {
 	return e, pattern[min(1, len(pattern)):]
 }
 
-// matches reports whether the whole key matches. After a mismatch it returns only to the last
+// Matches reports whether the whole key matches. After a mismatch it returns only to the last
 // star, so its time is at most quadratic in the length of the key (Cox, "Glob Matching Can Be
 // Simple And Fast Too", 2017).
-func (g glob) matches(key string) bool {
+func (g Glob) Matches(key string) bool {
 	star, resume := -1, 0
 	for e, k := 0, 0; e < len(g) || k < len(key); {
 		switch {
@@ -97,4 +97,17 @@ func (g glob) matches(key string) bool {
 		}
 	}
 	return true
+}
+
+// StepsPerByte returns how many comparisons Matches needs at most for each byte of a name.
+func (g Glob) StepsPerByte() int {
+	longest, star := 0, -1
+	for i := range g {
+		if g[i].star {
+			star = i
+		} else if star >= 0 {
+			longest = max(longest, i-star)
+		}
+	}
+	return longest + 1
 }

@@ -23,13 +23,13 @@ func TestGlob(t *testing.T) {
 		{"a[b", "a", "ab", "a[b"},
 		{`a\`, `a\`, `a\`, "a"},
 	} {
-		g, prefix, possible := compileGlob([]byte(test.pattern))
+		g, prefix, possible := CompileGlob([]byte(test.pattern))
 		if string(prefix) != test.prefix || !possible {
 			t.Errorf("%s: prefix %q, possible %v, want %q", test.pattern, prefix, possible, test.prefix)
 		}
 		for keys, want := range map[string]bool{test.matching: true, test.others: false} {
 			for key := range strings.FieldsSeq(keys) {
-				if g.matches(key) != want {
+				if g.Matches(key) != want {
 					t.Errorf("%s matches %s: %v", test.pattern, key, !want)
 				}
 			}
@@ -39,10 +39,10 @@ func TestGlob(t *testing.T) {
 
 func TestGlobIsNoLargerThanAKey(t *testing.T) {
 	longest := strings.Repeat("***a", coord.MaxKeyBytes)
-	if g, _, _ := compileGlob([]byte(longest)); len(g) != 2*coord.MaxKeyBytes || !g.matches(strings.Repeat("a", coord.MaxKeyBytes)) {
+	if g, _, _ := CompileGlob([]byte(longest)); len(g) != 2*coord.MaxKeyBytes || !g.Matches(strings.Repeat("a", coord.MaxKeyBytes)) {
 		t.Errorf("the longest pattern that matches has %d elements", len(g))
 	}
-	if _, _, possible := compileGlob([]byte(longest + "?")); possible {
+	if _, _, possible := CompileGlob([]byte(longest + "?")); possible {
 		t.Error("a pattern that is longer than any key can match")
 	}
 }

@@ -59,7 +59,7 @@ func parseScan(_ Env, args [][]byte) Task {
 			return Rejected(SyntaxError)
 		}
 	}
-	match, prefix, possible := compileGlob(pattern)
+	match, prefix, possible := CompileGlob(pattern)
 	if !hasType || !possible {
 		return Replied(resp.Array(resp.String("0"), resp.Array()))
 	}
@@ -71,7 +71,7 @@ func parseScan(_ Env, args [][]byte) Task {
 		}
 		found := []resp.Reply{}
 		for _, key := range keys {
-			if match.matches(key) {
+			if match.Matches(key) {
 				found = append(found, resp.String(key))
 			}
 		}

@@ -87,9 +87,6 @@ func Pairs(items ...Reply) Reply { return Reply{kind: KindPairs, items: items} }
 // Double returns a floating-point number. RESP2 sends it as a bulk string.
 func Double(f float64) Reply { return Reply{kind: KindDouble, data: AppendDouble(nil, f)} }
 
-// AppendDouble appends a number as Redis prints a score.
-func AppendDouble(b []byte, f float64) []byte { return strconv.AppendFloat(b, f, 'g', -1, 64) }
-
 // Kind returns the type of the reply.
 func (r *Reply) Kind() Kind { return r.kind }
 

@@ -1,0 +1,218 @@
+package collections
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// operator is a way to combine sets or sorted sets.
+type operator uint8
+
+const (
+	union operator = iota
+	intersection
+	difference
+)
+
+// combination is the arguments of a command that combines keys.
+type combination struct {
+	operator  operator
+	keys      []string
+	weights   []float64 // nil: 1 for each key
+	aggregate aggregate
+}
+
+// aggregate is how the scores of one member in several inputs become one.
+type aggregate uint8
+
+const (
+	sum aggregate = iota
+	least
+	greatest
+	occurrences // the sum of the weights
+)
+
+type input struct {
+	*value
+	weight float64
+}
+
+// score returns what a member contributes to the result. It is NaN for infinity with a weight of 0.
+func (in input) score(m *member, a aggregate) float64 {
+	if in.valueType == coord.TypeSet || a == occurrences {
+		return in.weight
+	}
+	return float64(in.weight * m.Score) // the conversion keeps the product from being fused with a sum
+}
+
+func (a aggregate) of(total, score float64) float64 {
+	switch {
+	case a == sum || a == occurrences:
+		return zeroIfNaN(total + score)
+	case a == least && score < total, a == greatest && score > total:
+		return score
+	}
+	return total
+}
+
+func zeroIfNaN(f float64) float64 {
+	if math.IsNaN(f) {
+		return 0
+	}
+	return f
+}
+
+// inputs opens the keys. The commands of sorted sets also take sets.
+func (c *combination) inputs(vs *values) []input {
+	inputs := make([]input, len(c.keys))
+	for i, key := range c.keys {
+		t := vs.valueType
+		if vs.keys.Get(key).Type == coord.TypeSet {
+			t = coord.TypeSet
+		}
+		if inputs[i] = (input{vs.openAs(t, key), 1}); c.weights != nil {
+			inputs[i].weight = c.weights[i]
+		}
+	}
+	return inputs
+}
+
+// members returns the result in the order of its type. It visits each member of each input once.
+func (c *combination) members(vs *values) []member {
+	inputs := c.inputs(vs)
+	if c.operator == intersection || c.operator == union && vs.valueType == coord.TypeSortedSet {
+		// Redis begins with the smallest input, and the order affects the rounding of sums.
+		slices.SortStableFunc(inputs, func(a, b input) int { return cmp.Compare(len(a.members), len(b.members)) })
+	}
+	result := value{valueType: vs.valueType}
+	var repeats []int // for each member of the result: how many later inputs have it
+	for n, in := range inputs {
+		for i := range in.members {
+			m, at := &in.members[i], -1
+			score := in.score(m, c.aggregate)
+			if n == 0 || c.operator == union {
+				score = zeroIfNaN(score)
+			}
+			if n > 0 {
+				at = result.position(m.Name)
+			}
+			if at >= 0 {
+				result.members[at].Score = c.aggregate.of(result.members[at].Score, score)
+				repeats[at]++
+			} else if n == 0 || c.operator == union {
+				result.add(member{Name: m.Name, Score: score})
+				repeats = append(repeats, 0)
+			}
+		}
+	}
+	var excluded []int
+	for i, n := range repeats {
+		if c.operator == intersection && n < len(inputs)-1 || c.operator == difference && n > 0 {
+			excluded = append(excluded, i)
+		}
+	}
+	result.remove(excluded...)
+	result.sort()
+	return result.members
+}
+
+// parseSets is the parser of SUNION, SINTER and SDIFF.
+func (o operator) parseSets(c *call) command.Task {
+	sets := combination{operator: o, keys: c.keys(1, len(c.args))}
+	return c.joint(sets.keys, nil, func(vs *values) resp.Reply { return resp.Set(parts(sets.members(vs), nameOf)...) })
+}
+
+func (o operator) parseSetsStore(c *call) command.Task {
+	to, sets := c.keys(1, 2), combination{operator: o, keys: c.keys(2, len(c.args))}
+	return c.joint(sets.keys, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], sets.members(vs)) })
+}
+
+const negativeLimitError = "ERR LIMIT can't be negative"
+
+// countUpTo returns the reply of SINTERCARD and ZINTERCARD. A limit of 0 is none.
+func countUpTo(members []member, limit int64) resp.Reply {
+	return resp.Integer(min(int64(len(members)), cmp.Or(limit, math.MaxInt64)))
+}
+
+func parseSInterCard(c *call) command.Task {
+	n := c.keyCount()
+	if !c.require(n > 0 && n <= int64(len(c.args)-2), "ERR Number of keys can't be greater than number of args") {
+		return command.Task{}
+	}
+	sets, limit := combination{operator: intersection, keys: c.keys(2, 2+int(n))}, int64(0)
+	for i := 2 + int(n); c.has(i) && c.require(c.is(i, "limit") && c.has(i+1), command.SyntaxError); i += 2 {
+		limit = c.atLeast(i+1, 0, negativeLimitError)
+	}
+	return c.joint(sets.keys, nil, func(vs *values) resp.Reply { return countUpTo(sets.members(vs), limit) })
+}
+
+// output is what a command of sorted sets does with its result.
+type output uint8
+
+const (
+	listed output = iota
+	stored
+	counted
+)
+
+// combineSorted returns the parser of ZUNION, ZINTER, ZDIFF, their STORE forms or ZINTERCARD.
+func combineSorted(o operator, out output) func(*call) command.Task {
+	return func(c *call) command.Task {
+		from := 2
+		if out == stored {
+			from = 3
+		}
+		n := c.integer(from - 1)
+		c.require(n > 0, "ERR at least 1 input key is needed for '"+c.name()+"' command")
+		if c.require(n <= int64(len(c.args)-from), command.SyntaxError); c.rejection != "" {
+			return command.Task{}
+		}
+		to, sets := c.keys(1, from-1), combination{operator: o, keys: c.keys(from, from+int(n))}
+		withScores, limit := c.combineOptions(from+int(n), &sets, out)
+		rejection := c.postpone()
+		return c.joint(sets.keys, to, func(vs *values) resp.Reply {
+			switch {
+			case rejection != "":
+				sets.inputs(vs) // a wrong type is reported first
+				return resp.Error(rejection)
+			case out == stored:
+				return vs.overwrite(to[0], sets.members(vs))
+			case out == counted:
+				return countUpTo(sets.members(vs), limit)
+			}
+			return listing(sets.members(vs), withScores, scoreOf)
+		})
+	}
+}
+
+// combineOptions reads the options from a position on.
+func (c *call) combineOptions(from int, sets *combination, out output) (withScores bool, limit int64) {
+	weighted := sets.operator != difference && out != counted
+	for i := from; c.has(i) && c.rejection == ""; i++ {
+		switch {
+		case weighted && c.is(i, "weights") && c.has(i+len(sets.keys)):
+			sets.weights = make([]float64, len(sets.keys))
+			for k := range sets.weights {
+				i++
+				sets.weights[k] = c.score(i, "ERR weight value is not a float")
+			}
+		case weighted && c.is(i, "aggregate"):
+			i++
+			a := slices.IndexFunc([]string{sum: "sum", least: "min", greatest: "max", occurrences: "count"}, func(word string) bool { return c.is(i, word) })
+			if c.require(a >= 0, command.SyntaxError) {
+				sets.aggregate = aggregate(a)
+			}
+		case out == counted && c.is(i, "limit") && c.has(i+1):
+			i++
+			limit = c.atLeast(i, 0, negativeLimitError)
+		default:
+			withScores = c.require(out == listed && c.is(i, "withscores"), command.SyntaxError)
+		}
+	}
+	return withScores, limit
+}

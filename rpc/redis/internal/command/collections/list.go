@@ -1,0 +1,230 @@
+package collections
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+func listCommands() []command.Command {
+	list, one, two := parsersOf(coord.TypeList), command.Keys{First: 1, Last: 1}, command.Keys{First: 1, Last: 2}
+	return []command.Command{
+		{Name: "lpush", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: front, creates: true}.parse)},
+		{Name: "rpush", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: back, creates: true}.parse)},
+		{Name: "lpushx", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: front}.parse)},
+		{Name: "rpushx", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: back}.parse)},
+		{Name: "linsert", Arity: 5, Keys: one, Flags: writes, Parser: list(parseLInsert)},
+		{Name: "lset", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLSet)},
+		{Name: "lpop", Arity: -2, Keys: one, Flags: writes, Parser: list(popItems(front))},
+		{Name: "rpop", Arity: -2, Keys: one, Flags: writes, Parser: list(popItems(back))},
+		{Name: "lmpop", Arity: -4, Keys: command.Keys{Count: 1}, Flags: writes, Parser: list(popFirst("left", "right", nameOf))},
+		{Name: "lrem", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLRem)},
+		{Name: "ltrim", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLTrim)},
+		{Name: "lmove", Arity: 5, Keys: two, Flags: writes, Parser: list(parseLMove)},
+		{Name: "rpoplpush", Arity: 3, Keys: two, Flags: writes, Parser: list(func(c *call) command.Task { return c.move(back, front) })},
+
+		{Name: "llen", Arity: 2, Keys: one, Flags: reads, Parser: list(parseLength)},
+		{Name: "lindex", Arity: 3, Keys: one, Flags: reads, Parser: list(parseLIndex)},
+		{Name: "lrange", Arity: 4, Keys: one, Flags: reads, Parser: list(parseLRange)},
+		{Name: "lpos", Arity: -3, Keys: one, Flags: reads, Parser: list(parseLPos)},
+	}
+}
+
+// push adds items to an end of a list, one after another.
+func (v *value) push(to end, items ...[]byte) {
+	added := make([]member, len(items))
+	for i, item := range items {
+		added[i].Name = item
+	}
+	at := len(v.members)
+	if to == front {
+		slices.Reverse(added)
+		at = 0
+	}
+	v.replace(slices.Insert(v.members, at, added...))
+}
+
+// pushing is LPUSH or one of its relatives.
+type pushing struct {
+	to      end
+	creates bool // a missing key
+}
+
+func (p pushing) parse(c *call) command.Task {
+	items := c.own(2)
+	return c.write(func(v *value) resp.Reply {
+		if p.creates || len(v.members) > 0 {
+			v.push(p.to, items...)
+		}
+		return count(len(v.members))
+	})
+}
+
+func parseLInsert(c *call) command.Task {
+	before, items := c.either(2, "before", "after"), c.own(3)
+	return c.write(func(v *value) resp.Reply {
+		i := v.position(items[0])
+		switch {
+		case len(v.members) == 0:
+			return count(0)
+		case i < 0:
+			return count(-1)
+		case !before:
+			i++
+		}
+		v.replace(slices.Insert(v.members, i, member{Name: items[1]}))
+		return count(len(v.members))
+	})
+}
+
+// item returns the item at an index, which counts from the end if it is negative, or nil.
+func (v *value) item(index int64) *member {
+	if index < 0 {
+		index += int64(len(v.members))
+	}
+	if index < 0 || index >= int64(len(v.members)) {
+		return nil
+	}
+	return &v.members[index]
+}
+
+func parseLIndex(c *call) command.Task {
+	index := c.integer(2)
+	rejection := c.postpone()
+	return c.read(func(v *value) resp.Reply {
+		if len(v.members) > 0 && rejection != "" {
+			return resp.Error(rejection)
+		}
+		return nameOf(v.item(index))
+	})
+}
+
+func parseLSet(c *call) command.Task {
+	index, item := c.integer(2), c.own(3)[0]
+	rejection := c.postpone()
+	return c.write(func(v *value) resp.Reply {
+		old := v.item(index)
+		switch {
+		case len(v.members) == 0:
+			return resp.Error("ERR no such key")
+		case rejection != "":
+			return resp.Error(rejection)
+		case old == nil:
+			return resp.Error("ERR index out of range")
+		}
+		old.Name, v.changed = item, true
+		return resp.OK()
+	})
+}
+
+// popItems returns the parser of LPOP or RPOP.
+func popItems(from end) func(*call) command.Task {
+	return func(c *call) command.Task {
+		c.requireArity(!c.has(3))
+		n, many := c.optionalCount(2)
+		return c.shrink(func(v *value) resp.Reply {
+			switch {
+			case !many:
+				return nameOf(first(v.pop(1, from)))
+			case len(v.members) == 0:
+				return resp.NullArray()
+			}
+			return names(v.pop(n, from))
+		})
+	}
+}
+
+func parseLMove(c *call) command.Task {
+	return c.move(end(c.either(3, "left", "right")), end(c.either(4, "left", "right")))
+}
+
+// move returns the task that moves an item from the first key to the second.
+func (c *call) move(from, to end) command.Task {
+	keys := c.keys(1, 3)
+	return c.joint(nil, keys, func(vs *values) resp.Reply {
+		item := first(vs.open(keys[0]).pop(1, from))
+		reply := nameOf(item)
+		if item != nil {
+			vs.open(keys[1]).push(to, item.Name)
+		}
+		return reply
+	})
+}
+
+func parseLRange(c *call) command.Task {
+	find := c.span(2, byRank, false)
+	return c.read(func(v *value) resp.Reply {
+		from, to := find(v.members)
+		return names(v.members[from:to])
+	})
+}
+
+func parseLTrim(c *call) command.Task {
+	find := c.span(2, byRank, false)
+	return c.shrink(func(v *value) resp.Reply {
+		if from, to := find(v.members); to-from < len(v.members) {
+			v.replace(v.members[from:to])
+		}
+		return resp.OK()
+	})
+}
+
+// indexesOf returns the indexes of an item, in the order of a search from one end.
+func (v *value) indexesOf(item []byte, from end) (indexes []int) {
+	for n := range v.members {
+		if i := v.countFrom(from, n); bytes.Equal(v.members[i].Name, item) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// atMost returns the first n indexes, or all if n is 0.
+func atMost(indexes []int, n int64) []int {
+	if n > 0 && n < int64(len(indexes)) {
+		return indexes[:n]
+	}
+	return indexes
+}
+
+func parseLRem(c *call) command.Task {
+	n, item := c.signedCount(2), c.env.Own(c.args[3])
+	return c.shrink(func(v *value) resp.Reply {
+		return count(v.remove(atMost(v.indexesOf(item, n >= 0), max(n, -n))...))
+	})
+}
+
+func parseLPos(c *call) command.Task {
+	item, rank, most, examined := c.env.Own(c.args[2]), int64(1), int64(-1), int64(0)
+	for i := 3; c.has(i) && c.require(c.has(i+1), command.SyntaxError); i += 2 {
+		switch {
+		case c.is(i, "rank"):
+			rank = c.signedCount(i + 1)
+			c.require(rank != 0, "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list")
+		case c.is(i, "count"):
+			most = c.atLeast(i+1, 0, "ERR COUNT can't be negative")
+		case c.require(c.is(i, "maxlen"), command.SyntaxError):
+			examined = c.atLeast(i+1, 0, "ERR MAXLEN can't be negative")
+		}
+	}
+	from := end(rank > 0)
+	return c.read(func(v *value) resp.Reply {
+		indexes, found := v.indexesOf(item, from), []resp.Reply{}
+		skipped := min(max(rank, -rank)-1, int64(len(indexes)))
+		for _, i := range atMost(indexes[skipped:], most) {
+			if examined == 0 || int64(v.countFrom(from, i)) < examined {
+				found = append(found, count(i))
+			}
+		}
+		switch {
+		case most >= 0:
+			return resp.Array(found...)
+		case len(found) == 0:
+			return resp.Null()
+		}
+		return found[0]
+	})
+}

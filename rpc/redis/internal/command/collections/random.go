@@ -1,0 +1,81 @@
+package collections
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// maxRepeats limits a negative count, which asks for that many members whatever the collection has.
+const maxRepeats = 100_000
+
+const randomDiffers = "A negative count is at least -100,000."
+
+// choose returns the positions of count different members out of n, or of all if there are no more.
+// A negative count permits repeats. The same arguments give the same result.
+func choose(seed uint64, n int, count int64) []int {
+	random := rand.New(rand.NewPCG(seed, 0))
+	if n > 0 && (count < 0 || count == 1) {
+		positions := make([]int, max(count, -count))
+		for i := range positions {
+			positions[i] = random.IntN(n)
+		}
+		return positions
+	}
+	if count >= int64(n) {
+		positions := make([]int, n)
+		for i := range positions {
+			positions[i] = i
+		}
+		return positions
+	}
+	return random.Perm(n)[:max(count, 0)]
+}
+
+// at returns copies of the members at some positions.
+func (v *value) at(positions []int) []member {
+	members := make([]member, len(positions))
+	for i, position := range positions {
+		members[i] = v.members[position]
+	}
+	return members
+}
+
+// sample returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. The option, if there is
+// one, asks for a second part of each member.
+func sample(option string, second part) func(*call) command.Task {
+	return func(c *call) command.Task {
+		seed := c.env.Seed()
+		if !c.has(2) {
+			return c.read(func(v *value) resp.Reply { return nameOf(first(v.at(choose(seed, len(v.members), 1)))) })
+		}
+		paired := c.has(3)
+		c.require(!paired || option != "", command.SyntaxError)
+		n := c.signedCount(2)
+		c.require(!paired || c.is(3, option) && !c.has(4), command.SyntaxError)
+		c.require(!paired || max(n, -n) <= math.MaxInt64/2, "ERR value is out of range")
+		return c.read(func(v *value) resp.Reply {
+			if n < -maxRepeats && len(v.members) > 0 {
+				return resp.Error(fmt.Sprintf("ERR the count is %d, want at least %d", n, -maxRepeats))
+			}
+			return listing(v.at(choose(seed, len(v.members), n)), paired, second)
+		})
+	}
+}
+
+func parseSPop(c *call) command.Task {
+	c.require(!c.has(3), command.SyntaxError)
+	n, many := c.optionalCount(2)
+	seed := c.env.Seed()
+	return c.shrink(func(v *value) resp.Reply {
+		positions := choose(seed, len(v.members), n)
+		popped := v.at(positions)
+		if v.remove(positions...); many {
+			return resp.Set(parts(popped, nameOf)...)
+		}
+		return nameOf(first(popped))
+	})
+}

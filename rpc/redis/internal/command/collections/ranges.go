@@ -1,0 +1,183 @@
+package collections
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// measure is what the ends of a range in a sorted set refer to.
+type measure uint8
+
+const (
+	byRank measure = iota
+	byScore
+	byName
+)
+
+// span finds the indexes [from, to) of a range in members, which may be in reverse order.
+type span func(members []member) (from, to int)
+
+// ranks converts an inclusive range, whose negative positions count from the end, to the indexes
+// [from, to) of n members.
+func ranks(start, stop int64, n int) (from, to int) {
+	if start < 0 {
+		start = max(start+int64(n), 0)
+	}
+	if stop < 0 {
+		stop += int64(n)
+	}
+	if stop = min(stop, int64(n)-1); start > stop {
+		return 0, 0
+	}
+	return int(start), int(stop) + 1
+}
+
+// bound is an end of a range of scores or names.
+type bound struct {
+	compare   func(m *member) int // the member with the bound
+	exclusive bool
+}
+
+// admits reports whether a member lies on one side of the bound: 1 for above, -1 for below.
+func (b bound) admits(m *member, side int) bool {
+	order := b.compare(m)
+	return order == side || order == 0 && !b.exclusive
+}
+
+func (c *call) scoreBound(i int) bound {
+	text, exclusive := bytes.CutPrefix(c.args[i], []byte("("))
+	score, valid := scoreLimit(text)
+	c.require(valid, "ERR min or max is not a float")
+	return bound{func(m *member) int { return cmp.Compare(m.Score, score) }, exclusive}
+}
+
+func (c *call) nameBound(i int) bound {
+	text := c.env.Own(c.args[i])
+	switch string(text) {
+	case "-":
+		return bound{compare: func(*member) int { return 1 }}
+	case "+":
+		return bound{compare: func(*member) int { return -1 }}
+	}
+	exclusive := bytes.HasPrefix(text, []byte("("))
+	c.require(exclusive || bytes.HasPrefix(text, []byte("[")), "ERR min or max not valid string range item")
+	return bound{func(m *member) int { return bytes.Compare(m.Name, text[1:]) }, exclusive}
+}
+
+// span reads a range from two arguments. In a reverse range, the greater end comes first.
+func (c *call) span(i int, by measure, reverse bool) span {
+	if by == byRank {
+		start, stop := c.integer(i), c.integer(i+1)
+		return func(members []member) (from, to int) { return ranks(start, stop, len(members)) }
+	}
+	read, onward := c.scoreBound, 1
+	if by == byName {
+		read = c.nameBound
+	}
+	if reverse {
+		onward = -1
+	}
+	start, stop := read(i), read(i+1)
+	return func(members []member) (from, to int) {
+		// Names are in order only if all scores are equal. Otherwise the result is that of Redis for a small set.
+		n := len(members)
+		if n == 0 || !start.admits(&members[n-1], onward) || !stop.admits(&members[0], -onward) {
+			return 0, 0
+		}
+		for !start.admits(&members[from], onward) {
+			from++
+		}
+		for to = from; to < n && stop.admits(&members[to], -onward); {
+			to++
+		}
+		return from, to
+	}
+}
+
+// parseCount is the parser of ZCOUNT and ZLEXCOUNT.
+func (by measure) parseCount(c *call) command.Task {
+	find := c.span(2, by, false)
+	return c.read(func(v *value) resp.Reply {
+		from, to := find(v.members)
+		return count(to - from)
+	})
+}
+
+// parseRemove is the parser of the ZREMRANGEBY commands.
+func (by measure) parseRemove(c *call) command.Task {
+	find := c.span(2, by, false)
+	return c.shrink(func(v *value) resp.Reply {
+		from, to := find(v.members)
+		if from < to {
+			v.replace(slices.Delete(v.members, from, to))
+		}
+		return count(to - from)
+	})
+}
+
+// query is the arguments of ZRANGE and its relatives.
+type query struct {
+	general       bool // options may choose the measure and the direction
+	by            measure
+	reverse       bool
+	withScores    bool
+	offset, limit int64 // a negative limit is none
+	find          span
+}
+
+// read reads the range at a position, and the options after it.
+func (q *query) read(c *call, at int, out output) {
+	q.limit = -1
+	for i := at + 2; c.has(i); i++ {
+		switch {
+		case out == listed && c.is(i, "withscores"):
+			q.withScores = true
+		case c.is(i, "limit") && c.has(i+2):
+			q.offset, q.limit = c.integer(i+1), c.integer(i+2)
+			i += 2
+		case q.general && !q.reverse && c.is(i, "rev"):
+			q.reverse = true
+		case q.general && q.by == byRank && c.is(i, "byscore"):
+			q.by = byScore
+		case c.require(q.general && q.by == byRank && c.is(i, "bylex"), command.SyntaxError):
+			q.by = byName
+		}
+	}
+	c.require(q.by != byRank || q.limit == -1, "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
+	c.require(q.by != byName || !q.withScores, "ERR syntax error, WITHSCORES not supported in combination with BYLEX")
+	if q.find = c.span(at, q.by, q.reverse); q.by == byRank {
+		q.offset = 0
+	}
+}
+
+// pick returns the members in the range. It may reverse its argument.
+func (q *query) pick(members []member) []member {
+	if q.reverse {
+		slices.Reverse(members)
+	}
+	from, to := q.find(members)
+	if q.offset < 0 || q.offset >= int64(to-from) {
+		return nil
+	}
+	members = members[from+int(q.offset) : to]
+	if q.limit >= 0 && q.limit < int64(len(members)) {
+		return members[:q.limit]
+	}
+	return members
+}
+
+// parse is the parser of a command that implies the fields of q.
+func (q query) parse(c *call) command.Task {
+	q.read(c, 2, listed)
+	return c.read(func(v *value) resp.Reply { return listing(q.pick(v.members), q.withScores, scoreOf) })
+}
+
+func parseZRangeStore(c *call) command.Task {
+	to, from, q := c.keys(1, 2), c.keys(2, 3), query{general: true}
+	q.read(c, 3, stored)
+	return c.joint(from, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], q.pick(vs.open(from[0]).members)) })
+}

@@ -1,0 +1,121 @@
+package collections
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// maxWorkBytes limits the reply of a command, and the collections that it combines. Both can be much
+// larger than what is stored, because a client may name a member or a key many times.
+const (
+	maxWorkBytes = 64 << 20
+	memberBytes  = 64 // about what a member occupies, without its name and value
+)
+
+// operation is what a command does to the collection of its first argument. It must be pure.
+type operation func(v *value) resp.Reply
+
+// read returns the task of an operation that changes nothing.
+func (c *call) read(op operation) command.Task { return c.onKey(command.Step{ReadOnly: true}, op) }
+
+// shrink returns the task of an operation that only removes members.
+func (c *call) shrink(op operation) command.Task { return c.onKey(command.Step{Frees: true}, op) }
+
+// write returns the task of an operation that may store its arguments.
+func (c *call) write(op operation) command.Task { return c.onKey(command.Step{Value: c.sent}, op) }
+
+func (c *call) onKey(s command.Step, op operation) command.Task {
+	t, maxMembers := c.valueType, c.env.MaxMembers()
+	s.Key, s.Type = string(c.args[1]), t
+	s.Run = func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+		v, failure := open(t, found)
+		if failure != "" {
+			return command.Keep(resp.Error(failure))
+		}
+		reply := op(v)
+		switch {
+		case reply.IsError():
+			return command.Keep(reply)
+		case reply.Size() > maxWorkBytes:
+			return command.Keep(resp.Error(fmt.Sprintf("ERR the reply would have %d bytes, want at most %d", reply.Size(), maxWorkBytes)))
+		}
+		change, failure := v.mutation(maxMembers)
+		if failure != "" {
+			return command.Keep(resp.Error(failure))
+		}
+		return change, reply
+	}
+	return command.OnKey(s)
+}
+
+// values is the collections of a command on several keys, during one run. It remembers the first
+// failure, which replaces the reply and all changes.
+type values struct {
+	keys      *coord.Draft
+	valueType coord.ValueType
+	byKey     map[string]*value
+	work      int // bytes
+	failure   string
+}
+
+// joint returns the task of a pure function that works on several keys at one moment.
+func (c *call) joint(reads, writes []string, run func(*values) resp.Reply) command.Task {
+	t, maxMembers := c.valueType, c.env.MaxMembers()
+	j := command.Joint{Reads: reads, Writes: writes, Bytes: len(c.sent), Run: func(keys *coord.Draft) resp.Reply {
+		vs := values{keys: keys, valueType: t, byKey: map[string]*value{}}
+		reply := run(&vs)
+		if vs.failure == "" && !reply.IsError() {
+			vs.store(maxMembers)
+		}
+		if vs.failure != "" {
+			return resp.Error(vs.failure)
+		}
+		return reply
+	}}
+	return j.Task()
+}
+
+// open returns the collection of a key, and the same one if it is called again. After a failure, all are empty.
+func (vs *values) open(key string) *value { return vs.openAs(vs.valueType, key) }
+
+func (vs *values) openAs(t coord.ValueType, key string) *value {
+	found, v := vs.keys.Get(key), vs.byKey[key]
+	switch {
+	case vs.failure != "":
+	case found.Exists && found.Type != t:
+		vs.failure = command.WrongTypeError
+	case v == nil:
+		v, vs.failure = open(t, &found)
+		vs.byKey[key] = v
+	}
+	if vs.failure == "" {
+		if vs.work += len(found.Value) + v.found*memberBytes; vs.work <= maxWorkBytes {
+			return v
+		}
+		vs.failure = fmt.Sprintf("ERR the keys of the command hold more than %d bytes, counting %d for each member", maxWorkBytes, memberBytes)
+	}
+	return &value{valueType: t}
+}
+
+// overwrite replaces a key of any type and its expiry, and returns the reply of the STORE commands.
+func (vs *values) overwrite(key string, members []member) resp.Reply {
+	vs.byKey[key] = &value{valueType: vs.valueType, members: members, changed: len(members) > 0 || vs.keys.Get(key).Exists}
+	return count(len(members))
+}
+
+// store applies all changes, or none. At most one key of a command grows, so the order does not matter.
+func (vs *values) store(maxMembers int) {
+	changes := make(map[string]coord.Mutation, len(vs.byKey))
+	for key, v := range vs.byKey {
+		if changes[key], vs.failure = v.mutation(maxMembers); vs.failure != "" {
+			return
+		}
+	}
+	for key, change := range changes {
+		vs.keys.Apply(key, change)
+	}
+}
