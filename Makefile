@@ -114,7 +114,7 @@ fuzz: ## all fuzz targets, each for FUZZTIME; FUZZSTAMPS=directory omits those t
 	done
 
 sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (in 500s); can be resumed
-	$(TEST) $(SIM) -run 'TestSimulation$$' -v -timeout 0 \
+	$(TEST) $(SIM) -run 'TestSimulation$$|TestLocks' -v -timeout 0 \
 		$(if $(SEED),-sim.seed=$(SEED),-sim.runs=$(or $(RUNS),100000) -sim.results=$(CURDIR)/sim-results.tsv)
 
 cluster: ## the real engine in virtual time with random faults; RUNS=n sets the number of runs, SEED=n the first seed

@@ -25,6 +25,9 @@ func randomHead(rng *rand.Rand) Head {
 		if !h.Tombstone && rng.IntN(2) == 0 {
 			h.Expires = 1 + rng.Int64N(1<<60)
 		}
+		if rng.IntN(2) == 0 {
+			h.Lock = &Lock{ID: TransactionID{1, 15: byte(rng.Uint32())}, Record: "coordinator-3/17", Since: Since(1 + rng.Int64N(1<<60))}
+		}
 	}
 	return h
 }

@@ -30,6 +30,8 @@ var promiseCases = []struct {
 	{"a plain write that expires before its timestamp promises nothing", expiresBeforeTimestamp},
 	{"promises move with the data, as low-water marks", promisesMove},
 	{"a conditional version comes back with its history", historyKept},
+	{"a lock comes back with its version", lockKept},
+	{"the oldest claim is reported", oldestClaim},
 }
 
 func (c *replicaCase) prepare(key string, timestamp int64, writer string, hold time.Duration) *coord.Call {
@@ -321,6 +323,39 @@ func historyKept(c *replicaCase) {
 		if c.suite.Reopen != nil {
 			c.r = c.suite.Reopen(c.t, c.r)
 		}
+	}
+}
+
+func lockKept(c *replicaCase) {
+	c.open()
+	v := changed(coord.Version{}, now(), "c1", "value")
+	v.Lock = &coord.Lock{ID: coord.TransactionID{1, 15: 2}, Record: "c1/7", Since: 3}
+	if call := c.send(coord.IntentPropose, "k", v); call.Err != nil {
+		c.t.Fatal(call.Err)
+	}
+	for range 2 {
+		if got := c.read("t", "k"); got.Lock == nil || *got.Lock != *v.Lock {
+			c.t.Errorf("got the lock %+v, want %+v", got.Lock, v.Lock)
+		}
+		if c.suite.Reopen != nil {
+			c.r = c.suite.Reopen(c.t, c.r)
+		}
+	}
+}
+
+func oldestClaim(c *replicaCase) {
+	c.open()
+	meet := func(key string, claim coord.Claim) coord.Claim {
+		return c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: key, Claim: claim, Hold: time.Minute}).Claimed
+	}
+	old := coord.Claim{Since: 5, Exclusive: true}
+	meet("k", coord.Claim{Since: 7})
+	began := time.Now()
+	meet("k", old)
+	got := [...]coord.Claim{meet("k", coord.Claim{Since: 6}), c.prepare("k", now(), "c1", 0).Claimed, meet("other", coord.Claim{})}
+	// A replica may end a claim after a second.
+	if got != [...]coord.Claim{old, old, {}} && time.Since(began) < time.Second {
+		c.t.Errorf("the claims are %+v", got)
 	}
 }
 

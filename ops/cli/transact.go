@@ -21,9 +21,9 @@ const maxTransactionFile = 2 * coord.MaxValueBytes
 func (in *invocation) transactCommand() *cli.Command {
 	return &cli.Command{
 		Name: "transact", ArgsUsage: "FILE", Usage: "Read and change several keys at one moment; with - as FILE, read standard input",
-		Description: `FILE is a TransactRequest as JSON, with values in base64. If all comparisons hold,
-the steps of "then" run. If not, those of "otherwise" run, and the exit code is 4.
-The response is printed as JSON.
+		Description: `FILE is a TransactRequest as JSON, with values in base64. If all comparisons
+hold, the steps of "then" run. If not, those of "otherwise" run, and the exit
+code is 4. The response is printed as JSON.
 
 {"compare": [{"key": "b", "present": true}],
  "then": [{"kind": "KIND_INCREMENT", "key": "a", "delta": -10, "min": 0},

@@ -44,6 +44,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"WriteKeyValue":           {tenant: true},
 	"ReadKeyValue":            {tenant: true},
 	"IncrementKeyValue":       {tenant: true},
+	"Transact":                {tenant: true},
 	"AcquireLease":            {tenant: true},
 	"ListLeases":              {tenant: true},
 	"ReleaseLease":            {tenant: true},

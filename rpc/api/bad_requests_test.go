@@ -77,6 +77,7 @@ func goodRequests() map[string]proto.Message {
 		"Pipeline/delete":         op(coordinatorpb.PipelineOperation_KIND_DELETE),
 		"Pipeline/increment":      op(coordinatorpb.PipelineOperation_KIND_INCREMENT),
 		"IncrementKeyValue":       &coordinatorpb.IncrementKeyValueRequest{TenantId: "t", Key: "k", Delta: 1},
+		"Transact":                &coordinatorpb.TransactRequest{TenantId: "t", Then: []*coordinatorpb.Step{{Kind: coordinatorpb.Step_KIND_WRITE, Key: "k"}}},
 		"AcquireLease":            &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "n"},
 		"ReleaseLease":            &coordinatorpb.ReleaseLeaseRequest{TenantId: "t", Name: "n", FencingToken: 1},
 		"ListLeases":              &coordinatorpb.ListLeasesRequest{TenantId: "t"},

@@ -208,6 +208,69 @@ func ExampleClient_Increment_rateLimit() {
 	// too many requests: true
 }
 
+// A transfer changes both accounts or neither, and never overdraws.
+func ExampleClient_Commit_transfer() {
+	c, err := client.Dial("127.0.0.1:50051", client.Options{IdempotentWrites: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	ctx := context.Background()
+
+	if err := c.PutMany(ctx, map[string][]byte{"balance/alice": []byte("100"), "balance/bob": []byte("0")}); err != nil {
+		log.Fatal(err)
+	}
+	for range 2 {
+		done, err := c.Commit(ctx, client.TransactRequest{Then: []client.Step{
+			{Kind: client.StepIncrement, Key: "balance/alice", Delta: -60, Min: new(int64(0))},
+			{Kind: client.StepIncrement, Key: "balance/bob", Delta: 60},
+		}})
+		switch {
+		case errors.Is(err, client.ErrOutOfBounds):
+			fmt.Println("insufficient funds")
+		case err != nil:
+			log.Fatal(err)
+		default:
+			fmt.Printf("alice has %s, bob has %s\n", done.Results[0].Value, done.Results[1].Value)
+		}
+	}
+	// Output:
+	// alice has 40, bob has 60
+	// insufficient funds
+}
+
+// A record and its unique index change together, so no two users get the same name.
+func ExampleClient_Transact_uniqueIndex() {
+	c, err := client.Dial("127.0.0.1:50051", client.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	rename := func(id, name string) error {
+		return c.Transact(context.Background(), func(tx *client.Tx) error {
+			if owner, err := tx.Get("member-by-name/" + name); err == nil {
+				return fmt.Errorf("member %s has that name", owner)
+			}
+			if old, err := tx.Get("member/" + id); err == nil {
+				tx.Delete("member-by-name/" + string(old))
+			}
+			tx.Put("member/"+id, []byte(name))
+			tx.Put("member-by-name/"+name, []byte(id))
+			return nil // if a read has failed, Transact returns its error and changes nothing
+		})
+	}
+	fmt.Println(rename("1", "alice"))
+	fmt.Println(rename("2", "alice"))
+	fmt.Println(rename("1", "carol"))
+	fmt.Println(rename("2", "alice"))
+	// Output:
+	// <nil>
+	// member 1 has that name
+	// <nil>
+	// <nil>
+}
+
 // One process at a time is the leader. If it dies, another one takes over when its
 // lease has ended.
 func ExampleClient_Lease() {

@@ -47,6 +47,7 @@ type simRequest struct {
 	updates   []*protocol.UpdateRequest // for the simulator's own updates
 	token     int64                     // for requestRelease; for requestLease, the highest that was known
 	asked     protocol.Instant          // for requestLease: when the client began to count
+	locking   bool                      // it locks the key, or unlocks it
 	changed   bool                      // the condition held
 	based     *simChange                // whose value the function was given; nil: none
 	responded bool                      // an attempt has succeeded

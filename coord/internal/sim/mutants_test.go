@@ -78,6 +78,8 @@ var plantedBugs = []plantedBug{
 	{mutant.ExpiryUnsettledByRead, "a read reports an expiry while an update may be extending the value", "expiries"},
 	{mutant.ExpiryUnsettledByUpdate, "an update reports an expiry while another may be extending the value", "expiries"},
 	{mutant.ExpiryDuringRound, "an update reports an expiry that came after its promises", "expiries"},
+	{mutant.LockRenames, "a lock gives its key another version", "locks"},
+	{mutant.EditsThrough, "a conditional operation ignores a lock", "locks"},
 	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
 	{mutant.StaleFactor, "a tenant's replication factor is taken from an outdated cache", "changes"},
 }
@@ -100,6 +102,7 @@ var directions = map[string]func(*swarm, dice){
 	"updatesWithRestarts":   updatesWithRestarts,
 	"batchedUpdates":        batchedUpdates,
 	"expiringLeases":        expiringLeases,
+	"locks":                 locks,
 	"leases":                leases,
 	"losses":                losses,
 	"resizes":               resizes,

@@ -71,6 +71,7 @@ type swarm struct {
 
 	reads, deletes float64    // shares of operations
 	updates        float64    // share of operations that are conditional
+	locks          float64    // share of those that lock a key or unlock it
 	leases         bool       // the first key is a lease
 	idempotent     float64    // share of writes that have an idempotency key
 	reuse          float64    // share of those that use the key of another request

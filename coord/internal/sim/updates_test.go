@@ -50,8 +50,13 @@ func (r *simRequest) update(found coord.State, now time.Time) (coord.Mutation, a
 		rejects = !found.Exists
 		mutation = coord.Mutation{Kind: coord.MutationDelete}
 	}
+	if r.locking || found.Lock != nil {
+		mutation, rejects = r.relock(&found, mutation, rejects)
+	} else if rejects {
+		mutation = coord.Mutation{}
+	}
 	if rejects {
-		return coord.Mutation{}, updateResponse{found: found}
+		return mutation, updateResponse{found: found}
 	}
 	return mutation, updateResponse{found: found, changed: true, ran: r.s.tick}
 }
@@ -96,7 +101,7 @@ func (c *simClient) prepareUpdate(r *simRequest) {
 			r.ttl = s.ttl()
 		}
 	}
-	if s.chance(s.swarm.idempotent) {
+	if r.locking = s.swarm.locks > 0 && s.chance(s.swarm.locks); !r.locking && s.chance(s.swarm.idempotent) {
 		r.idempotencyKey = "k" + strconv.Itoa(r.id)
 		r.group = &effect{since: s.now}
 		r.fingerprint = coord.Fingerprint{byte(r.id), byte(r.id >> 8), 1}
@@ -109,7 +114,7 @@ func (c *simClient) prepareUpdate(r *simRequest) {
 // beginUpdate adds a request to the queue of its key, as StartUpdate does.
 func (c *simCoordinator) beginUpdate(r *simRequest) {
 	s, process := c.s, c.process
-	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.update, Level: r.level, NeedsValue: r.id%2 == 0 || r.key.leased,
+	t := &protocol.UpdateRequest{Request: coord.UpdateRequest{Tenant: r.key.tenant, Key: r.key.key, Update: r.update, Level: r.level, Locking: r.locking, NeedsValue: r.id%2 == 0 || r.key.leased,
 		IdempotencyKey: r.idempotencyKey, Fingerprint: r.fingerprint, Encode: encodeResponse, Decode: decodeResponse}}
 	t.Callback = func(result coord.UpdateResult, err error) {
 		c.updates = slices.DeleteFunc(c.updates, func(other *queuedUpdate) bool { return other.update == t })
@@ -205,6 +210,11 @@ func (c *simCoordinator) nextUpdate(k *simKey) {
 // updateEnded processes the response to a conditional request.
 func (r *simRequest) updateEnded(result coord.UpdateResult, err error) {
 	s, k := r.s, r.key
+	if result.Blocked { // a replica may have stored an earlier proposal, which has lost
+		r.err, r.forbidden = coord.ErrContention, r.idempotencyKey == ""
+		r.attemptFailed(coord.NotApplied, false)
+		return
+	}
 	if err != nil {
 		failure := (*coord.WriteError)(nil)
 		if !errors.As(err, &failure) {

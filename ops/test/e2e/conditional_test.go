@@ -6,13 +6,20 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
@@ -53,6 +60,95 @@ func TestConditionalOperations(t *testing.T) {
 	t.Run("lease", p.passLease)
 	t.Run("repeated", p.repeatConditions)
 	t.Run("command line", p.conditionalCommands)
+	t.Run("transfers", p.transfer)
+	t.Run("largest transaction", p.transactAmongWriters)
+	t.Run("transact", p.transactCommand)
+}
+
+var transactFor = flag.Duration("e2e.transact-for", time.Second, "how long clients compete in the tests of transactions")
+
+// Sixteen clients transfer among ten accounts. None fails, and the total stays.
+func (p conditionalPair) transfer(t *testing.T) {
+	const clients, accounts = 16, 10
+	var done [clients]int
+	var slowest [clients]time.Duration
+	ends := time.Now().Add(*transactFor)
+	p.all(clients, func(i int, c *client.Client) {
+		for began := time.Now(); done[i] == 0 || began.Before(ends); began = time.Now() {
+			order := rand.Perm(accounts)
+			if _, err := c.Commit(t.Context(), client.TransactRequest{Then: []client.Step{
+				{Kind: client.StepIncrement, Key: fmt.Sprint("account/", order[0]), Delta: -1}, {Kind: client.StepIncrement, Key: fmt.Sprint("account/", order[1]), Delta: 1},
+			}}); err != nil {
+				t.Error(err)
+				return
+			}
+			done[i], slowest[i] = done[i]+1, max(slowest[i], time.Since(began))
+		}
+	})
+	total, c := 0, p.connect(0)
+	for i := range accounts {
+		value, _ := c.Get(t.Context(), fmt.Sprint("account/", i))
+		balance, _ := strconv.Atoi(string(value))
+		total += balance
+	}
+	if total != 0 {
+		t.Errorf("the total is %d", total)
+	}
+	t.Logf("each client made %d to %d transfers; the slowest took %v", slices.Min(done[:]), slices.Max(done[:]), slices.Max(slowest[:]))
+}
+
+// A transaction of 1,000 keys succeeds while plain writes and increments change them.
+func (p conditionalPair) transactAmongWriters(t *testing.T) {
+	var req client.TransactRequest
+	for i := range coord.MaxTransactionKeys {
+		req.Then = append(req.Then, client.Step{Kind: client.StepIncrement, Key: fmt.Sprint("many/", i), Delta: 1})
+	}
+	var took []time.Duration
+	var writes atomic.Int64
+	var ended atomic.Bool
+	ends := time.Now().Add(*transactFor)
+	p.all(9, func(i int, c *client.Client) {
+		for !ended.Load() {
+			var err error
+			switch began, key := time.Now(), req.Then[rand.N(len(req.Then))].Key; {
+			case i == 0:
+				_, err = c.Commit(t.Context(), req)
+				took = append(took, time.Since(began).Round(time.Millisecond))
+				ended.Store(time.Now().After(ends))
+			case i <= 4:
+				err = c.Put(t.Context(), key, []byte("0"))
+			default:
+				_, err = c.Increment(t.Context(), client.IncrementRequest{Key: key, Delta: 1})
+			}
+			if writes.Add(1); err != nil {
+				t.Errorf("client %d: %v", i, err)
+				ended.Store(true)
+			}
+		}
+	})
+	t.Logf("beside %d writes, the transactions took %v", writes.Load(), took)
+}
+
+func (p conditionalPair) transactCommand(t *testing.T) {
+	const create = `{"compare": [{"key": "unique", "absent": true}], "then": [{"kind": "KIND_INCREMENT", "key": "unique", "delta": 7}]}`
+	for _, c := range []struct {
+		request string
+		code    int
+		says    string
+	}{
+		{create, 0, `"Nw=="`},
+		{create, 4, `"matched"`},
+		{`{"then": [{"kind": "KIND_INCREMENT", "key": "unique", "delta": -8, "min": 0}]}`, 4, "OUT_OF_BOUNDS"},
+		{`{"than": []}`, 1, `unknown field "than"`},
+	} {
+		file := filepath.Join(t.TempDir(), "request.json")
+		if err := os.WriteFile(file, []byte(c.request), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if stdout, stderr, code := p.Coordinators[0].Command("transact", file); code != c.code || !strings.Contains(stdout+stderr, c.says) {
+			t.Errorf("%s: exit %d, want %d with %q\n%s%s", c.request, code, c.code, c.says, stdout, stderr)
+		}
+	}
 }
 
 // A conditional write with an idempotency key takes effect once, and each repetition gets the

@@ -71,8 +71,8 @@ func (c *grpcClient) requests() (all []request) {
 		name, fields := string(m.Name()), m.Input().Fields()
 		operation := entry.MethodNamed(name).Operation
 		r := request{
-			name: name, writes: operation == entry.OperationWrite || operation == entry.OperationDelete || name == "Pipeline",
-			stores:  fields.ByName("value") != nil || fields.ByName("items") != nil || name == "Pipeline",
+			name: name, writes: operation == entry.OperationWrite || operation == entry.OperationDelete || name == "Pipeline" || name == "Transact",
+			stores:  fields.ByName("value") != nil || fields.ByName("items") != nil || name == "Pipeline" || name == "Transact",
 			several: fields.ByName("items") != nil || fields.ByName("keys") != nil,
 			send:    func(keys []string, value string) []result { return c.call(m, keys, value) },
 		}
@@ -151,6 +151,9 @@ func fill(m protoreflect.Message, keys []string, value string) {
 			for i := range keys {
 				fill(m.Mutable(f).List().AppendMutable().Message(), keys[i:], value)
 			}
+		case "then":
+			transaction := m.Interface().(*pb.TransactRequest)
+			transaction.Then = []*pb.Step{{Kind: pb.Step_KIND_WRITE, Key: keys[0], Value: []byte(value)}}
 		case "operations":
 			if pipeline, ok := m.Interface().(*pb.PipelineRequest); ok {
 				pipeline.Operations = []*pb.PipelineOperation{{Kind: pb.PipelineOperation_KIND_WRITE, TenantId: cluster.Tenant, Key: keys[0], Value: []byte(value)}}
@@ -172,6 +175,15 @@ func (c *grpcClient) emptySafeguards(key string) map[string]result {
 		if results["batch, "+name] = grpcResult(err); err == nil {
 			results["batch, "+name] = statusResult(batch.Results[0].Status)
 		}
+	}
+	for name, comparison := range map[string]*pb.Comparison{
+		"no test": {}, "version": {Test: &pb.Comparison_Version{}}, "absent": {Test: &pb.Comparison_Absent{}}, "present": {Test: &pb.Comparison_Present{}},
+	} {
+		comparison.Key = key
+		_, err := c.stub.Transact(c.ctx, &pb.TransactRequest{
+			TenantId: cluster.Tenant, Compare: []*pb.Comparison{comparison}, Then: []*pb.Step{{Kind: pb.Step_KIND_DELETE, Key: key}},
+		})
+		results["transaction, "+name] = grpcResult(err)
 	}
 	return results
 }

@@ -2,6 +2,7 @@ package protocols
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"io"
 	"maps"
@@ -90,6 +91,7 @@ var httpExamples = map[string]struct {
 	"head-value":             {ofKeys, "", ""},
 	"put-value":              {ofKeys, "", "{value}"},
 	"delete-value":           {ofKeys, "", ""},
+	"transact":               {ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`},
 	"list-keys":              {ofKeys, "", ""},
 	"watch-keys":             {ofTenant, "", ""},
 	"get-tenant":             {ofTenant, "", ""},
@@ -118,10 +120,11 @@ func (c *httpClient) requests() (all []request) {
 				c.site.t.Fatalf("%s %s: httpExamples lacks %s", method, path, name)
 			}
 			all = append(all, request{
-				name: name, scope: example.scope, stores: strings.Contains(example.body, "{value}"),
+				name: name, scope: example.scope, stores: strings.Contains(example.body, "{value"),
 				writes: example.scope == ofKeys && method != "get" && method != "head",
 				send: func(keys []string, value string) []result {
-					fill := strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", keys[0], "{value}", value, "{id}", "n9").Replace
+					fill := strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", keys[0], "{value}", value, "{id}", "n9",
+						"{value in base64}", base64.StdEncoding.EncodeToString([]byte(value))).Replace
 					r, _, _ := c.do(strings.ToUpper(method), fill(path+example.query), fill(example.body), "Content-Type", "application/json")
 					return []result{r}
 				},
@@ -142,6 +145,8 @@ func (c *httpClient) emptySafeguards(key string) map[string]result {
 			results[method+" "+strings.Join(header, ": ")], _, _ = c.do(method, pathOf(key), "", header...)
 		}
 	}
+	results["transaction"], _, _ = c.do(http.MethodPost, "/v1/tenants/"+cluster.Tenant+"/transactions",
+		`{"then":[{"kind":"KIND_DELETE","key":"`+key+`"}]}`, "Content-Type", "application/json", "Idempotency-Key", "")
 	return results
 }
 

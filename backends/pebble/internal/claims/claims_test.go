@@ -1,0 +1,47 @@
+package claims
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+func TestClaimsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table Table
+		key := &coord.Position{Key: "k"}
+		meet := func(since, want coord.Since, hold time.Duration) {
+			t.Helper()
+			if got := table.Meet(key, coord.Claim{Since: since}, hold); got.Since != want {
+				t.Errorf("a claim of %d meets %d, want %d", since, got.Since, want)
+			}
+		}
+		meet(5, 5, time.Millisecond)
+		meet(6, 5, time.Hour) // does not extend it
+		time.Sleep(time.Millisecond)
+		meet(6, 6, time.Hour)
+		table.End(key, 5)
+		meet(0, 6, 0)
+		time.Sleep(maxHold)
+		meet(7, 7, time.Hour)
+		table.End(key, 7)
+		meet(0, 0, 0)
+	})
+}
+
+func TestClaimsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table Table
+		for i := range maxClaims + 10 {
+			table.Meet(&coord.Position{Key: fmt.Sprint(i)}, coord.Claim{Since: 1}, maxHold)
+		}
+		full := len(table.byKey)
+		time.Sleep(2 * maxHold)
+		if table.Meet(&coord.Position{}, coord.Claim{}, 0); full != maxClaims || len(table.byKey) != 0 {
+			t.Errorf("%d claims, and %d after their end", full, len(table.byKey))
+		}
+	})
+}
