@@ -310,6 +310,8 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case d.Name() == "PlanNodeChangeRequest" && f.Name() == "remove": // one of the two is asked for
 		case f.Message() != nil && f.Message().Name() == "Condition": // none
 		case d.Name() == "AcquireLeaseRequest" && f.Name() == "fencing_token": // not a renewal
+		case f.ContainingOneof() != nil && d.Name() == "Comparison":
+			m.Set(d.Fields().ByName("absent"), protoreflect.ValueOfBool(true))
 		case f.Name() == "fencing_token":
 			m.Set(f, protoreflect.ValueOfInt64(1))
 		case f.IsList() && f.Message() != nil:

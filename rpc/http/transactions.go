@@ -71,7 +71,9 @@ type stepResult struct {
 // transactions adds the route for transactions.
 func (s *service) transactions(api huma.API) {
 	const path = "/v1/tenants/{tenant}/transactions"
-	huma.Register(api, route("transact", http.MethodPost, path, "Read and change several keys at one moment", 0), s.transact)
+	operation := route("transact", http.MethodPost, path, "Read and change several keys at one moment", 0)
+	operation.SkipValidateBody = true // it would be validated as a string
+	huma.Register(api, operation, s.transact)
 	described := api.OpenAPI()
 	described.Paths[path].Post.RequestBody.Content["application/json"].Schema = described.Components.Schemas.Schema(reflect.TypeFor[transaction](), true, "")
 }

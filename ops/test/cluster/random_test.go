@@ -48,7 +48,12 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2))}
 		c.Start(workloads...)
 		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
-		for range rounds {
+		enough := func() bool {
+			succeeded, _ := c.Requests()
+			return succeeded >= minSucceeded
+		}
+		// Some faults let hardly any request succeed.
+		for round := 0; round < rounds || round < 2*rounds && !enough(); round++ {
 			n.pause(time.Second)
 			await := n.changeTopology()
 			for range 1 + n.rand.IntN(3) {

@@ -13,11 +13,11 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-func write(key, value string) client.Step {
+func writeStep(key, value string) client.Step {
 	return client.Step{Kind: client.StepWrite, Key: key, Value: []byte(value)}
 }
 
-func read(key string) client.Step { return client.Step{Kind: client.StepRead, Key: key} }
+func readStep(key string) client.Step { return client.Step{Kind: client.StepRead, Key: key} }
 
 func commit(t *testing.T, c *client.Client, req client.TransactRequest) client.TransactResult {
 	t.Helper()
@@ -43,9 +43,9 @@ func TestCommitChoosesABranch(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		e.put(t, "a", "1")
-		found := commit(t, c, client.TransactRequest{Then: []client.Step{read("a")}}).Results[0]
+		found := commit(t, c, client.TransactRequest{Then: []client.Step{readStep("a")}}).Results[0]
 		e.put(t, "b", "")
-		other := commit(t, c, client.TransactRequest{Then: []client.Step{read("b")}}).Results[0]
+		other := commit(t, c, client.TransactRequest{Then: []client.Step{readStep("b")}}).Results[0]
 		for i, test := range []struct {
 			comparison client.Comparison
 			holds      bool
@@ -56,7 +56,7 @@ func TestCommitChoosesABranch(t *testing.T) {
 		} {
 			result := commit(t, c, client.TransactRequest{
 				Compare: []client.Comparison{client.IfPresent("b"), test.comparison},
-				Then:    []client.Step{write("ran", "true")}, Otherwise: []client.Step{write("ran", "false")},
+				Then:    []client.Step{writeStep("ran", "true")}, Otherwise: []client.Step{writeStep("ran", "false")},
 			})
 			if holds(t, c, "ran", fmt.Sprint(test.holds)); result.Matched != test.holds {
 				t.Errorf("comparison %d: %+v", i, result)
@@ -70,8 +70,8 @@ func TestStepsSeeEarlierSteps(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		e.put(t, "old", "x")
 		results := commit(t, c, client.TransactRequest{Then: []client.Step{
-			{Kind: client.StepWrite, Key: "n", Value: []byte("5"), TTL: time.Minute}, {Kind: client.StepIncrement, Key: "n", Delta: 2}, read("n"),
-			read("old"), {Kind: client.StepDelete, Key: "old"}, read("old"),
+			{Kind: client.StepWrite, Key: "n", Value: []byte("5"), TTL: time.Minute}, {Kind: client.StepIncrement, Key: "n", Delta: 2}, readStep("n"),
+			readStep("old"), {Kind: client.StepDelete, Key: "old"}, readStep("old"),
 		}}).Results
 		if n := results[2]; string(results[1].Value) != "7" || string(n.Value) != "7" || n.Version != "" || time.Until(n.ExpiresAt).Round(time.Second) != time.Minute ||
 			string(results[3].Value) != "x" || results[3].Version == "" || !results[5].Absent {
@@ -89,7 +89,7 @@ func TestRejectedTransactionsChangeNothing(t *testing.T) {
 		e.put(t, "text", "x")
 		var many []client.Step
 		for i := range coord.MaxTransactionKeys {
-			many = append(many, read(fmt.Sprint(i)))
+			many = append(many, readStep(fmt.Sprint(i)))
 		}
 		for _, test := range []struct {
 			steps []client.Step
@@ -99,13 +99,13 @@ func TestRejectedTransactionsChangeNothing(t *testing.T) {
 			{[]client.Step{{Kind: client.StepIncrement, Key: "text", Delta: 1}}, client.ErrNotANumber, "step 1"},
 			{[]client.Step{{Kind: client.StepIncrement, Key: "n", Delta: 2, Max: new(int64(1))}}, client.ErrOutOfBounds, "step 1"},
 			{[]client.Step{{Key: "k"}}, client.ErrInvalidRequest, "then[1]"},
-			{[]client.Step{read("")}, client.ErrInvalidRequest, "then[1]"},
-			{[]client.Step{write(coord.RecordKey("c1/0"), "x")}, client.ErrInvalidRequest, "then[1]"},
+			{[]client.Step{readStep("")}, client.ErrInvalidRequest, "then[1]"},
+			{[]client.Step{writeStep(coord.RecordKey("c1/0"), "x")}, client.ErrInvalidRequest, "then[1]"},
 			{[]client.Step{{Kind: client.StepRead, Key: "k", Delta: 1}}, client.ErrInvalidRequest, "then[1]"},
 			{many, client.ErrInvalidRequest, "at most 1000"},
-			{[]client.Step{write("large", strings.Repeat("v", coord.MaxChangedBytes))}, client.ErrInvalidRequest, "8 MiB"},
+			{[]client.Step{writeStep("large", strings.Repeat("v", coord.MaxChangedBytes))}, client.ErrInvalidRequest, "8 MiB"},
 		} {
-			_, err := c.Commit(t.Context(), client.TransactRequest{Then: append([]client.Step{write("first", "1")}, test.steps...)})
+			_, err := c.Commit(t.Context(), client.TransactRequest{Then: append([]client.Step{writeStep("first", "1")}, test.steps...)})
 			failed, _ := errors.AsType[*client.Error](err)
 			if !errors.Is(err, test.kind) || !strings.Contains(err.Error(), test.says) || failed.Outcome != client.NotApplied ||
 				(failed.Step != nil && *failed.Step == 1) != (test.kind != client.ErrInvalidRequest) {
@@ -121,7 +121,7 @@ func TestFullResponsesOmitValues(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		e.put(t, "large", strings.Repeat("v", 3<<20))
 		e.put(t, "small", "v")
-		req := client.TransactRequest{Then: []client.Step{read("large"), read("large"), read("small"), write("k", "v")}}
+		req := client.TransactRequest{Then: []client.Step{readStep("large"), readStep("large"), readStep("small"), writeStep("k", "v")}}
 		if r := commit(t, c, req).Results; len(r[0].Value) != 3<<20 || !r[1].Omitted || r[2].Omitted {
 			t.Errorf("omitted: %v, %v, %v", r[0].Omitted, r[1].Omitted, r[2].Omitted)
 		}
@@ -169,7 +169,7 @@ func TestTransactRunsAgain(t *testing.T) {
 		err := c.Transact(t.Context(), func(tx *client.Tx) error {
 			a, _ := tx.Get("a")
 			if runs++; runs == 1 {
-				commit(t, c, client.TransactRequest{Then: []client.Step{write("a", "0"), write("b", "0")}})
+				commit(t, c, client.TransactRequest{Then: []client.Step{writeStep("a", "0"), writeStep("b", "0")}})
 			}
 			b, _ := tx.Get("b")
 			tx.Put("c", a)
@@ -189,7 +189,7 @@ func TestTransactInDoubt(t *testing.T) {
 		c := dial(t, address, client.Options{IdempotentWrites: idempotent})
 		e.after = func(string) error {
 			e.after = nil
-			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrDeadlineExceeded}
+			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrQuorumNotReached}
 		}
 		err := c.Transact(testContext(t), addOne("a", "b"))
 		if failed, _ := errors.AsType[*client.Error](err); idempotent && err != nil || !idempotent && (failed == nil || failed.Outcome != client.InDoubt) {
@@ -217,7 +217,7 @@ func TestCacheSeesOwnTransactions(t *testing.T) {
 		defer cache.Close()
 		for i := range 20 {
 			want := fmt.Sprint(i)
-			commit(t, c, client.TransactRequest{Then: []client.Step{write("a", want), write("b", want)}})
+			commit(t, c, client.TransactRequest{Then: []client.Step{writeStep("a", want), writeStep("b", want)}})
 			if value, err := cache.Get(t.Context(), "b"); string(value) != want {
 				t.Errorf("%q, %v, want %s", value, err, want)
 			}
