@@ -189,7 +189,7 @@ func TestTransactInDoubt(t *testing.T) {
 		c := dial(t, address, client.Options{IdempotentWrites: idempotent})
 		e.after = func(string) error {
 			e.after = nil
-			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrQuorumNotReached}
+			return &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 		}
 		err := c.Transact(testContext(t), addOne("a", "b"))
 		if failed, _ := errors.AsType[*client.Error](err); idempotent && err != nil || !idempotent && (failed == nil || failed.Outcome != client.InDoubt) {
