@@ -96,8 +96,9 @@ lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 vuln: ## known vulnerabilities in dependencies; needs the network
 	$(GO) run $(GOVULNCHECK) ./...
 
-golden: ## rewrite the expected output of the scenarios; review the diff as code
+golden: ## rewrite the expected output of the scenarios, and the page of Redis commands; review the diff as code
 	$(TEST) $(SIM) -run TestScenarios -rewrite
+	$(TEST) ./rpc/redis -run TestPageOfCommands -rewrite
 
 proto: ## regenerate the code from rpc/*pb/*.proto
 	cd rpc && $(GO) run $(BUF) generate

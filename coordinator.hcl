@@ -342,7 +342,7 @@ limits {
   }
 }
 
-# The audit log: one JSON object per operation of an administrator, with time, caller,
+# The audit log: one JSON object per flush or administrative request, with time, caller,
 # operation, target and outcome. Default: the entries go to the log.
 # audit {
 #   file = "/var/log/pairdb/audit.jsonl"

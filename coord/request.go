@@ -129,7 +129,7 @@ type KeysRequest struct {
 type KeysPage struct {
 	Keys     []string
 	Types    []ValueType // of each key
-	Expiring int         // how many of the keys have an expiry
+	Expiring []bool      // whether each key has an expiry
 	Leases   []HeldLease // instead of Keys, with KeysRequest.Leases
 	Next     *Position
 	// Values belong to some of the keys, in order: to those whose value is short and committed, up to a total size.

@@ -68,9 +68,10 @@ type TransactionStats struct {
 // Draft is the keys of a transaction while its function runs. It reads each key once, and shows later
 // steps the changes of earlier ones.
 type Draft struct {
-	Now  time.Time
-	get  func(string) (State, bool)
-	keys map[string]*draftKey
+	Now    time.Time
+	get    func(string) (State, bool)
+	keys   map[string]*draftKey
+	stored int
 }
 
 type draftKey struct {
@@ -103,10 +104,17 @@ func (d *Draft) Apply(name string, m Mutation) {
 	}
 	k := d.key(name)
 	k.state, k.change = State{}, m
+	d.stored += len(m.Value)
 	if m.Expires == 0 || m.Expires > d.Now.UnixNano() {
 		k.state = m.State()
 	}
 }
+
+// Stored returns the bytes of all values that were passed to Apply.
+func (d *Draft) Stored() int { return d.stored }
+
+// Discard undoes all changes.
+func (d *Draft) Discard() { clear(d.keys) }
 
 // Changes returns the last change of each key.
 func (d *Draft) Changes() map[string]Mutation {

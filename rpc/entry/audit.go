@@ -23,7 +23,7 @@ func (a *Admin) Outcome() string {
 	return "ok"
 }
 
-// Anybody with a token could fill a disk with forbidden requests, and a restore
+// Anybody with a token could fill a disk with forbidden requests or flushes of nothing, and a restore
 // consists of many imports. The audit log therefore records only some of them.
 const (
 	forbiddenPerSecond = 10
@@ -43,7 +43,7 @@ func (a *audit) open(report func(*Admin)) {
 	a.imports = rate.NewLimiter(importsPerSecond, importsPerSecond)
 }
 
-// record reports a request that only administrators may make, if it was to
+// record reports a flush or a request that only administrators may make, if it was to
 // change something or was forbidden. Requests without a valid token are only in
 // the request log.
 func (a *audit) record(c *Call) {
@@ -51,7 +51,7 @@ func (a *audit) record(c *Call) {
 		return
 	}
 	switch {
-	case c.Code == PermissionDenied:
+	case c.Code == PermissionDenied, c.NoEffect:
 		if !a.forbidden.Allow() {
 			return
 		}

@@ -23,14 +23,15 @@ type Call struct {
 
 	Tenant string // as sent, possibly invalid; empty if the request names none
 	Key    string // likewise
-	Target string // of an administrator's request: the tenant, node or migration
+	Target string // of an audited request: the tenant, TENANT:DATABASE, node or migration
 	Plan   bool   // it changes nothing, although other requests for Method do
 
 	// The result.
-	Code   Code
-	Reason string        // of the error; empty if the request succeeded
-	Err    error         // in full, which is not for clients
-	Took   time.Duration // until the response; if it has many parts, until the first
+	NoEffect bool // a flush has deleted nothing
+	Code     Code
+	Reason   string        // of the error; empty if the request succeeded
+	Err      error         // in full, which is not for clients
+	Took     time.Duration // until the response; if it has many parts, until the first
 
 	Caller *Caller // set before Serve if the connection was authenticated
 	Began  time.Time
@@ -181,7 +182,7 @@ func (g *Gate) report(c *Call) {
 	if g.opts.Observe != nil {
 		g.opts.Observe(c)
 	}
-	if c.Method.access == accessAdmin || c.Method.access == accessJoin {
+	if c.Method.access == accessAdmin || c.Method.access == accessJoin || c.Method == FlushKeys {
 		g.audit.record(c)
 	}
 }

@@ -35,8 +35,11 @@ var (
 // Transact is the method of transactions, also of those that only read.
 var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, deadlines: true}
 
+// FlushKeys deletes all keys of a tenant or of one of its databases. It is audited.
+var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessTenant, long: true}
+
 var methods = []*Method{
-	WriteKey, DeleteKey, ReadKey, IncrementKey, Transact,
+	WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys,
 	{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "ListLeases", Operation: OperationRead, access: accessTenant, readOnly: true},

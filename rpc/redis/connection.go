@@ -40,14 +40,13 @@ type connection struct {
 	name     string
 
 	resp3  bool
-	db     int // the selected database
 	tenant string
 	caller *entry.Caller
 	// denied is why commands are rejected until the client has sent AUTH; nil: they are not.
 	denied error
-	// After a SELECT has failed, or an AUTH for another tenant, commands on keys are rejected. Many
-	// clients ignore that failure, and would use the keys of the wrong database or tenant.
-	noDatabase, noTenant bool
+	selection
+	// noTenant is like noDatabase, after a failed AUTH for another tenant.
+	noTenant bool
 	// closed is why the gate rejects commands, or nil. It is not renewed while a pipeline
 	// arrives, because clients repeat a whole pipeline whose first command it has rejected.
 	closed error
@@ -58,6 +57,14 @@ type connection struct {
 	bytes  int // that the batch occupies
 	ending bool
 	wave   wave
+}
+
+// selection is the result of the last SELECT.
+type selection struct {
+	db int
+	// After SELECT has failed, commands on keys are rejected. Many clients ignore that failure, and
+	// would use the keys of the wrong database.
+	noDatabase bool
 }
 
 // serve executes commands until the connection ends.
@@ -165,12 +172,14 @@ func (c *connection) take(args [][]byte) {
 	}
 	queued := c.transaction.bytes
 	t, accepted := c.parse(cmd, args, overhead)
+	size, overhead = size+t.Memory, overhead+t.Memory
 	switch x := &c.transaction; {
 	case !accepted && cmd != nil && cmd.Name == "exec":
 		c.discard()
 	case !accepted:
 		x.broken = x.broken || x.open || cmd != nil && cmd.Name == "watch"
 	case x.open && !cmd.Is(command.Immediate):
+		x.flushes = x.flushes || t.Serial != nil && cmd.Is(command.Write)
 		t = c.queue(t, size)
 	}
 	// The arguments count as a part of the reader's buffer. EXEC takes over its transaction.
@@ -179,6 +188,9 @@ func (c *connection) take(args [][]byte) {
 		c.hold(&j, overhead+more)
 	}
 	c.batch, c.bytes = append(c.batch, j), c.bytes+size
+	if t.Serial != nil && cmd.Name == "exec" {
+		c.flush() // its result determines the database of the next command
+	}
 }
 
 // parse makes a task of a command. If the command is not accepted, the task replies why.
@@ -217,6 +229,10 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		return command.Replied(rejection(c.fail(errNoDatabase, !cmd.Is(command.Write)))), false
 	case c.noTenant:
 		return command.Replied(rejection(c.fail(errNoTenant, !cmd.Is(command.Write)))), false
+	case c.transaction.flushes && len(t.Steps) > 0:
+		return command.Replied(rejection(c.fail(errAfterFlush, !cmd.Is(command.Write)))), false
+	case t.Memory > limit.Large && !c.memory.HasRoom(t.Memory):
+		return command.Replied(rejection(c.fail(entry.ErrNoMemory, !cmd.Is(command.Write)))), false
 	case c.closed != nil:
 		return command.Replied(postponement(c.fail(c.closed, !cmd.Is(command.Write)))), false
 	}

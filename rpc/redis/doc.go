@@ -1,6 +1,6 @@
-// Package redis serves Redis clients: RESP2 and RESP3, for values that are strings. It
+// Package redis serves Redis clients: RESP2 and RESP3. It
 // translates, and passes everything else to package entry, as the other protocols do.
-// The wire format is in internal/resp, and the commands on keys are in internal/command.
+// The wire format is in internal/resp, and the table of commands is in internal/command.
 // This package has the connections: sessions, transactions and the execution of commands.
 //
 // Each command is a pure function of one key's value, or several of these. A command that

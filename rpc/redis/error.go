@@ -9,8 +9,9 @@ import (
 )
 
 var (
-	errNoDatabase = fmt.Errorf("%w: the last SELECT has failed, want SELECT 0 before commands on keys", coord.ErrInvalidRequest)
+	errNoDatabase = fmt.Errorf("%w: the last SELECT has failed, want one that succeeds before commands on keys", coord.ErrInvalidRequest)
 	errNoTenant   = fmt.Errorf("%w: the last AUTH has failed, want one that succeeds before commands on keys", coord.ErrInvalidRequest)
+	errAfterFlush = fmt.Errorf("%w: FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them", coord.ErrInvalidRequest)
 )
 
 // rejection is the reply to a command that failed. Its first word never makes a client repeat

@@ -37,6 +37,8 @@ type Server struct {
 	opts        Options
 	connections *admission.Pool
 	commands    *command.Table
+	started     time.Time
+	censuses    censuses
 	operations  sync.Pool // of *entry.Operation
 	writers     sync.Pool // of *bufio.Writer
 
@@ -54,7 +56,7 @@ func New(opts Options) (*Server, error) {
 	}
 	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, 1000), cmp.Or(opts.MaxMembers, 4096)
 	return &Server{
-		opts: opts, commands: newTable(), open: map[*connection]struct{}{},
+		opts: opts, started: time.Now(), commands: newTable(), open: map[*connection]struct{}{},
 		connections: opts.Gate.NewPool(rejections.Redis, opts.MaxConnections, entry.AuthenticationTimeout),
 		operations:  sync.Pool{New: func() any { return new(entry.Operation) }},
 		writers:     sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 16<<10) }},

@@ -161,21 +161,14 @@ func parseClient(c *connection, args [][]byte) command.Task {
 		return command.Replied(resp.String(c.name))
 	case sub == "ID" && len(args) == 2:
 		return command.Replied(resp.Integer(c.id))
+	case (sub == "INFO" || sub == "LIST") && len(args) == 2:
+		return command.Replied(resp.Verbatim(fmt.Appendf(nil, "id=%d addr=%s laddr=%s name=%s flags=N db=%d\n", c.id, c.Peer(), c.conn.LocalAddr(), c.name, c.db)))
+	case (sub == "NO-EVICT" || sub == "NO-TOUCH") && len(args) == 3:
+		return command.Replied(resp.OK())
 	case sub == "TRACKING" || sub == "CACHING":
 		return command.Rejected("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
-	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID"}, sub):
-		return command.Rejected("ERR wrong number of arguments for 'client|" + strings.ToLower(sub) + "' command")
+	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID", "INFO", "NO-EVICT", "NO-TOUCH"}, sub):
+		return command.Rejected(command.ArityError("client|" + strings.ToLower(sub)))
 	}
 	return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP.")
-}
-
-// redisVersion is the release of Redis whose replies clients can expect. From 8 on, some
-// clients expect a cluster.
-const redisVersion = "7.2.0"
-
-func parseInfo(c *connection, _ [][]byte) command.Task {
-	loading := resp.Boolean(c.loading())
-	return command.Replied(resp.Verbatim(fmt.Appendf(nil, "# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\npairdb_version:%s\r\n\r\n"+
-		"# Clients\r\nconnected_clients:%d\r\n\r\n# Persistence\r\nloading:%d\r\n\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
-		redisVersion, c.server.opts.Version, c.server.Connections(), loading.Int())))
 }

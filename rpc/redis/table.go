@@ -11,23 +11,30 @@ import (
 // newTable returns all commands: those of package command, and those that need a connection.
 func newTable() *command.Table {
 	const signIn = command.BeforeAuth | command.Session
+	const tenants = "The user name is the tenant, and the password its token. It is rejected in a `MULTI` block."
 	return command.NewTable(append(collections.Families(),
 		command.Family{Name: "transactions", Commands: []command.Command{
 			own(parseMulti, command.Command{Name: "multi", Arity: 1, Flags: command.Immediate}),
-			own(parseExec, command.Command{Name: "exec", Arity: 1, Flags: command.Immediate}),
+			own(parseExec, command.Command{Name: "exec", Arity: 1, Flags: command.Immediate,
+				Differs: "A block may name 1,000 keys, and send and store 8 MiB. Beyond that it changes nothing."}),
 			own(parseDiscard, command.Command{Name: "discard", Arity: 1, Flags: command.Immediate}),
-			own(parseWatch, command.Command{Name: "watch", Arity: -2, Keys: command.Keys{First: 1, Last: -1}, Flags: command.Immediate}),
+			own(parseWatch, command.Command{Name: "watch", Arity: -2, Keys: command.Keys{First: 1, Last: -1}, Flags: command.Immediate,
+				Differs: "A command that leaves a key as it is may not count as a change. After `WATCH` has failed, `EXEC` fails, too."}),
 			own(parseUnwatch, command.Command{Name: "unwatch", Arity: 1}),
 		}},
 		command.Family{Name: "connection", Commands: []command.Command{
 			own(parseQuit, command.Command{Name: "quit", Arity: -1, Flags: command.BeforeAuth | command.Immediate}),
 			own(parseReset, command.Command{Name: "reset", Arity: 1, Flags: signIn | command.Immediate}),
-			own(parseHello, command.Command{Name: "hello", Arity: -1, Flags: signIn}),
-			own(parseAuth, command.Command{Name: "auth", Arity: -2, Flags: signIn}),
-			own(parseClient, command.Command{Name: "client", Arity: -2}),
+			own(parseHello, command.Command{Name: "hello", Arity: -1, Flags: signIn, Differs: tenants}),
+			own(parseAuth, command.Command{Name: "auth", Arity: -2, Flags: signIn, Differs: tenants}),
+			own(parseClient, command.Command{Name: "client", Arity: -2,
+				Differs: "Only `GETNAME`, `ID`, `INFO`, `LIST`, `NO-EVICT`, `NO-TOUCH`, `SETINFO` and `SETNAME`. `LIST` shows only this connection."}),
 		}},
 		command.Family{Name: "server", Commands: []command.Command{
-			own(parseInfo, command.Command{Name: "info", Arity: -1}),
+			own(parseInfo, command.Command{Name: "info", Arity: -1,
+				Differs: "It has few fields, and reports version " + redisVersion + ". `# Keyspace` counts up to 10,000 keys of the tenant, and estimates from these if there are more. " +
+					"Above 1,000 keys, deleted ones included, the count may be 10 s old, except with `INFO keyspace`."}),
+			own(parseConfig, command.Command{Name: "config", Arity: -2, Differs: "Only `GET`, for the few settings that clients and tools ask for."}),
 		}},
 	)...)
 }
@@ -51,7 +58,7 @@ func (c *connection) Own(argument []byte) []byte { return c.in.Own(argument) }
 func (c *connection) Database() int { return c.db }
 
 // Select implements command.Env.
-func (c *connection) Select(db int) { c.db, c.noDatabase = db, false }
+func (c *connection) Select(db int) { c.selection = selection{db: db} }
 
 // MaxMembers implements command.Env.
 func (c *connection) MaxMembers() int { return c.server.opts.MaxMembers }

@@ -13,8 +13,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
-const maxTransactionBytes = 8 << 20
+const (
+	// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
+	maxTransactionBytes = 8 << 20
+	// Each small command of a block may copy a large value. These limit the memory and the time of that.
+	maxBlockReplyBytes = 64 << 20
+	maxBlockWorkBytes  = 1 << 30
+)
 
 var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice, coord.ErrTransactionLimit, maxTransactionBytes)
 
@@ -26,9 +31,11 @@ const abortion = "EXECABORT Transaction discarded because of previous errors."
 
 // transaction holds what a client has sent from WATCH or MULTI to EXEC.
 type transaction struct {
-	open    bool // after MULTI
-	broken  bool // a command was rejected
-	bytes   int  // that count as memory of the client
+	open    bool      // after MULTI
+	broken  bool      // a command was rejected
+	flushes bool      // FLUSHDB or FLUSHALL is queued
+	before  selection // at MULTI. A queued SELECT applies at once to the commands that are queued after it.
+	bytes   int       // that count as memory of the client
 	tasks   []command.Task
 	watched map[string]*coord.Observation // by key; nil until the key was read
 }
@@ -46,9 +53,8 @@ func (c *connection) grow(bytes int) *entry.Failure {
 		c.memory.Hold(bytes)
 		return nil
 	}
-	open := x.open
-	c.discard()
-	x.open, x.broken = open, true
+	dropped := c.discard()
+	x.open, x.before, x.broken = dropped.open, dropped.before, true
 	return c.fail(err, false)
 }
 
@@ -57,6 +63,9 @@ func (c *connection) discard() transaction {
 	x := c.transaction
 	c.transaction = transaction{}
 	c.memory.Hold(-x.bytes)
+	if x.open {
+		c.selection = selection{x.before.db, x.before.noDatabase || c.noDatabase}
+	}
 	return x
 }
 
@@ -75,7 +84,7 @@ func parseMulti(c *connection, _ [][]byte) command.Task {
 	if c.transaction.open {
 		return command.Rejected("ERR MULTI calls can not be nested")
 	}
-	c.transaction.open = true
+	c.transaction.open, c.transaction.before = true, c.selection
 	return command.Replied(resp.OK())
 }
 
@@ -128,15 +137,16 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 	if !c.transaction.open {
 		return command.Rejected("ERR EXEC without MULTI")
 	}
+	after := c.selection
 	x := c.discard()
 	if x.broken {
 		return command.Replied(resp.Error(abortion))
 	}
 	t := x.task()
-	if !slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil }) {
+	if after == c.selection && !slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil }) {
 		return t
 	}
-	return command.Task{Serial: func(command.Keyspace) resp.Reply { return c.execWithListings(t, x.tasks) }}
+	return command.Task{Serial: func(command.Keyspace) resp.Reply { return c.execSerially(t, x.tasks, after) }}
 }
 
 // task returns the transaction as one atomic task.
@@ -165,14 +175,20 @@ func (x *transaction) run(keys *coord.Draft) resp.Reply {
 		}
 	}
 	replies := make([]resp.Reply, len(x.tasks))
+	replied := 0
 	for i := range x.tasks {
 		replies[i] = x.tasks[i].RunOn(keys)
+		if replied += replies[i].Size(); replied > maxBlockReplyBytes || keys.Stored() > maxBlockWorkBytes {
+			keys.Discard()
+			return resp.Error(fmt.Sprintf("ERR %v: want at most %d bytes of replies, and %d of values that its commands write in turn%s (not_applied)",
+				coord.ErrTransactionLimit, maxBlockReplyBytes, maxBlockWorkBytes, pipelineAdvice))
+		}
 	}
 	return resp.Array(replies...)
 }
 
-// execWithListings runs a transaction, and then those of its commands that list keys.
-func (c *connection) execWithListings(t command.Task, tasks []command.Task) resp.Reply {
+// execSerially runs a transaction. If that succeeds, it applies its last SELECT and runs its serial commands.
+func (c *connection) execSerially(t command.Task, tasks []command.Task, after selection) resp.Reply {
 	jobs := []job{newJob(t)}
 	defer c.drop(jobs)
 	c.advance(jobs)
@@ -180,9 +196,16 @@ func (c *connection) execWithListings(t command.Task, tasks []command.Task) resp
 	if len(replies) == 0 {
 		return jobs[0].Reply // nothing has run
 	}
-	for i := range tasks {
-		if tasks[i].Serial != nil {
+	c.selection = after
+	for i, bytes := 0, 0; i < len(tasks); i++ {
+		switch {
+		case tasks[i].Serial == nil:
+		case bytes > maxBlockReplyBytes:
+			replies[i] = resp.Error(fmt.Sprintf("ERR the replies of the block take more than %d bytes (not_applied)", maxBlockReplyBytes))
+		default:
 			replies[i] = tasks[i].Serial(c)
+			c.hold(&jobs[0], replies[i].Size())
+			bytes += replies[i].Size()
 		}
 	}
 	return resp.Array(replies...)

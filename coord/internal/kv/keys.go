@@ -149,9 +149,7 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses 
 				l.page.Values = append(l.page.Values, coord.ListedValue{Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires})
 			}
 			l.page.Keys, l.page.Types = append(l.page.Keys, key.Key), append(l.page.Types, key.Newest.Type)
-			if key.Newest.Expires != 0 {
-				l.page.Expiring++
-			}
+			l.page.Expiring = append(l.page.Expiring, key.Newest.Expires != 0)
 		}
 		l.room--
 	}

@@ -69,10 +69,29 @@ func pipeline(r *random, generators []generator) (commands []command) {
 			commands = append(append(commands, c), c.next...)
 		}
 	}
+	maybeSelect := func() {
+		if r.oneIn(6) {
+			commands = append(commands, cmd("SELECT", r.pick("0", "0", "1", "15")))
+		}
+	}
 	for len(commands) < pipelineLength {
 		add(r.IntN(40))
+		if r.oneIn(2) {
+			commands = append(commands, keyspaceCommand(r))
+		}
+		maybeSelect()
+		if r.oneIn(3) {
+			// The change certainly changes its key, or certainly does not.
+			key := r.key()
+			commands = append(commands, cmd("WATCH", key, r.key(), r.key()), cmd(r.pick("GET", "DEL", "INCR"), r.pick(key, r.key())))
+		}
 		commands = append(commands, cmd("MULTI"))
-		add(r.IntN(6))
+		add(r.IntN(4))
+		maybeSelect()
+		add(r.IntN(4))
+		if r.oneIn(20) {
+			commands = append(commands, cmd("MULTI"))
+		}
 		commands = append(commands, cmd(r.pick("EXEC", "EXEC", "EXEC", "DISCARD")))
 	}
 	return commands

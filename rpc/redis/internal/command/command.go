@@ -17,8 +17,6 @@ type Command struct {
 	Parser Parser
 	// Differs tells users how the command differs from that of Redis, in whole sentences of Markdown.
 	Differs string
-
-	family string
 }
 
 // Parser makes a task of arguments whose number is valid. Those that Command.Keys names are stored

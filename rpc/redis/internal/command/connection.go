@@ -10,13 +10,18 @@ import (
 
 // connectionCommands returns the commands of a connection that scripts may call, too.
 func connectionCommands() []Command {
+	const noReplicas = "The reply is `OK`, and nothing changes: every coordinator reads and writes."
 	return []Command{
 		{Name: "ping", Arity: -1, Parser: parsePing, Differs: "The reply is `LOADING` until the coordinator can serve keys."},
 		{Name: "echo", Arity: 2, Parser: parsePing},
+		{Name: "readonly", Arity: 1, Parser: parseNoOp, Differs: noReplicas},
+		{Name: "readwrite", Arity: 1, Parser: parseNoOp, Differs: noReplicas},
 		{Name: "select", Arity: 2, Parser: parseSelect,
 			Differs: "After it has failed, commands on keys fail until it succeeds, so that a client which ignores the error cannot use the wrong database."},
 	}
 }
+
+func parseNoOp(Env, [][]byte) Task { return Replied(resp.OK()) }
 
 // parsePing is the parser of PING and ECHO.
 func parsePing(env Env, args [][]byte) Task {
@@ -42,6 +47,8 @@ func parseDatabase(text []byte) (db int, rejection string) {
 	switch n, valid := entry.ParseNumber(text); {
 	case !valid:
 		return 0, NotIntegerError
+	case n != int64(int32(n)):
+		return 0, "ERR value is out of range, value must between -2147483648 and 2147483647"
 	case n < 0 || n >= keyname.Databases:
 		return 0, "ERR DB index is out of range"
 	default:

@@ -8,7 +8,7 @@ import (
 
 func (t *Table) serverCommands() []Command {
 	return []Command{
-		{Name: "time", Arity: 1, Parser: parseTime},
+		{Name: "time", Arity: 1, Parser: parseTime, Differs: "In a `MULTI` block, it is the time at which the command was queued."},
 		{Name: "command", Arity: -1, Flags: NoScript, Parser: t.parseCommand,
 			Differs: "Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, key specifications or subcommands, and `DOCS` is empty."},
 	}

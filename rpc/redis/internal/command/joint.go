@@ -2,11 +2,9 @@ package command
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
@@ -76,77 +74,4 @@ func (t *Task) RunOn(keys *coord.Draft) resp.Reply {
 		keys.Apply(s.Key, change)
 	}
 	return t.Result(replies)
-}
-
-func parseMSetNX(env Env, args [][]byte) Task {
-	if len(args)%2 == 0 {
-		return Rejected("ERR wrong number of arguments for 'msetnx' command")
-	}
-	set, j := parseMSet(env, args), new(Joint)
-	j.Declare(&set)
-	j.Run = func(keys *coord.Draft) resp.Reply {
-		if slices.ContainsFunc(j.Writes, func(key string) bool { return keys.Get(key).Exists }) {
-			return resp.Integer(0)
-		}
-		set.RunOn(keys)
-		return resp.Integer(1)
-	}
-	return j.Task()
-}
-
-// copyKey gives a key the value and the expiry of another one.
-func copyKey(keys *coord.Draft, from, to string) {
-	source := keys.Get(from)
-	keys.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires})
-}
-
-// parseRename is the parser of RENAME and RENAMENX.
-func parseRename(_ Env, args [][]byte) Task {
-	from, to, onlyNew := string(args[1]), string(args[2]), len(args[0]) == len("renamenx")
-	j := Joint{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
-		switch {
-		case !keys.Get(from).Exists:
-			return resp.Error("ERR no such key")
-		case onlyNew && keys.Get(to).Exists:
-			return resp.Integer(0)
-		case from != to:
-			copyKey(keys, from, to)
-			keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
-		}
-		if onlyNew {
-			return resp.Integer(1)
-		}
-		return resp.OK()
-	}}
-	return j.Task()
-}
-
-func parseCopy(_ Env, args [][]byte) Task {
-	from, to, replace := string(args[1]), string(args[2]), false
-	for i := 3; i < len(args); i++ {
-		switch option := strings.ToUpper(string(args[i])); {
-		case option == "REPLACE":
-			replace = true
-		case option == "DB" && i+1 < len(args):
-			i++
-			if db, valid := entry.ParseNumber(args[i]); !valid {
-				return Rejected(NotIntegerError)
-			} else if db != 0 {
-				return Rejected("ERR DB index is out of range")
-			}
-		default:
-			return Rejected(SyntaxError)
-		}
-	}
-	if from == to {
-		return Rejected("ERR source and destination objects are the same")
-	}
-	j := Joint{Reads: []string{from}, Writes: []string{to}, Run: func(keys *coord.Draft) resp.Reply {
-		if !keys.Get(from).Exists || !replace && keys.Get(to).Exists {
-			return resp.Integer(0)
-		}
-		copyKey(keys, from, to)
-		return resp.Integer(1)
-	}}
-	return j.Task()
 }

@@ -1,24 +1,25 @@
 package command
 
 import (
-	"bytes"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 func keyCommands() []Command {
 	return []Command{
-		{Name: "del", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete},
-		{Name: "unlink", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete},
-		{Name: "delifeq", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseDeleteIfEqual},
-		{Name: "exists", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists},
-		{Name: "touch", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists},
+		{Name: "del", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete, Differs: keyByKey},
+		{Name: "unlink", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete, Differs: keyByKey},
+		{Name: "exists", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists, Differs: keyByKey},
+		{Name: "touch", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists, Differs: keyByKey},
 		{Name: "type", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(typeOf)},
 		{Name: "rename", Arity: 3, Keys: twoKeys(), Flags: Write, Parser: parseRename},
 		{Name: "renamenx", Arity: 3, Keys: twoKeys(), Flags: Write, Parser: parseRename},
 		{Name: "copy", Arity: -3, Keys: twoKeys(), Flags: Write, Parser: parseCopy},
+		{Name: "move", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseMove},
 	}
 }
 
@@ -61,23 +62,6 @@ func parseDelete(_ Env, args [][]byte) Task {
 	return t
 }
 
-func parseDeleteIfEqual(env Env, args [][]byte) Task {
-	return OnKey(Step{Key: string(args[1]), Frees: true, Run: deleteIfEqual(env.Own(args[2]), 0)})
-}
-
-// deleteIfEqual deletes the key if it has a value. Absent is the reply if there is none.
-func deleteIfEqual(value []byte, absent int64) Func {
-	return func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
-		switch {
-		case !found.Exists:
-			return Keep(resp.Integer(absent))
-		case !bytes.Equal(found.Value, value):
-			return Keep(resp.Integer(0))
-		}
-		return drop(resp.Integer(1))
-	}
-}
-
 // parseExists is the parser of EXISTS and TOUCH.
 func parseExists(_ Env, args [][]byte) Task {
 	return Task{Join: sum, Steps: each(args[1:], func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
@@ -90,4 +74,84 @@ func typeOf(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		return Keep(resp.Status("none"))
 	}
 	return Keep(resp.Status(found.Type.String()))
+}
+
+// copyKey gives a key the value, the type and the expiry of another one.
+func copyKey(keys *coord.Draft, from, to string) {
+	source := keys.Get(from)
+	keys.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires})
+}
+
+// parseRename is the parser of RENAME and RENAMENX.
+func parseRename(_ Env, args [][]byte) Task {
+	from, to, onlyNew := string(args[1]), string(args[2]), len(args[0]) == len("renamenx")
+	j := Joint{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
+		switch {
+		case !keys.Get(from).Exists:
+			return resp.Error("ERR no such key")
+		case onlyNew && keys.Get(to).Exists:
+			return resp.Integer(0)
+		case from != to:
+			copyKey(keys, from, to)
+			keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
+		}
+		if onlyNew {
+			return resp.Integer(1)
+		}
+		return resp.OK()
+	}}
+	return j.Task()
+}
+
+const sameKeyError = "ERR source and destination objects are the same"
+
+func parseCopy(_ Env, args [][]byte) Task {
+	from, to, replace := string(args[1]), string(args[2]), false
+	for i := 3; i < len(args); i++ {
+		switch option := strings.ToUpper(string(args[i])); {
+		case option == "REPLACE":
+			replace = true
+		case option == "DB" && i+1 < len(args):
+			i++
+			db, rejection := parseDatabase(args[i])
+			if rejection != "" {
+				return Rejected(rejection)
+			}
+			to = keyname.Stored(db, ClientKey(to))
+		default:
+			return Rejected(SyntaxError)
+		}
+	}
+	if from == to {
+		return Rejected(sameKeyError)
+	}
+	j := Joint{Reads: []string{from}, Writes: []string{to}, Run: func(keys *coord.Draft) resp.Reply {
+		if !keys.Get(from).Exists || !replace && keys.Get(to).Exists {
+			return resp.Integer(0)
+		}
+		copyKey(keys, from, to)
+		return resp.Integer(1)
+	}}
+	return j.Task()
+}
+
+func parseMove(_ Env, args [][]byte) Task {
+	db, rejection := parseDatabase(args[2])
+	if rejection != "" {
+		return Rejected(rejection)
+	}
+	from := string(args[1])
+	to := keyname.Stored(db, ClientKey(from))
+	if from == to {
+		return Rejected(sameKeyError)
+	}
+	j := Joint{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
+		if !keys.Get(from).Exists || keys.Get(to).Exists {
+			return resp.Integer(0)
+		}
+		copyKey(keys, from, to)
+		keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
+		return resp.Integer(1)
+	}}
+	return j.Task()
 }

@@ -1,24 +1,40 @@
 package command
 
 import (
+	"math/rand/v2"
 	"strconv"
 	"strings"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// Keyspace is all keys of a tenant.
+// Keyspace is all keys of a tenant. Its pages have stored keys, among them all whose original begins
+// with the prefix. Failed is an error reply.
 type Keyspace interface {
-	// ListKeys returns a page of keys and the cursor of the next page, or an error reply.
-	// Cursor 0 is both the start and the end.
-	ListKeys(prefix string, cursor uint64, limit int) (keys []string, next uint64, failed *resp.Reply)
+	// Page returns up to limit keys of a database, and the cursor of the next page. Cursor 0 is both the start and the end.
+	Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply)
+	// Walk passes each key of a database to visit once. It fails if that takes too long, or if the bytes that visit has kept are too many.
+	Walk(db int, prefix string, visit func(key string) (kept int, more bool)) (failed *resp.Reply)
+	// Flush deletes the keys of a database, or of coord.AllDatabases.
+	Flush(db int) resp.Reply
 }
 
 func keyspaceCommands() []Command {
+	const (
+		listing  = "It is no snapshot. In a `MULTI` block it runs after the other commands."
+		walking  = listing + " It reads all keys, and fails after 2 minutes."
+		flushing = "It deletes the tenant's keys one by one, also with `ASYNC`, and fails after 2 minutes; repeat it then. " +
+			"In a `MULTI` block it runs after the other commands, so no command on keys may follow it."
+	)
 	return []Command{
-		{Name: "scan", Arity: -2, Flags: ReadOnly | NoScript, Parser: parseScan},
-		{Name: "dbsize", Arity: 1, Flags: ReadOnly | NoScript, Parser: parseDBSize},
+		{Name: "scan", Arity: -2, Flags: ReadOnly | NoScript, Parser: parseScan, Differs: listing + " Order and cursors differ, and `COUNT` is at most 1,000."},
+		{Name: "keys", Arity: 2, Flags: ReadOnly | NoScript, Parser: parseKeys, Differs: walking + " The order differs. The reply may take 64 MiB, which is about 500,000 keys."},
+		{Name: "dbsize", Arity: 1, Flags: ReadOnly | NoScript, Parser: parseDBSize, Differs: walking},
+		{Name: "randomkey", Arity: 1, Flags: ReadOnly | NoScript, Parser: parseRandomKey, Differs: listing},
+		{Name: "flushdb", Arity: -1, Flags: Write | NoScript, Parser: parseFlush, Differs: flushing},
+		{Name: "flushall", Arity: -1, Flags: Write | NoScript, Parser: parseFlush, Differs: flushing},
 	}
 }
 
@@ -32,12 +48,12 @@ const (
 // CursorBits is the size of a cursor of SCAN.
 const CursorBits = 53
 
-func parseScan(_ Env, args [][]byte) Task {
+func parseScan(env Env, args [][]byte) Task {
 	cursor, err := strconv.ParseUint(string(args[1]), 10, CursorBits)
 	if err != nil {
 		return Rejected("ERR invalid cursor")
 	}
-	pattern, count, hasType := []byte("*"), int64(scanPage), true
+	db, pattern, count, hasType := env.Database(), []byte("*"), int64(scanPage), func(coord.ValueType) bool { return true }
 	for i := 2; i < len(args); i += 2 {
 		if i+1 == len(args) {
 			return Rejected(SyntaxError)
@@ -54,24 +70,25 @@ func parseScan(_ Env, args [][]byte) Task {
 				return Rejected(SyntaxError)
 			}
 		case "TYPE":
-			hasType = strings.EqualFold(string(argument), "string")
+			name := strings.ToLower(string(argument))
+			hasType = func(t coord.ValueType) bool { return t.String() == name }
 		default:
 			return Rejected(SyntaxError)
 		}
 	}
 	match, prefix, possible := CompileGlob(pattern)
-	if !hasType || !possible {
+	if !possible {
 		return Replied(resp.Array(resp.String("0"), resp.Array()))
 	}
 	return Task{Serial: func(space Keyspace) resp.Reply {
 		// One key more makes progress, because the last one is also the first of the next page.
-		keys, next, err := space.ListKeys(string(prefix), cursor, int(min(count, maxScanPage-1))+1)
-		if err != nil {
-			return *err
+		page, next, failed := space.Page(db, string(prefix), cursor, int(min(count, maxScanPage-1))+1)
+		if failed != nil {
+			return *failed
 		}
-		found := []resp.Reply{}
-		for _, key := range keys {
-			if match.Matches(key) {
+		var found []resp.Reply
+		for i, stored := range page.Keys {
+			if key := ClientKey(stored); hasType(page.Types[i]) && match.Matches(key) {
 				found = append(found, resp.String(key))
 			}
 		}
@@ -79,18 +96,64 @@ func parseScan(_ Env, args [][]byte) Task {
 	}}
 }
 
-func parseDBSize(_ Env, _ [][]byte) Task {
+func parseKeys(env Env, args [][]byte) Task {
+	db := env.Database()
+	match, prefix, possible := CompileGlob(args[1])
+	if !possible {
+		return Replied(resp.Array())
+	}
+	return Task{Serial: func(space Keyspace) resp.Reply {
+		var found []resp.Reply
+		if failed := space.Walk(db, string(prefix), func(stored string) (kept int, more bool) {
+			if key := ClientKey(stored); match.Matches(key) {
+				found = append(found, resp.String(key))
+				kept = new(resp.Array(found[len(found)-1:]...)).Size()
+			}
+			return kept, true
+		}); failed != nil {
+			return *failed
+		}
+		return resp.Array(found...)
+	}}
+}
+
+func parseDBSize(env Env, _ [][]byte) Task {
+	db := env.Database()
 	return Task{Serial: func(space Keyspace) resp.Reply {
 		total := int64(0)
-		for cursor := uint64(0); ; {
-			keys, next, err := space.ListKeys("", cursor, maxScanPage)
-			if err != nil {
-				return *err
-			}
-			total += int64(len(keys))
-			if cursor = next; cursor == 0 {
-				return resp.Integer(total)
-			}
+		if failed := space.Walk(db, "", func(string) (int, bool) { total++; return 0, true }); failed != nil {
+			return *failed
 		}
+		return resp.Integer(total)
 	}}
+}
+
+// parseRandomKey takes a key behind a random cursor, or else the first one.
+func parseRandomKey(env Env, _ [][]byte) Task {
+	db := env.Database()
+	return Task{Serial: func(space Keyspace) (reply resp.Reply) {
+		take := func(stored string) (int, bool) { reply = resp.String(ClientKey(stored)); return 0, false }
+		page, _, failed := space.Page(db, "", rand.Uint64N(1<<CursorBits), scanPage)
+		if len(page.Keys) > 0 {
+			take(page.Keys[rand.IntN(len(page.Keys))])
+		} else if failed == nil {
+			failed = space.Walk(db, "", take)
+		}
+		if failed != nil {
+			return *failed
+		}
+		return reply
+	}}
+}
+
+// parseFlush is the parser of FLUSHDB and FLUSHALL.
+func parseFlush(env Env, args [][]byte) Task {
+	if repeated, valid := parseChoices(args[1:], make([]choice, 1), []string{"SYNC", "ASYNC"}); repeated || !valid {
+		return Rejected(SyntaxError)
+	}
+	db := env.Database()
+	if len(args[0]) == len("flushall") {
+		db = coord.AllDatabases
+	}
+	return Task{Serial: func(space Keyspace) resp.Reply { return space.Flush(db) }}
 }

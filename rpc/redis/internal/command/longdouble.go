@@ -85,3 +85,8 @@ func (n LongDouble) negated() (m LongDouble) {
 	m.f.Neg(&n.f)
 	return m
 }
+
+func largestLongDouble() (n LongDouble) {
+	n.f.SetMantExp(new(big.Float).SetUint64(1<<mantissaBits-1), maxExponent-mantissaBits)
+	return n
+}

@@ -55,7 +55,7 @@ func (k Keys) store(db int, args [][]byte) (refusal string) {
 	k.each(args, func(i int) {
 		switch key := args[i]; {
 		case len(key) > coord.MaxKeyBytes:
-			refusal = fmt.Sprintf("ERR key is %d bytes, want at most %d", len(key), coord.MaxKeyBytes)
+			refusal = fmt.Sprintf("ERR invalid request: key is %d bytes, want at most %d (not_applied)", len(key), coord.MaxKeyBytes)
 		case db != 0 || len(key) == 0 || slices.ContainsFunc(key, func(c byte) bool { return c < ' ' || c > '~' }):
 			args[i] = []byte(keyname.Stored(db, string(key)))
 		}

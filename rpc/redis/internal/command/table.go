@@ -16,7 +16,7 @@ type Family struct {
 // reports and what the documentation says. It is safe for concurrent use.
 type Table struct {
 	byName   map[string]*Command
-	families []string
+	families []Family
 }
 
 // NewTable returns the commands of this package together with others. Families of the same name are merged.
@@ -31,11 +31,12 @@ func NewTable(others ...Family) *Table {
 		{"connection", connectionCommands()},
 		{"server", t.serverCommands()},
 	}, others...) {
-		if !slices.Contains(t.families, f.Name) {
-			t.families = append(t.families, f.Name)
+		if i := slices.IndexFunc(t.families, func(known Family) bool { return known.Name == f.Name }); i >= 0 {
+			t.families[i].Commands = append(t.families[i].Commands, f.Commands...)
+		} else {
+			t.families = append(t.families, f)
 		}
 		for _, c := range f.Commands {
-			c.family = f.Name
 			t.byName[c.Name] = &c
 		}
 	}
@@ -56,6 +57,9 @@ func (t *Table) Lookup(name []byte) *Command {
 	}
 	return t.byName[string(lower)]
 }
+
+// Families returns the commands by family. The caller must not change them.
+func (t *Table) Families() []Family { return t.families }
 
 // All returns the commands in the order of their names.
 func (t *Table) All() []*Command {

@@ -18,6 +18,8 @@ type Task struct {
 	Invalid bool
 	// Refused is set if they are so wrong that a MULTI block with the command must not run.
 	Refused bool
+	// Memory is how many bytes the task may allocate beyond its arguments and the values of its keys.
+	Memory int
 	// Join combines the replies of the steps. It is nil if there is only one step.
 	Join func(replies []resp.Reply) resp.Reply
 	// Serial replaces Steps in a command that needs more than the values of keys.

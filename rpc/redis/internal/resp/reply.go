@@ -87,6 +87,9 @@ func Pairs(items ...Reply) Reply { return Reply{kind: KindPairs, items: items} }
 // Double returns a floating-point number. RESP2 sends it as a bulk string.
 func Double(f float64) Reply { return Reply{kind: KindDouble, data: AppendDouble(nil, f)} }
 
+// Decimal is Double for a number that is text already. It does not copy the text.
+func Decimal(text []byte) Reply { return Reply{kind: KindDouble, data: text} }
+
 // Kind returns the type of the reply.
 func (r *Reply) Kind() Kind { return r.kind }
 

@@ -1,0 +1,106 @@
+package redis
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// Clients send INFO whenever they connect, so its count of keys must be cheap.
+const (
+	censusPages    = 10
+	censusTimeout  = time.Second
+	censusLifetime = 10 * time.Second // of a count that has failed or needed several pages
+	maxCensuses    = 4096
+)
+
+// census counts a tenant's keys at the beginning of the ring. They are a random sample, because tokens are hashes.
+type census struct {
+	databases [keyname.Databases]struct{ keys, expiring int }
+	share     float64 // of the ring that was counted
+}
+
+func (s *census) add(page *coord.KeysPage) {
+	for i, key := range page.Keys {
+		db := &s.databases[keyname.Database(key)]
+		if db.keys++; page.Expiring[i] {
+			db.expiring++
+		}
+	}
+	if s.share = 1; page.Next != nil {
+		s.share = (float64(page.Next.Token) + 1) / (1 << 64)
+	}
+}
+
+// estimate returns the number in the whole ring for one in the sample.
+func (s *census) estimate(n int) int64 { return int64(math.Round(float64(n) / s.share)) }
+
+// censuses remembers the expensive counts by tenant. It is safe for concurrent use.
+type censuses struct {
+	mu     sync.Mutex
+	recent map[string]recentCensus
+}
+
+type recentCensus struct {
+	census
+	until time.Time
+}
+
+// get returns the last count of a tenant. If that is too old, only one caller learns it, and counts again.
+func (m *censuses) get(tenant string) (last census, valid bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r, found := m.recent[tenant]
+	if valid = time.Now().Before(r.until); found && !valid {
+		m.recent[tenant] = recentCensus{r.census, time.Now().Add(censusLifetime)}
+	}
+	return r.census, valid
+}
+
+func (m *censuses) put(tenant string, s census) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.recent == nil || len(m.recent) >= maxCensuses {
+		m.recent = map[string]recentCensus{}
+	}
+	m.recent[tenant] = recentCensus{s, time.Now().Add(censusLifetime)}
+}
+
+func (m *censuses) forget(tenant string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.recent, tenant)
+}
+
+// countKeys returns a count of the tenant's keys, which may be a remembered one unless fresh is set. If
+// the keys cannot be listed, it is the last remembered one, or empty.
+func (c *connection) countKeys(fresh bool) census {
+	known := &c.server.censuses
+	last, valid := known.get(c.tenant)
+	if valid && !fresh {
+		return last
+	}
+	var counted census
+	pages := 0
+	failed := c.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, censusTimeout, func(ctx context.Context) error {
+		return c.eachPage(ctx, coord.AllDatabases, "", func(page *coord.KeysPage) (bool, error) {
+			counted.add(page)
+			if pages++; pages == 1 && page.Next == nil {
+				known.forget(c.tenant)
+			} else {
+				known.put(c.tenant, counted)
+			}
+			return pages < censusPages, nil
+		})
+	})
+	if failed != nil && pages == 0 {
+		known.put(c.tenant, last)
+		return last
+	}
+	return counted
+}

@@ -1,0 +1,102 @@
+package redis
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// redisVersion is the release of Redis whose replies clients can expect. From 8 on, some
+// clients expect a cluster.
+const redisVersion = "7.2.0"
+
+// infoSection is a part of the reply to INFO.
+type infoSection struct {
+	title string
+	lines []string
+}
+
+func parseInfo(c *connection, args [][]byte) command.Task {
+	named := func(name string) bool {
+		return slices.ContainsFunc(args[1:], func(argument []byte) bool { return strings.EqualFold(string(argument), name) })
+	}
+	all := len(args) == 1 || named("all") || named("default") || named("everything")
+	s, loading := c.server, resp.Boolean(c.loading())
+	uptime := int(time.Since(s.started).Seconds())
+	sections := slices.DeleteFunc([]infoSection{
+		{"Server", []string{"redis_version:" + redisVersion, "redis_mode:standalone", "pairdb_version:" + s.opts.Version,
+			fmt.Sprint("process_id:", os.Getpid()), fmt.Sprint("uptime_in_seconds:", uptime), fmt.Sprint("uptime_in_days:", uptime/(24*60*60))}},
+		{"Clients", []string{fmt.Sprint("connected_clients:", s.Connections()), fmt.Sprint("maxclients:", s.opts.MaxConnections), "blocked_clients:0"}},
+		{"Memory", []string{"maxmemory:0", "maxmemory_policy:noeviction"}},
+		{"Persistence", []string{fmt.Sprint("loading:", loading.Int())}},
+		{"Stats", []string{fmt.Sprint("total_connections_received:", s.lastID.Load()), "evicted_keys:0"}},
+		{"Replication", []string{"role:master", "connected_slaves:0"}},
+		{"Cluster", []string{"cluster_enabled:0"}},
+		{"Keyspace", nil},
+	}, func(s infoSection) bool { return !all && !named(s.title) })
+	fresh := named("keyspace")
+	if !all && !fresh || c.closed != nil || c.noTenant || c.noDatabase {
+		return command.Replied(formatInfo(sections))
+	}
+	return command.Task{Serial: func(command.Keyspace) resp.Reply {
+		counted, keyspace := c.countKeys(fresh), &sections[len(sections)-1]
+		for db, n := range counted.databases {
+			if n.keys > 0 {
+				keyspace.lines = append(keyspace.lines, fmt.Sprintf("db%d:keys=%d,expires=%d,avg_ttl=0", db, counted.estimate(n.keys), counted.estimate(n.expiring)))
+			}
+		}
+		return formatInfo(sections)
+	}}
+}
+
+func formatInfo(sections []infoSection) resp.Reply {
+	var text []byte
+	for i, s := range sections {
+		if i > 0 {
+			text = append(text, "\r\n"...)
+		}
+		text = fmt.Appendf(text, "# %s\r\n", s.title)
+		for _, line := range s.lines {
+			text = fmt.Appendf(text, "%s\r\n", line)
+		}
+	}
+	return resp.Verbatim(text)
+}
+
+// maxConfigPatterns limits the work of CONFIG GET.
+const maxConfigPatterns = 256
+
+func parseConfig(c *connection, args [][]byte) command.Task {
+	switch {
+	case !strings.EqualFold(string(args[1]), "GET"):
+		return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Only CONFIG GET is supported.")
+	case len(args) == 2 || len(args) > 2+maxConfigPatterns:
+		return command.Refused(command.ArityError("config|get"))
+	}
+	var patterns []command.Glob
+	for _, pattern := range args[2:] {
+		if g, _, possible := command.CompileGlob(bytes.ToLower(pattern)); possible {
+			patterns = append(patterns, g)
+		}
+	}
+	var found []resp.Reply
+	for _, setting := range [][2]string{
+		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "no"}, {"databases", strconv.Itoa(keyname.Databases)},
+		{"maxclients", strconv.Itoa(c.server.opts.MaxConnections)}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"},
+		{"notify-keyspace-events", ""}, {"proto-max-bulk-len", strconv.Itoa(coord.MaxValueBytes)}, {"save", ""}, {"timeout", "0"},
+	} {
+		if slices.ContainsFunc(patterns, func(g command.Glob) bool { return g.Matches(setting[0]) }) {
+			found = append(found, resp.String(setting[0]), resp.String(setting[1]))
+		}
+	}
+	return command.Replied(resp.Map(found...))
+}

@@ -1,0 +1,164 @@
+package command
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+// condition is NX, XX, IFEQ or IFNE. The zero condition always holds.
+type condition choice
+
+// conditionOf returns a condition that stays valid after Parse.
+func conditionOf(env Env, option choice) condition {
+	if option.argument != nil {
+		option.argument = env.Own(option.argument)
+	}
+	return condition(option)
+}
+
+func (c condition) comparesValue() bool { return hasArgument(c.name) }
+
+func (c condition) holds(found *coord.State) bool {
+	switch c.name {
+	case "NX":
+		return !found.Exists
+	case "XX":
+		return found.Exists
+	case "IFEQ", "IFNE":
+		return (found.Exists && bytes.Equal(found.Value, c.argument)) == (c.name == "IFEQ")
+	}
+	return true
+}
+
+// assignment is SET with its options.
+type assignment struct {
+	value      []byte
+	life       lifetime
+	only       condition
+	returnsOld bool
+}
+
+func (a assignment) step(key []byte) Step {
+	s := Step{Key: string(key), Value: a.value, Run: a.run}
+	if !a.returnsOld && !a.only.comparesValue() {
+		s.Other = ReplaceOther
+	}
+	if ttl, plain := a.life.ttl(); plain && !a.returnsOld && a.only.name == "" {
+		s.Write = &BlindWrite{a.value, ttl}
+	}
+	return s
+}
+
+func (a assignment) run(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	stored, refused := resp.OK(), resp.Null()
+	if a.returnsOld {
+		stored, refused = value(found), value(found)
+	}
+	if !a.only.holds(found) {
+		return Keep(refused)
+	}
+	return storeUntil(a.value, a.life.end(found, now), now, stored)
+}
+
+func parseSet(env Env, args [][]byte) Task {
+	if len(args) == 3 {
+		return OnKey(assignment{value: env.Own(args[2])}.step(args[1]))
+	}
+	var options [3]choice
+	if _, valid := parseChoices(args[3:], options[:],
+		[]string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX", "IFEQ", "IFNE"}, []string{"GET"}); !valid {
+		return Rejected(SyntaxError)
+	}
+	life, rejection := parseLifetime(options[0], "set")
+	if rejection != "" {
+		return Rejected(rejection)
+	}
+	return OnKey(assignment{env.Own(args[2]), life, conditionOf(env, options[1]), options[2].name != ""}.step(args[1]))
+}
+
+func parseSetNX(env Env, args [][]byte) Task {
+	value := env.Own(args[2])
+	return OnKey(Step{Key: string(args[1]), Value: value, Other: ReplaceOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+		if found.Exists {
+			return Keep(resp.Integer(0))
+		}
+		return store(value, 0, resp.Integer(1))
+	}})
+}
+
+// settingWith returns the parser of a command like SETEX whose time has a unit.
+func settingWith(name, unit string) Parser {
+	return func(env Env, args [][]byte) Task {
+		life, rejection := parseLifetime(choice{unit, args[2]}, name)
+		if rejection != "" {
+			return Rejected(rejection)
+		}
+		return OnKey(assignment{value: env.Own(args[3]), life: life}.step(args[1]))
+	}
+}
+
+func parseGetSet(env Env, args [][]byte) Task {
+	return OnKey(assignment{value: env.Own(args[2]), returnsOld: true}.step(args[1]))
+}
+
+func parseMSet(env Env, args [][]byte) Task {
+	if len(args)%2 == 0 {
+		return Rejected(ArityError("mset"))
+	}
+	return assignEach(env, args[1:], lifetime{})
+}
+
+func parseMSetNX(env Env, args [][]byte) Task {
+	if len(args)%2 == 0 {
+		return Rejected(ArityError("msetnx"))
+	}
+	return allOrNone(assignEach(env, args[1:], lifetime{}), condition{name: "NX"})
+}
+
+func parseMSetEX(env Env, args [][]byte) Task {
+	n, valid := entry.ParseNumber(args[1])
+	switch {
+	case !valid || n < 1 || n > math.MaxInt32:
+		return Rejected("ERR invalid numkeys value")
+	case 2*n > int64(len(args)-2):
+		return Rejected("ERR wrong number of key-value pairs")
+	}
+	var options [2]choice
+	if _, valid := parseChoices(args[2+2*n:], options[:], []string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX"}); !valid {
+		return Rejected(SyntaxError)
+	}
+	life, rejection := parseLifetime(options[0], "msetex")
+	if rejection != "" {
+		return Rejected(rejection)
+	}
+	return allOrNone(assignEach(env, args[2:2+2*n], life), conditionOf(env, options[1]))
+}
+
+// assignEach makes a step of each key and the value that follows it.
+func assignEach(env Env, pairs [][]byte, life lifetime) Task {
+	t := Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
+	for pair := range slices.Chunk(pairs, 2) {
+		t.Steps = append(t.Steps, assignment{value: env.Own(pair[1]), life: life}.step(pair[0]))
+	}
+	return t
+}
+
+// allOrNone runs the steps of a task at one moment if a condition holds for all their keys. The reply is 1 or 0.
+func allOrNone(t Task, only condition) Task {
+	j := new(Joint)
+	j.Declare(&t)
+	j.Run = func(keys *coord.Draft) resp.Reply {
+		if slices.ContainsFunc(t.Steps, func(s Step) bool { return !only.holds(new(keys.Get(s.Key))) }) {
+			return resp.Integer(0)
+		}
+		t.RunOn(keys)
+		return resp.Integer(1)
+	}
+	return j.Task()
+}

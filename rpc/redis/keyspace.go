@@ -1,0 +1,176 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
+
+const (
+	// cursorShift leaves 53 bits of a ring token, because some clients keep a cursor in a
+	// floating-point number.
+	cursorShift = 64 - command.CursorBits
+	// walkTimeout limits a command that visits all keys, and maxWalkBytes the memory of its reply.
+	walkTimeout  = 2 * time.Minute
+	maxWalkBytes = 64 << 20
+	// flushWidth is how many deletes of a flush are in flight at once.
+	flushWidth = 64
+)
+
+var errWalkBytes = fmt.Errorf("%w: the keys take more than %d bytes; use SCAN", coord.ErrInvalidRequest, maxWalkBytes)
+
+// serveCall serves a request of the connection that is not an operation on one key. It returns an error reply, or nil.
+func (c *connection) serveCall(call *entry.Call, timeout time.Duration, handle func(context.Context) error) *resp.Reply {
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
+	defer cancel()
+	call.Source, call.Tenant, call.Caller = c, c.tenant, c.caller
+	failure := c.server.opts.Gate.Serve(ctx, call, entry.Token{}, func(ctx context.Context) error {
+		if err := call.Allow(); err != nil {
+			return err
+		}
+		return handle(ctx)
+	})
+	if failure != nil {
+		return new(rejection(failure))
+	}
+	return nil
+}
+
+// Page implements command.Keyspace. The cursor is the high bits of the ring token at which the page begins.
+func (c *connection) Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply) {
+	failed = c.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, walkTimeout, func(ctx context.Context) (err error) {
+		page, err = c.server.opts.Gate.KeysFrom(ctx, c.tenant, db, prefix, &coord.Position{Token: ring.Token(cursor << cursorShift)}, limit)
+		return err
+	})
+	if failed != nil || page.Next == nil {
+		return page, 0, failed
+	}
+	next = uint64(page.Next.Token) >> cursorShift
+	switch n := len(page.Keys); {
+	case next <= cursor:
+		next = (cursor + 1) % (1 << command.CursorBits)
+	case n > 0 && page.Keys[n-1] == page.Next.Key:
+		page.Keys = page.Keys[:n-1]
+	}
+	return page, next, nil
+}
+
+// Walk implements command.Keyspace.
+func (c *connection) Walk(db int, prefix string, visit func(key string) (kept int, more bool)) *resp.Reply {
+	held := 0
+	defer func() { c.memory.Hold(-held) }()
+	return c.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")}, walkTimeout, func(ctx context.Context) error {
+		return c.eachPage(ctx, db, prefix, func(page *coord.KeysPage) (bool, error) {
+			bytes := 0
+			for _, key := range page.Keys {
+				kept, more := visit(key)
+				if bytes += kept; !more {
+					return false, nil
+				}
+			}
+			switch {
+			case held+bytes > maxWalkBytes:
+				return false, errWalkBytes
+			case held+bytes > limit.Large && !c.memory.HasRoom(bytes):
+				return false, entry.ErrNoMemory
+			}
+			held += bytes
+			c.memory.Hold(bytes)
+			return true, nil
+		})
+	})
+}
+
+// Flush implements command.Keyspace.
+func (c *connection) Flush(db int) resp.Reply {
+	call := entry.Call{Method: entry.FlushKeys, Target: c.tenant, NoEffect: true}
+	if db != coord.AllDatabases {
+		call.Target += ":" + strconv.Itoa(db)
+	}
+	if failed := c.serveCall(&call, walkTimeout, func(ctx context.Context) error {
+		var changed atomic.Bool
+		err := c.eachPage(ctx, db, "", func(page *coord.KeysPage) (bool, error) { return true, c.deleteKeys(ctx, page.Keys, &changed) })
+		switch call.NoEffect = !changed.Load(); {
+		case err == nil:
+			return nil
+		case call.NoEffect:
+			return &coord.WriteError{Outcome: coord.NotApplied, Err: err}
+		}
+		return &coord.WriteError{Outcome: coord.InDoubt, Err: err}
+	}); failed != nil {
+		return *failed
+	}
+	return resp.OK()
+}
+
+// deleteKeys deletes stored keys until one fails. It sets changed if a delete has taken effect, or may.
+func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *atomic.Bool) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(flushWidth)
+	for _, key := range keys {
+		group.Go(func() error {
+			return patiently(ctx, func() error {
+				_, err := c.server.opts.Gate.Write(ctx, &entry.KeyRequest{Tenant: c.tenant, Key: key, Delete: true, Raw: true})
+				if failed, ok := errors.AsType[*coord.WriteError](err); err == nil || ok && failed.Outcome == coord.InDoubt {
+					changed.Store(true)
+				}
+				return err
+			})
+		})
+	}
+	return group.Wait()
+}
+
+// eachPage passes the keys of a database to visit, until that returns false or an error. The limits of the
+// tenant may reject the first page. They only delay the others.
+func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit func(*coord.KeysPage) (more bool, err error)) error {
+	var page coord.KeysPage
+	gate := c.server.opts.Gate
+	next := func() error {
+		if err := gate.Closed(); err != nil {
+			return err
+		}
+		listed, err := gate.KeysFrom(ctx, c.tenant, db, prefix, page.Next, entry.MaxPageSize)
+		if err == nil {
+			page = listed
+		}
+		return err
+	}
+	for err := next(); ; err = patiently(ctx, next) {
+		if err != nil {
+			return err
+		}
+		if more, err := visit(&page); !more || err != nil || page.Next == nil {
+			return err
+		}
+	}
+}
+
+// patiently repeats an operation while the limits reject it, until ctx ends.
+func patiently(ctx context.Context, operation func() error) error {
+	for ctx.Err() == nil {
+		err := operation()
+		rejected, ok := errors.AsType[*limit.Rejection](err)
+		if !ok {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(max(rejected.After, time.Millisecond)):
+		}
+	}
+	return ctx.Err()
+}
