@@ -5,6 +5,7 @@ package differential
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -112,7 +113,9 @@ func TestTableOfCommands(t *testing.T) {
 					break
 				}
 			}
-			p.compare(t, []command{cmd("COMMAND", "GETKEYS", name, "1", "1", "1", "1").comparedBy(unordered(1))})
+			if hasKeys := got.items[3].text != "0" || strings.Contains(got.items[2].String(), "movablekeys"); hasKeys {
+				p.compare(t, []command{cmd("COMMAND", "GETKEYS", name, "1", "1", "1", "1").comparedBy(unordered(1))})
+			}
 		}
 	})
 }

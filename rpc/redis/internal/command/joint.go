@@ -30,7 +30,7 @@ func (j *Joint) Task() Task {
 	all := j.Keys()
 	switch {
 	case len(all) == 0:
-		return Replied(j.Run(nil))
+		return Replied(j.Run(coord.NewDraft(func(string) (coord.State, bool) { return coord.State{}, false }, time.Now())))
 	case slices.ContainsFunc(all, func(key string) bool { return key != all[0] }):
 		return OnKey(Step{Key: all[0], Joint: j})
 	}
