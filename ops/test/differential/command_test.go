@@ -18,7 +18,7 @@ type command struct {
 
 func cmd(args ...string) command { return command{args: args} }
 
-func (c command) String() string { return fmt.Sprintf("%.400q", c.args) }
+func (c command) String() string { return strings.ReplaceAll(fmt.Sprintf("%q", c.args), strings.Repeat(`\x00`, 1024), "...") }
 
 // with appends arguments.
 func (c command) with(args ...string) command {

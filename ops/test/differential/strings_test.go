@@ -34,9 +34,9 @@ func stringCommand(r *random) command {
 	case 15, 16:
 		return cmd("INCRBYFLOAT", key, r.longDouble())
 	case 17, 18:
-		return cmd("INCREX", key).with(r.some(4, "BYINT "+r.integer(), "LBOUND "+r.integer(), "UBOUND "+r.integer(), "SATURATE", r.lifetime(), r.pick("ENX", "ENX", "PERSIST"))...)
+		return incrEX(r, key, "BYINT", r.integer)
 	case 19:
-		return cmd("INCREX", key, "BYFLOAT", r.longDouble()).with(r.some(3, "LBOUND "+r.longDouble(), "UBOUND "+r.longDouble(), "SATURATE", r.lifetime())...)
+		return incrEX(r, key, "BYFLOAT", r.longDouble)
 	case 20:
 		return cmd(r.pick("GETRANGE", "SUBSTR"), key, r.integer(), r.integer())
 	case 21:
@@ -55,6 +55,18 @@ func stringCommand(r *random) command {
 	a, b := r.keyOf("string"), r.keyOf("string")
 	return cmd("MSET", a, r.letters(), b, r.letters()).followedBy(
 		cmd("LCS", r.pick(a, a, a, "absent"), r.pick(b, b, a)).with(r.some(3, "LEN", "IDX", "IDX", "WITHMATCHLEN", "MINMATCHLEN "+r.integer())...))
+}
+
+// incrEX never has both a syntax error and an invalid increment, which Redis reports in their order.
+func incrEX(r *random, key, kind string, number func() string) command {
+	if r.oneIn(4) {
+		return cmd("INCREX", key).with(r.some(3, "LBOUND "+r.integer(), "SATURATE", "ENX", "PERSIST", r.lifetime())...)
+	}
+	c := cmd("INCREX", key, kind, number())
+	for _, option := range []string{"LBOUND " + number(), "UBOUND " + number(), "SATURATE", r.lifetime(), "ENX"} {
+		c = c.with(r.some(1, option)...)
+	}
+	return c
 }
 
 func (r *random) letters() string {

@@ -46,7 +46,7 @@ func stringCommands() []Command {
 		{Name: "incrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(1)},
 		{Name: "decrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(-1)},
 		{Name: "incrbyfloat", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseIncrByFloat},
-		{Name: "increx", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseIncrEX},
+		{Name: "increx", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseIncrEX, Differs: "If several arguments are wrong, the error may name another one."},
 	}
 }
 
