@@ -5,6 +5,7 @@ package differential
 import (
 	"slices"
 	"strconv"
+	"time"
 )
 
 // member returns a field, a member or an item. They are short, because Redis keeps the order of small hashes only.
@@ -102,7 +103,7 @@ func (r *random) oneOf(key string, commands ...command) command {
 	case 2:
 		return cmd("PEXPIREAT", key, "4000000000000")
 	case 3, 4:
-		return cmd("EXPIRETIME", key)
+		return cmd("EXPIRETIME", key).comparedBy(sameTime(time.Second))
 	case 5:
 		return cmd("TYPE", key)
 	case 6:

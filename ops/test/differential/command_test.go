@@ -18,7 +18,9 @@ type command struct {
 
 func cmd(args ...string) command { return command{args: args} }
 
-func (c command) String() string { return strings.ReplaceAll(fmt.Sprintf("%q", c.args), strings.Repeat(`\x00`, 1024), "...") }
+func (c command) String() string {
+	return strings.ReplaceAll(fmt.Sprintf("%q", c.args), strings.Repeat(`\x00`, 1024), "...")
+}
 
 // with appends arguments.
 func (c command) with(args ...string) command {

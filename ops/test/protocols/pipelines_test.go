@@ -113,7 +113,7 @@ func TestTransactionIsBounded(t *testing.T) {
 		if held := s.gate.Limiter().Bytes(); held < 6<<20 {
 			s.t.Errorf("%d bytes count as held", held)
 		}
-		c.expect(large+" -> ERR invalid request: the transaction and its watched keys are too large", "EXEC -> EXECABORT", "EXISTS k -> 0")
+		c.expect(large+" -> ERR invalid request: the transaction is too large", "EXEC -> EXECABORT", "EXISTS k -> 0")
 		watch := []string{"WATCH"}
 		for i := range 10_000 {
 			watch = append(watch, fmt.Sprintf("%01000d", i))
@@ -124,12 +124,12 @@ func TestTransactionIsBounded(t *testing.T) {
 
 func TestKeysAreRejectedAfterAFailedSelectOrAuth(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		c.expect("SELECT 1 -> ERR", "SET k v -> ERR invalid request: the last SELECT", "SCAN 0 -> ERR", "PING -> PONG", "SELECT 0 -> OK", "GET k -> <nil>")
-		c.expect("MULTI -> OK", "SELECT 1 -> QUEUED", "SET k v -> ERR", "EXEC -> EXECABORT", "SELECT 0 -> OK")
+		c.expect("SELECT 16 -> ERR", "SET k v -> ERR invalid request: the last SELECT", "SCAN 0 -> ERR", "PING -> PONG", "SELECT 0 -> OK", "GET k -> <nil>")
+		c.expect("MULTI -> OK", "SELECT 16 -> QUEUED", "SET k v -> ERR", "EXEC -> EXECABORT", "SELECT 0 -> OK")
 		c.expect("AUTH absent p -> WRONGPASS", "SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK", "GET k -> <nil>")
 		c.expect("HELLO 4 AUTH other p -> NOPROTO", "SET k v -> ERR invalid request: the last AUTH", "AUTH "+cluster.Tenant+" p -> OK")
 		c.expect("MULTI -> OK", "SET k v -> QUEUED", "AUTH "+cluster.Tenant+" p -> ERR Command not allowed", "EXEC -> EXECABORT", "GET k -> <nil>")
-		c.expect("SELECT 1 -> ERR", "MULTI -> OK", "SELECT 0 -> QUEUED", "DISCARD -> OK", "SET k v -> ERR")
+		c.expect("SELECT 16 -> ERR", "MULTI -> OK", "SELECT 0 -> QUEUED", "DISCARD -> OK", "SET k v -> ERR")
 	})
 }
 
@@ -153,8 +153,8 @@ func TestCursorsFitIntoAFloat(t *testing.T) {
 
 func TestUnknownCommandsAreCounted(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		c.expect("LPUSH a b -> ERR unknown command", "lpush a b -> ERR unknown command")
-		if got := s.gate.Rejections().UnknownCommands(); !slices.Equal(got, []rejections.Command{{Name: "lpush", N: 2}}) {
+		c.expect("XADD a b -> ERR unknown command", "xadd a b -> ERR unknown command")
+		if got := s.gate.Rejections().UnknownCommands(); !slices.Equal(got, []rejections.Command{{Name: "xadd", N: 2}}) {
 			s.t.Errorf("counted %v", got)
 		}
 	})

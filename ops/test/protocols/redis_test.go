@@ -116,20 +116,38 @@ func redisResult(reply any) (r result) {
 	return r
 }
 
-// lockScript is the hash of a script that sets its key to the first argument.
-const lockScript = "4384ed08baff4dd7071b6c78c516a2fded4ee3e7"
-
-// redisExamples are the arguments of each command. What follows "..." is repeated for each key.
+// redisExamples are arguments, and the commands that take them. What follows "..." is repeated for each key.
 // Commands that only concern the connection, and work without a token, have none.
 var redisExamples = map[string]string{
-	"get": "KEY", "set": "KEY VALUE XX", "setnx": "KEY-new VALUE", "setex": "KEY 100 VALUE", "psetex": "KEY 100000 VALUE", "getset": "KEY VALUE",
-	"getdel": "KEY", "getex": "KEY EX 100", "mget": "... KEY", "mset": "... KEY VALUE", "strlen": "KEY", "append": "KEY VALUE",
-	"incr": "KEY", "decr": "KEY", "incrby": "KEY 2", "decrby": "KEY 2",
-	"del": "... KEY", "unlink": "... KEY", "delifeq": "KEY 1", "exists": "... KEY", "touch": "... KEY", "type": "KEY", "scan": "0", "dbsize": "",
-	"expire": "KEY 0", "pexpire": "KEY 0", "expireat": "KEY 1", "pexpireat": "KEY 1", "persist": "KEY", "ttl": "KEY", "pttl": "KEY", "expiretime": "KEY",
-	"evalsha": lockScript + " 1 KEY VALUE 100000", "eval": "return 0", "script": "EXISTS " + lockScript, "watch": "... KEY",
-	"multi": "", "exec": "", "discard": "", "unwatch": "", "ping": "", "echo": "a", "select": "0", "client": "ID", "command": "COUNT", "info": "",
-	"auth": "none", "hello": "none", "quit": "none", "reset": "none",
+	"KEY": "get getdel delex strlen incr decr increx type persist ttl pttl expiretime pexpiretime keys hlen hkeys hvals hgetall hrandfield " +
+		"spop scard smembers srandmember sunion sinter sdiff zpopmin zpopmax zcard zrandmember lpop rpop llen",
+	"KEY 1": "incrby decrby incrbyfloat delifeq expire pexpire expireat pexpireat move hdel hget hmget hexists hstrlen hscan " +
+		"srem sismember smismember sscan zrem zscore zmscore zrank zrevrank zscan lindex lpos lpushx rpushx",
+	"KEY 0 1": "getrange substr hincrby hincrbyfloat zincrby zremrangebyrank zremrangebyscore zcount zrange zrevrange zrangebyscore zrevrangebyscore " +
+		"lset lrem ltrim lrange",
+	"KEY - +": "zremrangebylex zlexcount zrangebylex zrevrangebylex", "KEY EX 100": "getex", "KEY BEFORE a b": "linsert",
+	"1 KEY": "sintercard zunion zinter zdiff zintercard", "1 KEY MIN": "zmpop", "1 KEY LEFT": "lmpop",
+	"KEY KEY-new": "rename renamenx copy lcs sunionstore sinterstore sdiffstore rpoplpush", "KEY KEY-new a": "smove", "KEY KEY-new LEFT LEFT": "lmove",
+	"KEY-new 1 KEY": "zunionstore zinterstore zdiffstore", "KEY-new KEY 0 1": "zrangestore",
+
+	"KEY VALUE": "getset append", "KEY VALUE XX": "set", "KEY 100000 VALUE": "setex psetex", "KEY 0 VALUE": "setrange", "2 KEY VALUE KEY-new VALUE": "msetex",
+	"KEY-new VALUE": "setnx msetnx sadd lpush rpush", "KEY-new 1 VALUE": "hset hmset hsetnx zadd",
+	"... KEY": "mget del unlink exists touch watch", "... KEY VALUE": "mset",
+	"redis.call('set',ARGV[1],ARGV[2]) 0 KEY VALUE": "eval", "redis.call('get',ARGV[1]) 0 KEY": "eval_ro", "unknown 0": "evalsha evalsha_ro",
+
+	"":  "dbsize randomkey flushdb flushall multi exec discard unwatch ping info time readonly readwrite",
+	"0": "scan select echo", "ID": "client", "COUNT": "command", "GET save": "config", "EXISTS unknown": "script",
+	"none": "auth hello quit reset",
+}
+
+func (c *redisClient) example(name string) string {
+	for example, names := range redisExamples {
+		if slices.Contains(strings.Fields(names), name) {
+			return example
+		}
+	}
+	c.site.t.Fatalf("redisExamples lacks %s", name)
+	return ""
 }
 
 func expand(name, example string, keys []string, value string) []string {
@@ -147,14 +165,11 @@ func expand(name, example string, keys []string, value string) []string {
 func (c *redisClient) requests() (all []request) {
 	for _, item := range c.do("COMMAND").([]any) {
 		description := item.([]any)
-		name, readOnly := description[0].(string), description[2].([]any)[0] == "readonly"
-		example, found := redisExamples[name]
-		if !found {
-			c.site.t.Fatalf("redisExamples lacks %s", name)
-		}
+		name, flags := description[0].(string), description[2].([]any)
+		example, writes := c.example(name), slices.Contains(flags, "write")
 		r := request{name: name, scope: ofSession, stores: strings.Contains(example, "VALUE"), several: strings.Contains(example, "...")}
-		if strings.Contains(example, "KEY") || name == "scan" || name == "dbsize" {
-			r.scope, r.writes = ofKeys, !readOnly && name != "watch" || r.stores
+		if strings.Contains(example, "KEY") || !strings.HasPrefix(name, "eval") && (writes || slices.Contains(flags, "readonly")) {
+			r.scope, r.writes = ofKeys, writes || r.stores
 		}
 		r.send = func(keys []string, value string) []result {
 			return []result{redisResult(c.pipeline(expand(name, example, keys, value), []string{"DISCARD"}, []string{"UNWATCH"})[0])}
@@ -172,7 +187,7 @@ func (c *redisClient) requests() (all []request) {
 		return []result{redisResult(c.pipeline(append(commands, []string{"EXEC"})...))}
 	}
 	return append(all,
-		request{name: "transaction", writes: true, stores: true, several: true, send: transaction},
+		request{name: "transaction", writes: true, stores: true, send: transaction},
 		request{name: "transaction of one key", writes: true, stores: true, send: func(keys []string, value string) []result { return transaction(keys[:1], value) }},
 	)
 }
@@ -187,7 +202,7 @@ func (c *redisClient) emptySafeguards(key string) map[string]result {
 		}
 		results[fmt.Sprintf("%q", command)] = r
 	}
-	results["WATCH"] = redisResult(c.pipeline([]string{"WATCH", ""}, []string{"MULTI"}, []string{"DEL", key}, []string{"EXEC"})[3])
+	results["WATCH"] = redisResult(c.pipeline([]string{"WATCH"}, []string{"MULTI"}, []string{"DEL", key}, []string{"EXEC"})[3])
 	return results
 }
 
