@@ -35,6 +35,8 @@ func (t *transaction) add(name string, writable bool) error {
 	k := t.byName[name]
 	switch {
 	case k != nil:
+	case name == "" || len(name) > coord.MaxKeyBytes: // nobody else has seen a key that the function computes
+		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), coord.MaxKeyBytes)
 	case coord.IsInternalKey(name):
 		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
 	case len(t.byName) == coord.MaxTransactionKeys:

@@ -64,8 +64,8 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		t.Trace.Begin(wall)
 		defer t.endTrace()
 	}
+	defer t.release(nil) // also if the function panics, or its record would never return to the pool
 	result, err := t.run()
-	t.release(nil)
 	failure, _ := errors.AsType[*coord.WriteError](err)
 	switch {
 	case err == nil && result.Committed:

@@ -54,6 +54,13 @@ var limitScenarios = []scenario{
 			w.expectFailure("a transaction", err, coord.ErrInvalidRequest, coord.NotApplied)
 		}
 	}},
+	{"a key that the function computes must be valid", nil, func(w *world) {
+		for _, key := range []string{"", strings.Repeat("k", coord.MaxKeyBytes+1)} {
+			_, err := w.a.transact(cluster.Transaction(nil, []string{"x"}, func(values) values { return values{"x": "v", key: "v"} }))
+			w.expectFailure(fmt.Sprint("a key of ", len(key), " bytes"), err, coord.ErrInvalidRequest, coord.NotApplied)
+		}
+		w.expectValues(values{"x": "10"})
+	}},
 	{"transactions beyond the records wait", nil, func(w *world) {
 		const records = 256
 		held := make(chan struct{})

@@ -92,6 +92,27 @@ var recoveryScenarios = []scenario{
 		})
 		w.expectValues(values{"x": "9", "y": "11"})
 	}},
+	{"a function that panics leaves no lock, and returns its record", nil, func(w *world) {
+		func() {
+			defer func() { expect(w, "the panic", recover(), any("a bug")) }()
+			w.a.mustTransact(afterCheck(transfer(), func() { panic("a bug") }))
+		}()
+		time.Sleep(moment)
+		expect(w, "x is locked", w.locked("x"), false)
+		w.dieBeforeCommit(transfer())
+		lock, err := w.b.Engine().LockOf(w.Context(), cluster.Tenant, "x")
+		w.Must(err)
+		expect(w, "the next record", lock.Record, "c1/0")
+	}},
+	{"a transaction begins again if its tenant was deleted and created after its check", nil, func(w *world) {
+		e := w.a.Engine()
+		found := w.a.mustTransact(afterCheck(transfer(), func() {
+			w.Must(e.DeleteTenant(w.Context(), cluster.Tenant))
+			_, err := e.CreateTenant(w.Context(), cluster.Tenant, 3)
+			w.Must(err)
+		}))
+		expect(w, "what it has found, and left", fmt.Sprintf("%q %q %q", found["x"], w.a.get("x"), w.a.get("y")), `"" "-1" "1"`)
+	}},
 	{"an idle record that was deleted is opened again", nil, func(w *world) {
 		w.a.mustTransact(transfer())
 		time.Sleep(cluster.TombstoneGrace + 10*time.Second)
