@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 // declare adds the keys that the request names.
@@ -35,8 +36,8 @@ func (t *transaction) add(name string, writable bool) error {
 	k := t.byName[name]
 	switch {
 	case k != nil:
-	case name == "" || len(name) > coord.MaxKeyBytes: // nobody else has seen a key that the function computes
-		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), coord.MaxKeyBytes)
+	case name == "" || len(name) > keyname.MaxBytes: // nobody else has seen a key that the function computes
+		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
 	case coord.IsInternalKey(name):
 		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
 	case len(t.byName) == coord.MaxTransactionKeys:

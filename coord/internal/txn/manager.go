@@ -57,7 +57,7 @@ func New(store Store, options Options) *Manager {
 	m := &Manager{options: options, store: store, readers: sync.Pool{New: func() any { return new(reader) }}}
 	m.life, m.stop = context.WithCancel(context.Background())
 	m.pools.byTenant = map[string]*pool{}
-	m.waits.byKey, m.waits.verdicts = map[address]*wait{}, map[coord.TransactionID]*verdict{}
+	m.waits.byKey, m.waits.ofTenant, m.waits.verdicts = map[address]*wait{}, map[string]int{}, map[coord.TransactionID]*verdict{}
 	return m
 }
 

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// maxWaits limits the keys that are polled.
-	maxWaits = 1 << 14
+	// maxWaits limits the keys that are polled. A tenant gets only as many as stay free for the others.
+	maxWaits = 1 << 15
 	// maxFailures is after how many failures in a row a key is not polled any more, unless a request waits.
 	maxFailures = 3
 	maxPause    = 100 * time.Millisecond
@@ -29,6 +29,7 @@ type address struct{ tenant, key string }
 type waits struct {
 	mu       sync.Mutex // also protects the waits and verdicts
 	byKey    map[address]*wait
+	ofTenant map[string]int // the number of its keys
 	verdicts map[coord.TransactionID]*verdict
 	running  sync.WaitGroup
 }
@@ -76,11 +77,12 @@ func (m *Manager) waitFor(a address, lock coord.TransactionID) (*wait, error) {
 	case m.life.Err() != nil:
 		return nil, coord.ErrShuttingDown
 	case w != nil:
-	case len(m.waits.byKey) >= maxWaits:
-		return nil, fmt.Errorf("%w: requests wait for the locks of %d keys", coord.ErrOverloaded, maxWaits)
+	case m.waits.ofTenant[a.tenant] >= maxWaits-len(m.waits.byKey):
+		return nil, fmt.Errorf("%w: requests of the tenant wait for the locks of %d keys", coord.ErrOverloaded, m.waits.ofTenant[a.tenant])
 	default:
 		w = &wait{address: address{strings.Clone(a.tenant), strings.Clone(a.key)}, m: m, wake: make(chan struct{}, 1), waiters: map[*waiter]struct{}{}}
 		m.waits.byKey[w.address] = w
+		m.waits.ofTenant[w.tenant]++
 		m.waits.running.Go(w.run)
 	}
 	if lock != w.followed && lock != (coord.TransactionID{}) {
@@ -197,5 +199,8 @@ func (w *wait) endPoll(head *coord.ReadResult, err error, failures int) bool {
 		return true
 	}
 	delete(ws.byKey, w.address)
+	if ws.ofTenant[w.tenant]--; ws.ofTenant[w.tenant] == 0 {
+		delete(ws.ofTenant, w.tenant)
+	}
 	return false
 }

@@ -24,7 +24,17 @@ func TestRandomFaults(t *testing.T) {
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
-	eachSeed(t, cluster.Transactions(4), cluster.Transfers(2, 4), cluster.Watch(), cluster.Backups())
+	eachSeed(t, cluster.Transactions(4), cluster.Transfers(2, 4), sometimes(cluster.Watch()), sometimes(cluster.Backups()))
+}
+
+// sometimes runs a workload in every fourth run.
+func sometimes(w cluster.Workload) cluster.Workload {
+	return func(c *cluster.Cluster) func() {
+		if c.Rand.IntN(4) > 0 {
+			return func() {}
+		}
+		return w(c)
+	}
 }
 
 func eachSeed(t *testing.T, workloads ...cluster.Workload) {

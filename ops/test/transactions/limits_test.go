@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -55,7 +56,7 @@ var limitScenarios = []scenario{
 		}
 	}},
 	{"a key that the function computes must be valid", nil, func(w *world) {
-		for _, key := range []string{"", strings.Repeat("k", coord.MaxKeyBytes+1)} {
+		for _, key := range []string{"", strings.Repeat("k", keyname.MaxBytes+1)} {
 			_, err := w.a.transact(cluster.Transaction(nil, []string{"x"}, func(values) values { return values{"x": "v", key: "v"} }))
 			w.expectFailure(fmt.Sprint("a key of ", len(key), " bytes"), err, coord.ErrInvalidRequest, coord.NotApplied)
 		}
