@@ -34,6 +34,9 @@ const (
 	digits       = "0123456789abcdef"
 )
 
+// OtherDatabases is the prefix of the stored keys of all databases but 0.
+const OtherDatabases = databaseMark
+
 // Stored returns the stored key for a key in a database below Databases. It is never an internal key.
 func Stored(db int, key string) string {
 	if n := plainBytes(key); n < len(key) || key == "" {

@@ -25,6 +25,7 @@ func (in *invocation) dumpCommand() *cli.Command {
 	return &cli.Command{
 		Name: "dump", Usage: "Print all keys and values of a tenant as JSON lines",
 		Description: `The command load reads these lines. They are in the order of the keys' tokens.
+They cover all databases of the Redis protocol, with their collections.
 Each value is read at -consistency, and keeps the time when it expires. A dump
 is not a snapshot: it may include writes made during the dump, and omits keys
 deleted during it. With -out the file appears when it is complete.
@@ -63,8 +64,10 @@ If a key occurs twice, the later line wins. Writes that fail because of overload
 or a missing quorum are retried. Loading the same file again is safe if nobody
 else writes the same keys.
 
-A line with "expires_at_ms" expires at this time, in milliseconds since 1970. It
-is written at least at consistency quorum.`,
+A line with "expires_at_ms" expires at this time, in milliseconds since 1970. A
+collection has "type" (hash, set, zset or list) and "members" instead of a value.
+Both are written at least at consistency quorum. "db" is a database of the Redis
+protocol, and "key_base64" replaces "key" if that is empty or not text.`,
 		Flags: in.flags("tenant consistency idempotency-key", concurrencyFlag(&opts.Concurrency, writesInFlight),
 			&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
@@ -117,19 +120,21 @@ func (in *invocation) importRedisCommand() *cli.Command {
 	var opts bulk.ImportOptions
 	var source bulk.RedisSource
 	return &cli.Command{
-		Name: "redis", ArgsUsage: "FILE|ADDR", Usage: "Import strings from a Redis server or its RDB file",
+		Name: "redis", ArgsUsage: "FILE|ADDR", Usage: "Import the keys of a Redis server or its RDB file",
 		Description: `Reads an RDB file, or a running server at HOST:PORT, redis://HOST:PORT or
 rediss://USER@HOST:PORT (with TLS). $REDIS_PASSWORD is the password. Works with
-Redis, Valkey and KeyDB. The user needs only +@read, and +select for -db.
+Redis, Valkey and KeyDB. The user needs only +@read, and +select for other
+databases than 0.
 
 Given any node of a Redis Cluster, all primaries are read. That also needs
 +cluster|slots and +cluster|nodes. A replica that is not synchronised, and the
 base of an append-only file, are rejected unless -partial is given.
 
-Values keep the time when they expire. Lists, hashes and other types are
-counted, but not imported. Existing keys keep their values, unless -overwrite is
-given. If an import was interrupted, run the command again to continue it.`,
-		Flags: in.importFlags(&opts, "tenant", &cli.IntFlag{Name: "db", Destination: &source.DB, Usage: "`NUMBER` of the database to import", Validator: func(n int) error {
+Strings, hashes, sets, sorted sets and lists keep their database and the time
+when they expire. Other types, and collections that are too large, are counted
+and named. Existing keys keep their values, unless -overwrite is given. If an
+import was interrupted, run the command again to continue it.`,
+		Flags: in.importFlags(&opts, "tenant", &cli.IntFlag{Name: "db", HideDefault: true, Usage: "read only the database with this `NUMBER`, into database 0", Validator: func(n int) error {
 			if n < 0 {
 				return errors.New("must not be negative")
 			}
@@ -143,6 +148,9 @@ given. If an import was interrupted, run the command again to continue it.`,
 			opts.Tenant, opts.Consistency = in.tenant, in.consistency
 			if (source.Cert == "") != (source.Key == "") {
 				return wrongUsage("-source-cert and -source-key need each other")
+			}
+			if in.command.IsSet("db") {
+				source.DB = new(in.command.Int("db"))
 			}
 			source.Location, source.Password = in.args[0], os.Getenv("REDIS_PASSWORD")
 			return in.imported(bulk.ImportRedis(ctx, conn, source, opts, in.reporter()))

@@ -85,7 +85,8 @@ func put(ctx context.Context, in *invocation, ttl int64, condition *pb.Condition
 func (in *invocation) getCommand() *cli.Command {
 	return &cli.Command{
 		Name: "get", ArgsUsage: "KEY", Usage: "Print a value, without a newline",
-		Flags: in.flags("tenant consistency", in.traceFlag()), Action: in.does(get),
+		Description: "A hash, a set, a sorted set or a list is printed as JSON, and its type on standard error.",
+		Flags:       in.flags("tenant consistency", in.traceFlag()), Action: in.does(get),
 	}
 }
 
@@ -97,6 +98,9 @@ func get(ctx context.Context, in *invocation) error {
 		return err
 	}
 	return in.output(a, func(w io.Writer) error {
+		if a.GetType() != "" {
+			fmt.Fprintln(in.Stderr, "type:", a.GetType())
+		}
 		_, err := w.Write(a.GetValue())
 		return err
 	})

@@ -104,8 +104,8 @@ func appendObject(b []byte, m protoreflect.Message) ([]byte, error) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		if !m.Has(f) && (f.HasPresence() || f.Name() == "error_message") {
-			continue // errors are printed elsewhere
+		if !m.Has(f) && (f.HasPresence() || f.Name() == "error_message" || f.Name() == "type") {
+			continue // errors are printed elsewhere, and only collections name their type
 		}
 		if b[len(b)-1] != '{' {
 			b = append(b, ',')

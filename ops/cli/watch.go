@@ -62,7 +62,7 @@ func watchKeys(ctx context.Context, in *invocation, request client.WatchRequest)
 // printChange prints a key in one line. Resync is set if it may not have changed.
 func (in *invocation) printChange(w io.Writer, k *client.Change, values, resync bool) error {
 	if in.json {
-		m := &pb.KeyChange{Key: k.Key, Value: k.Value, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted || !values && !k.Deleted}
+		m := &pb.KeyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted || !values && !k.Deleted}
 		if !k.UpdatedAt.IsZero() {
 			m.UpdatedAt = k.UpdatedAt.UnixMilli()
 		}
@@ -86,8 +86,13 @@ func (in *invocation) printChange(w io.Writer, k *client.Change, values, resync 
 	switch {
 	case k.Omitted:
 		value = " (the value is too large)"
+	case values && k.Type != "":
+		value = " " + string(k.Value)
 	case values && !k.Deleted:
 		value = fmt.Sprintf(" %q", k.Value)
+	}
+	if k.Type != "" {
+		value = " (" + k.Type + ")" + value
 	}
 	_, err := fmt.Fprintf(w, "%s %s%s\n", what, k.Key, value)
 	return err

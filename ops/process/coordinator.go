@@ -253,6 +253,7 @@ func (c *coordinator) requestOptions() entry.Options {
 		Starting:     func() string { _, reason := c.health.Ready(); return reason },
 		Auth:         c.guard.Tokens,
 		DefaultLevel: c.cfg.Consistency.DefaultLevel,
+		MaxMembers:   c.cfg.Redis.MaxMembers,
 		MaxValue:     c.cfg.Limits.MaxValueBytes,
 		ReadTimeout:  c.cfg.Server.ReadTimeout,
 		WriteTimeout: c.cfg.Server.WriteTimeout,

@@ -241,6 +241,8 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 		misplaced = "delta, min, max or initial"
 	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && len(op.Value) > 0:
 		misplaced = "value"
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && op.Type != "":
+		misplaced = "type"
 	case read && (op.Condition != nil || op.KeepTtl || op.TtlSeconds != 0 || op.ExpiresAtMs != 0):
 		misplaced = "condition, keep_ttl, ttl_seconds or expires_at_ms"
 	case read:
@@ -268,6 +270,8 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 		// These are only used until the operation has started.
 		Consistency: op.Consistency,
 		Condition:   conditionOf(op.Condition),
+		Type:        op.Type,
+		Raw:         op.Raw,
 		KeepTTL:     op.KeepTtl,
 		ExpiresAt:   op.ExpiresAtMs,
 		Timeout:     time.Duration(op.TimeoutMs) * time.Millisecond,
@@ -360,11 +364,11 @@ func (a *response) fill(o *pipelined) {
 	}
 	a.Value, a.VectorClock, a.UpdatedAt, a.ValueOmitted = nil, nil, 0, false
 	a.ReplicaCount, a.Consistency, a.IsDuplicate = 0, "", false
-	a.Version, a.ExpiresAtMs = "", 0
+	a.Version, a.Type, a.ExpiresAtMs = "", "", 0
 	switch {
 	case o.Failure != nil:
 	case o.Method == entry.ReadKey:
-		a.Value = o.Read.Value
+		a.Value, a.Type = o.Read.Value, entry.TypeName(o.Read.Type)
 		a.ValueOmitted = o.Omitted
 		a.VectorClock = a.clock.set(o.Read.Clock)
 		a.UpdatedAt = o.Read.UpdatedAt.UnixMilli()

@@ -112,5 +112,5 @@ func currentMessage(c *entry.Current) *coordinatorpb.CurrentValue {
 	if c == nil {
 		return nil
 	}
-	return &coordinatorpb.CurrentValue{Absent: c.Absent, Value: c.Value, ValueOmitted: c.Omitted, Version: c.Version}
+	return &coordinatorpb.CurrentValue{Absent: c.Absent, Value: c.Value, Type: c.Type, ValueOmitted: c.Omitted, Version: c.Version}
 }

@@ -94,8 +94,8 @@ func (c *Cache) Age() time.Duration {
 	return time.Since(c.syncedAt)
 }
 
-// Get returns the value of a key. The caller must not change it. Get fails with ErrKeyNotFound if
-// the key is absent. A missing or stale entry is read from a quorum. Get never
+// Get returns the value of a key, as Client.Get does. The caller must not change it. Get fails with
+// ErrKeyNotFound if the key is absent. A missing or stale entry is read from a quorum. Get never
 // returns an older value than one that the same Client has written before.
 func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 	value, read := c.lookup(key)

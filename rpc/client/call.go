@@ -3,11 +3,13 @@ package client
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -29,6 +31,8 @@ type call struct {
 	ttl            time.Duration
 	condition      *coordinatorpb.Condition
 	keepTTL        bool
+	raw            bool
+	valueType      string
 	expiresAt      int64             // Unix milliseconds; 0: see ttl
 	increment      *IncrementRequest // nil for other kinds of operations
 	unary          request           // sent instead of all this if it is not nil
@@ -68,12 +72,17 @@ func (c *call) check() *Error {
 	if c.ttl < 0 { // it might be rounded up to 0, which means never
 		return invalid(true, fmt.Sprintf("TTL is %v, want at least 0", c.ttl))
 	}
+	mostKey := coord.MaxKeyBytes
+	if len(c.key) > mostKey && strings.IndexByte(c.key, keyname.MarkByte) >= 0 {
+		mostKey = keyname.MaxBytes
+	}
 	for _, field := range [...]struct {
 		name       string
 		size, most int
 	}{
 		{"value", len(c.value), coord.MaxValueBytes},
-		{"key", len(c.key), coord.MaxKeyBytes},
+		{"key", len(c.key), mostKey},
+		{"type", len(c.valueType), coord.MaxIDBytes},
 		{"tenant", len(c.tenant), coord.MaxTenantBytes},
 		{"idempotency key", len(c.idempotencyKey), coord.MaxIDBytes},
 		{"version", len(c.condition.GetVersion()), coord.MaxIDBytes},

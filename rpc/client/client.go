@@ -105,6 +105,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte) error {
 }
 
 // Get returns the value of a key. It fails with ErrKeyNotFound if the key is absent.
+// A collection comes as JSON; Read also returns its type.
 func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, c.opts.Tenant, key, c.opts.Level)
 	err := c.do(ctx, call)
@@ -152,6 +153,10 @@ type WriteRequest struct {
 	// often it is sent. If it is empty, see Options.IdempotentWrites. A repeated
 	// Update fails with ErrIdempotencyKeyConflict if the value has changed since.
 	IdempotencyKey string
+
+	// Raw is the same as in ReadRequest. With it, Type may say that Value is a collection.
+	Raw  bool
+	Type string
 }
 
 // WriteResult is the response to a write or delete that succeeded.
@@ -189,6 +194,7 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 	}
 	call.idempotencyKey, call.full = req.IdempotencyKey, true
 	call.ttl, call.keepTTL, call.condition = req.TTL, req.KeepTTL, condition
+	call.raw, call.valueType = req.Raw, req.Type
 	if !req.ExpiresAt.IsZero() {
 		call.expiresAt = req.ExpiresAt.UnixMilli()
 	}
@@ -203,11 +209,17 @@ type ReadRequest struct {
 	Key    string
 	Tenant string // empty: Options.Tenant
 	Level  Level  // empty: Options.Level
+	// Raw is for tools that copy keys. Key is then a stored name in any database of the Redis
+	// protocol (package keyname), and a collection has its stored form (package collection).
+	Raw bool
 }
 
 // ReadResult is the response to a successful read.
 type ReadResult struct {
-	Value     []byte
+	Value []byte
+	// Type is empty for a string. Otherwise it is hash, set, zset or list, and Value is the
+	// members of this collection as JSON.
+	Type      string
 	Clock     []ClockEntry
 	UpdatedAt time.Time // with millisecond precision
 	Version   string
@@ -218,7 +230,7 @@ type ReadResult struct {
 func (c *Client) Read(ctx context.Context, req ReadRequest) (ReadResult, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, either(req.Tenant, c.opts.Tenant), req.Key,
 		Level(either(string(req.Level), string(c.opts.Level))))
-	call.full = true
+	call.full, call.raw = true, req.Raw
 	err := c.do(ctx, call)
 	result := call.found
 	c.release(call)

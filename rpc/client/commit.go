@@ -88,6 +88,7 @@ type StepResult struct {
 	Omitted   bool      // the response is full: 4 MiB, or 64 KiB of values with an idempotency key
 	Version   string    // empty if an earlier step has changed the key
 	ExpiresAt time.Time // zero: never
+	Type      string    // as in ReadResult
 }
 
 // Commit runs a transaction. Either all its steps take effect, at one moment, or none. If the outcome is
@@ -117,7 +118,7 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 		ran = req.Then
 	}
 	for _, r := range rpc.response.Results {
-		result.Results = append(result.Results, StepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, expiry(r.ExpiresAtMs)})
+		result.Results = append(result.Results, StepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, expiry(r.ExpiresAtMs), r.Type})
 	}
 	for _, cache := range *c.caches.Load() {
 		for _, s := range ran {

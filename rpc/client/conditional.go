@@ -44,7 +44,8 @@ const emptyVersion = "version is empty, want one that a read or write has return
 // Update replaces the value of a key with the result of change. If another client
 // changes the key in the meantime, Update calls change again with the newer value, so
 // no change is lost. An absent key is nil, both as the old value and as the new one.
-// An error of change ends Update and is returned. The value keeps its expiry.
+// An error of change ends Update and is returned. The value keeps its expiry. A collection
+// is ErrInvalidRequest, because the result would turn it into a string.
 func (c *Client) Update(ctx context.Context, key string, change func(old []byte) (new []byte, err error)) error {
 	if change == nil {
 		return invalid(true, "change is nil, want a function")
@@ -64,11 +65,14 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 	current := &Current{Omitted: true}
 	for round := 1; ; round++ {
 		if current.Omitted {
-			found, err := c.Read(ctx, ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level})
+			found, err := c.Read(ctx, ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level, Raw: req.Raw})
 			if err != nil && !errors.Is(err, ErrKeyNotFound) {
 				return WriteResult{}, err
 			}
-			current = &Current{Absent: err != nil, Value: found.Value, Version: found.Version}
+			current = &Current{Absent: err != nil, Value: found.Value, Type: found.Type, Version: found.Version}
+		}
+		if current.Type != "" {
+			return WriteResult{}, invalid(true, "the value is a "+current.Type+", want a string; change it with the Redis protocol")
 		}
 		value, err := change(current.Value)
 		if err != nil || value == nil && current.Absent {

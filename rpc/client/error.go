@@ -111,6 +111,7 @@ type Error struct {
 type Current struct {
 	Absent  bool
 	Value   []byte
+	Type    string // as in ReadResult
 	Omitted bool   // there is a value, but it is not included: read it
 	Version string // empty if there is no value
 }
@@ -119,7 +120,7 @@ func currentOf(m *coordinatorpb.CurrentValue) *Current {
 	if m == nil {
 		return nil
 	}
-	c := &Current{Absent: m.Absent, Omitted: m.ValueOmitted, Version: clone(m.Version)}
+	c := &Current{Absent: m.Absent, Omitted: m.ValueOmitted, Version: clone(m.Version), Type: clone(m.Type)}
 	if !c.Absent && !c.Omitted {
 		c.Value = append([]byte{}, m.Value...)
 	}
@@ -178,7 +179,7 @@ func (e *Error) GRPCStatus() *status.Status {
 		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(e.RetryDelay)})
 	}
 	if c := e.Current; c != nil {
-		details = append(details, &coordinatorpb.CurrentValue{Absent: c.Absent, Value: c.Value, ValueOmitted: c.Omitted, Version: c.Version})
+		details = append(details, &coordinatorpb.CurrentValue{Absent: c.Absent, Value: c.Value, Type: c.Type, ValueOmitted: c.Omitted, Version: c.Version})
 	}
 	detailed, err := plain.WithDetails(details...)
 	if err != nil {

@@ -34,6 +34,7 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 	op.Traceparent = c.traceparent
 	op.TimeoutMs = uint32(min(max(left.Milliseconds(), 1), math.MaxUint32))
 	op.MaxValueBytes = inlineBytes
+	op.Raw, op.Type = c.raw, c.valueType
 	op.TtlSeconds, op.Condition, op.KeepTtl, op.ExpiresAtMs = seconds(c.ttl), c.condition, c.keepTTL, c.expiresAt
 	op.Delta, op.Min, op.Max, op.Initial = 0, nil, nil, 0
 	if by := c.increment; by != nil {
@@ -87,7 +88,7 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 			}
 		} else {
 			c.found.Clock, c.found.UpdatedAt = clock, time.UnixMilli(a.UpdatedAt)
-			c.found.Version, c.found.ExpiresAt = clone(a.Version), expiry(a.ExpiresAtMs)
+			c.found.Version, c.found.Type, c.found.ExpiresAt = clone(a.Version), clone(a.Type), expiry(a.ExpiresAtMs)
 		}
 	}
 	if c.increment != nil {

@@ -51,12 +51,12 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 	switch c.kind {
 	case coordinatorpb.PipelineOperation_KIND_READ:
 		r, err := cn.stub.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{
-			TenantId: c.tenant, Key: c.key, Consistency: string(c.level),
+			TenantId: c.tenant, Key: c.key, Consistency: string(c.level), Raw: c.raw,
 		}, options...)
 		if err != nil {
 			return err
 		}
-		c.found = ReadResult{Value: r.Value, UpdatedAt: time.UnixMilli(r.UpdatedAt), Version: r.Version, ExpiresAt: expiry(r.ExpiresAtMs)}
+		c.found = ReadResult{Value: r.Value, Type: r.Type, UpdatedAt: time.UnixMilli(r.UpdatedAt), Version: r.Version, ExpiresAt: expiry(r.ExpiresAtMs)}
 		if c.found.Value == nil {
 			c.found.Value = []byte{}
 		}
@@ -66,7 +66,7 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 	default: // a write, because deletes and increments always fit into the stream
 		r, err := cn.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level), IdempotencyKey: c.idempotencyKey,
-			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL, ExpiresAtMs: c.expiresAt,
+			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL, ExpiresAtMs: c.expiresAt, Raw: c.raw, Type: c.valueType,
 		}, options...)
 		if err != nil {
 			return err

@@ -46,6 +46,7 @@ type WatchUpdate struct {
 type Change struct {
 	Key       string
 	Value     []byte // nil if the key was deleted or has expired, or values were not requested
+	Type      string // as in ReadResult
 	Omitted   bool   // the value is too large for an update: read it
 	Deleted   bool
 	Version   string    // empty if the key was never written, or deleted long ago
@@ -165,7 +166,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 func changesOf(m *coordinatorpb.WatchKeysResponse, values bool) []Change {
 	changes := make([]Change, len(m.Changes))
 	for i, k := range m.Changes {
-		c := Change{Key: clone(k.Key), Omitted: k.ValueOmitted, Deleted: k.Deleted, Version: clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs)}
+		c := Change{Key: clone(k.Key), Type: clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted, Version: clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs)}
 		if values && !k.Deleted && !k.ValueOmitted {
 			c.Value = append([]byte{}, k.Value...)
 		}

@@ -150,6 +150,16 @@ func Validate(t coord.ValueType, data []byte, maxMembers int) error {
 	return nil
 }
 
+// ParseType returns the type of collection with a name, or ErrInvalid.
+func ParseType(name string) (coord.ValueType, error) {
+	for t := coord.TypeHash; t.Known(); t++ {
+		if t.String() == name {
+			return t, nil
+		}
+	}
+	return 0, fmt.Errorf("%w: the type is %.20q, want hash, set, zset or list", ErrInvalid, name)
+}
+
 func checkType(t coord.ValueType) error {
 	if t < coord.TypeHash || t > coord.TypeList {
 		return fmt.Errorf("%w: a %s has no members", ErrInvalid, t)

@@ -52,6 +52,14 @@ func ToJSON(t coord.ValueType, data []byte) ([]byte, error) {
 	return append(out, end...), nil
 }
 
+// Readable returns a string as it is, and a collection as ToJSON does.
+func Readable(t coord.ValueType, data []byte) ([]byte, error) {
+	if t == coord.TypeString {
+		return data, nil
+	}
+	return ToJSON(t, data)
+}
+
 func paired(t coord.ValueType) bool { return t == coord.TypeHash || t == coord.TypeSortedSet }
 
 func appendText(out, text []byte) []byte {

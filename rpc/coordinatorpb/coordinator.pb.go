@@ -348,6 +348,7 @@ type CurrentValue struct {
 	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`                                    // up to 4 KiB
 	ValueOmitted  bool                   `protobuf:"varint,3,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // the value is not included: read it
 	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`                                // empty if there is no value
+	Type          string                 `protobuf:"bytes,5,opt,name=type,proto3" json:"type,omitempty"`                                      // as in ReadKeyValueResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -410,6 +411,13 @@ func (x *CurrentValue) GetVersion() string {
 	return ""
 }
 
+func (x *CurrentValue) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
 type WriteKeyValueRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	TenantId       string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`                   // 1 to 256 bytes, no control characters, no ':'
@@ -424,7 +432,9 @@ type WriteKeyValueRequest struct {
 	KeepTtl bool `protobuf:"varint,8,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`
 	// When the value expires, in Unix milliseconds, instead of ttl_seconds and without its
 	// limit. Needs consistency quorum or all, like keep_ttl.
-	ExpiresAtMs   int64 `protobuf:"varint,9,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	ExpiresAtMs   int64  `protobuf:"varint,9,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	Raw           bool   `protobuf:"varint,10,opt,name=raw,proto3" json:"raw,omitempty"`  // as in ReadKeyValueRequest
+	Type          string `protobuf:"bytes,11,opt,name=type,proto3" json:"type,omitempty"` // of a collection; needs raw, and consistency quorum or all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -520,6 +530,20 @@ func (x *WriteKeyValueRequest) GetExpiresAtMs() int64 {
 		return x.ExpiresAtMs
 	}
 	return 0
+}
+
+func (x *WriteKeyValueRequest) GetRaw() bool {
+	if x != nil {
+		return x.Raw
+	}
+	return false
+}
+
+func (x *WriteKeyValueRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 type WriteKeyValueResponse struct {
@@ -631,10 +655,13 @@ func (x *WriteKeyValueResponse) GetVersion() string {
 }
 
 type ReadKeyValueRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
-	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Consistency   string                 `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	TenantId    string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Key         string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Consistency string                 `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// For tools that copy keys: the key is a stored name in any database of the Redis protocol
+	// (package keyname), and a collection has its stored form (package collection).
+	Raw           bool `protobuf:"varint,4,opt,name=raw,proto3" json:"raw,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -690,16 +717,26 @@ func (x *ReadKeyValueRequest) GetConsistency() string {
 	return ""
 }
 
+func (x *ReadKeyValueRequest) GetRaw() bool {
+	if x != nil {
+		return x.Raw
+	}
+	return false
+}
+
 type ReadKeyValueResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Success       bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
-	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	VectorClock   *VectorClock           `protobuf:"bytes,4,opt,name=vector_clock,json=vectorClock,proto3" json:"vector_clock,omitempty"`
-	ErrorMessage  string                 `protobuf:"bytes,5,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
-	UpdatedAt     int64                  `protobuf:"varint,6,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"` // Unix milliseconds
-	Version       string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
-	ExpiresAtMs   int64                  `protobuf:"varint,8,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Success      bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
+	Key          string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Value        []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	VectorClock  *VectorClock           `protobuf:"bytes,4,opt,name=vector_clock,json=vectorClock,proto3" json:"vector_clock,omitempty"`
+	ErrorMessage string                 `protobuf:"bytes,5,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
+	UpdatedAt    int64                  `protobuf:"varint,6,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"` // Unix milliseconds
+	Version      string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
+	ExpiresAtMs  int64                  `protobuf:"varint,8,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
+	// Empty for a string. Otherwise hash, set, zset or list: a collection of the Redis protocol.
+	// The value is then its members as JSON.
+	Type          string `protobuf:"bytes,9,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -788,6 +825,13 @@ func (x *ReadKeyValueResponse) GetExpiresAtMs() int64 {
 		return x.ExpiresAtMs
 	}
 	return 0
+}
+
+func (x *ReadKeyValueResponse) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 type DeleteKeyValueRequest struct {
@@ -1551,6 +1595,7 @@ type StepResult struct {
 	ValueOmitted  bool                   `protobuf:"varint,3,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // the response is full: 4 MiB, or 64 KiB of values with an idempotency key
 	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`                                // of a read; empty if an earlier step has changed the key
 	ExpiresAtMs   int64                  `protobuf:"varint,5,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`  // Unix milliseconds; 0: never
+	Type          string                 `protobuf:"bytes,6,opt,name=type,proto3" json:"type,omitempty"`                                      // as in ReadKeyValueResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1618,6 +1663,13 @@ func (x *StepResult) GetExpiresAtMs() int64 {
 		return x.ExpiresAtMs
 	}
 	return 0
+}
+
+func (x *StepResult) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 // AcquireLeaseRequest fails with LEASE_HELD if the lease has another holder. The error
@@ -2232,6 +2284,8 @@ type PipelineOperation struct {
 	Max           *int64 `protobuf:"varint,17,opt,name=max,proto3,oneof" json:"max,omitempty"`
 	Initial       int64  `protobuf:"varint,18,opt,name=initial,proto3" json:"initial,omitempty"`
 	ExpiresAtMs   int64  `protobuf:"varint,19,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // of a write
+	Raw           bool   `protobuf:"varint,20,opt,name=raw,proto3" json:"raw,omitempty"`                                      // as in ReadKeyValueRequest
+	Type          string `protobuf:"bytes,21,opt,name=type,proto3" json:"type,omitempty"`                                     // of a write, as in WriteKeyValueRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2399,6 +2453,20 @@ func (x *PipelineOperation) GetExpiresAtMs() int64 {
 	return 0
 }
 
+func (x *PipelineOperation) GetRaw() bool {
+	if x != nil {
+		return x.Raw
+	}
+	return false
+}
+
+func (x *PipelineOperation) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
 // PipelineResponse contains the responses that are sent together.
 type PipelineResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2460,6 +2528,7 @@ type PipelineAnswer struct {
 	Trace         *Trace                 `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`                                   // if the request asked for it, also after an error
 	Version       string                 `protobuf:"bytes,11,opt,name=version,proto3" json:"version,omitempty"`
 	ExpiresAtMs   int64                  `protobuf:"varint,12,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // of a read
+	Type          string                 `protobuf:"bytes,13,opt,name=type,proto3" json:"type,omitempty"`                                     // as in ReadKeyValueResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2576,6 +2645,13 @@ func (x *PipelineAnswer) GetExpiresAtMs() int64 {
 		return x.ExpiresAtMs
 	}
 	return 0
+}
+
+func (x *PipelineAnswer) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 type BatchWriteRequest struct {
@@ -3129,6 +3205,7 @@ type ScanKeysRequest struct {
 	// Also send values, as a read at quorum would return them, where that needs no further request to
 	// the replicas. The client reads the other keys itself.
 	IncludeValues bool `protobuf:"varint,4,opt,name=include_values,json=includeValues,proto3" json:"include_values,omitempty"`
+	Raw           bool `protobuf:"varint,5,opt,name=raw,proto3" json:"raw,omitempty"` // as in ReadKeyValueRequest: list all databases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3191,11 +3268,19 @@ func (x *ScanKeysRequest) GetIncludeValues() bool {
 	return false
 }
 
+func (x *ScanKeysRequest) GetRaw() bool {
+	if x != nil {
+		return x.Raw
+	}
+	return false
+}
+
 type ScannedValue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of its key in the same message
 	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	ExpiresAtMs   int64                  `protobuf:"varint,3,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
+	Type          string                 `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"`                                     // as in ReadKeyValueResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3249,6 +3334,13 @@ func (x *ScannedValue) GetExpiresAtMs() int64 {
 		return x.ExpiresAtMs
 	}
 	return 0
+}
+
+func (x *ScannedValue) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 type ScanKeysResponse struct {
@@ -3461,6 +3553,7 @@ type KeyChange struct {
 	UpdatedAt     int64                  `protobuf:"varint,5,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`          // Unix milliseconds
 	ValueOmitted  bool                   `protobuf:"varint,6,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // the value is too large for the message: read it
 	ExpiresAtMs   int64                  `protobuf:"varint,7,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`  // Unix milliseconds; 0: never. The expiry itself is not sent
+	Type          string                 `protobuf:"bytes,8,opt,name=type,proto3" json:"type,omitempty"`                                      // as in ReadKeyValueResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3542,6 +3635,13 @@ func (x *KeyChange) GetExpiresAtMs() int64 {
 		return x.ExpiresAtMs
 	}
 	return 0
+}
+
+func (x *KeyChange) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 type CreateTenantRequest struct {
@@ -7867,12 +7967,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x06absent\x18\x01 \x01(\bH\x00R\x06absent\x12\x1a\n" +
 	"\apresent\x18\x02 \x01(\bH\x00R\apresent\x12\x1a\n" +
 	"\aversion\x18\x03 \x01(\tH\x00R\aversionB\x06\n" +
-	"\x04test\"{\n" +
+	"\x04test\"\x8f\x01\n" +
 	"\fCurrentValue\x12\x16\n" +
 	"\x06absent\x18\x01 \x01(\bR\x06absent\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12#\n" +
 	"\rvalue_omitted\x18\x03 \x01(\bR\fvalueOmitted\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\tR\aversion\"\xc6\x02\n" +
+	"\aversion\x18\x04 \x01(\tR\aversion\x12\x12\n" +
+	"\x04type\x18\x05 \x01(\tR\x04type\"\xec\x02\n" +
 	"\x14WriteKeyValueRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -7883,7 +7984,10 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"ttlSeconds\x12>\n" +
 	"\tcondition\x18\a \x01(\v2 .pairdb.coordinator.v1.ConditionR\tcondition\x12\x19\n" +
 	"\bkeep_ttl\x18\b \x01(\bR\akeepTtl\x12\"\n" +
-	"\rexpires_at_ms\x18\t \x01(\x03R\vexpiresAtMs\"\xdc\x02\n" +
+	"\rexpires_at_ms\x18\t \x01(\x03R\vexpiresAtMs\x12\x10\n" +
+	"\x03raw\x18\n" +
+	" \x01(\bR\x03raw\x12\x12\n" +
+	"\x04type\x18\v \x01(\tR\x04type\"\xdc\x02\n" +
 	"\x15WriteKeyValueResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12'\n" +
@@ -7893,11 +7997,12 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\vconsistency\x18\x06 \x01(\tR\vconsistency\x12!\n" +
 	"\fis_duplicate\x18\a \x01(\bR\visDuplicate\x12#\n" +
 	"\rerror_message\x18\b \x01(\tR\ferrorMessage\x12\x18\n" +
-	"\aversion\x18\t \x01(\tR\aversion\"f\n" +
+	"\aversion\x18\t \x01(\tR\aversion\"x\n" +
 	"\x13ReadKeyValueRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12 \n" +
-	"\vconsistency\x18\x03 \x01(\tR\vconsistency\"\xa1\x02\n" +
+	"\vconsistency\x18\x03 \x01(\tR\vconsistency\x12\x10\n" +
+	"\x03raw\x18\x04 \x01(\bR\x03raw\"\xb5\x02\n" +
 	"\x14ReadKeyValueResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -7907,7 +8012,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\n" +
 	"updated_at\x18\x06 \x01(\x03R\tupdatedAt\x12\x18\n" +
 	"\aversion\x18\a \x01(\tR\aversion\x12\"\n" +
-	"\rexpires_at_ms\x18\b \x01(\x03R\vexpiresAtMs\"\xd1\x01\n" +
+	"\rexpires_at_ms\x18\b \x01(\x03R\vexpiresAtMs\x12\x12\n" +
+	"\x04type\x18\t \x01(\tR\x04type\"\xd1\x01\n" +
 	"\x15DeleteKeyValueRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12 \n" +
@@ -7982,14 +8088,15 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x18\n" +
 	"\amatched\x18\x02 \x01(\bR\amatched\x12;\n" +
 	"\aresults\x18\x03 \x03(\v2!.pairdb.coordinator.v1.StepResultR\aresults\x12!\n" +
-	"\fis_duplicate\x18\x04 \x01(\bR\visDuplicate\"\x9d\x01\n" +
+	"\fis_duplicate\x18\x04 \x01(\bR\visDuplicate\"\xb1\x01\n" +
 	"\n" +
 	"StepResult\x12\x16\n" +
 	"\x06absent\x18\x01 \x01(\bR\x06absent\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12#\n" +
 	"\rvalue_omitted\x18\x03 \x01(\bR\fvalueOmitted\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\"\n" +
-	"\rexpires_at_ms\x18\x05 \x01(\x03R\vexpiresAtMs\"\x9a\x01\n" +
+	"\rexpires_at_ms\x18\x05 \x01(\x03R\vexpiresAtMs\x12\x12\n" +
+	"\x04type\x18\x06 \x01(\tR\x04type\"\x9a\x01\n" +
 	"\x13AcquireLeaseRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -8033,7 +8140,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0fPipelineRequest\x12H\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2(.pairdb.coordinator.v1.PipelineOperationR\n" +
-	"operations\"\xe5\x05\n" +
+	"operations\"\x8b\x06\n" +
 	"\x11PipelineOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12A\n" +
 	"\x04kind\x18\x02 \x01(\x0e2-.pairdb.coordinator.v1.PipelineOperation.KindR\x04kind\x12\x1b\n" +
@@ -8056,7 +8163,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x03min\x18\x10 \x01(\x03H\x00R\x03min\x88\x01\x01\x12\x15\n" +
 	"\x03max\x18\x11 \x01(\x03H\x01R\x03max\x88\x01\x01\x12\x18\n" +
 	"\ainitial\x18\x12 \x01(\x03R\ainitial\x12\"\n" +
-	"\rexpires_at_ms\x18\x13 \x01(\x03R\vexpiresAtMs\"`\n" +
+	"\rexpires_at_ms\x18\x13 \x01(\x03R\vexpiresAtMs\x12\x10\n" +
+	"\x03raw\x18\x14 \x01(\bR\x03raw\x12\x12\n" +
+	"\x04type\x18\x15 \x01(\tR\x04type\"`\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -8067,7 +8176,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"S\n" +
 	"\x10PipelineResponse\x12?\n" +
-	"\aanswers\x18\x01 \x03(\v2%.pairdb.coordinator.v1.PipelineAnswerR\aanswers\"\xdd\x03\n" +
+	"\aanswers\x18\x01 \x03(\v2%.pairdb.coordinator.v1.PipelineAnswerR\aanswers\"\xf1\x03\n" +
 	"\x0ePipelineAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.pairdb.coordinator.v1.OperationStatusR\x06status\x12\x14\n" +
@@ -8082,7 +8191,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05trace\x18\n" +
 	" \x01(\v2\x1c.pairdb.coordinator.v1.TraceR\x05trace\x12\x18\n" +
 	"\aversion\x18\v \x01(\tR\aversion\x12\"\n" +
-	"\rexpires_at_ms\x18\f \x01(\x03R\vexpiresAtMs\"\x8f\x01\n" +
+	"\rexpires_at_ms\x18\f \x01(\x03R\vexpiresAtMs\x12\x12\n" +
+	"\x04type\x18\r \x01(\tR\x04type\"\x8f\x01\n" +
 	"\x11BatchWriteRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12 \n" +
 	"\vconsistency\x18\x02 \x01(\tR\vconsistency\x12;\n" +
@@ -8120,16 +8230,18 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\"N\n" +
 	"\x10ListKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x90\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa2\x01\n" +
 	"\x0fScanKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
 	"\fresume_token\x18\x03 \x01(\tR\vresumeToken\x12%\n" +
-	"\x0einclude_values\x18\x04 \x01(\bR\rincludeValues\"^\n" +
+	"\x0einclude_values\x18\x04 \x01(\bR\rincludeValues\x12\x10\n" +
+	"\x03raw\x18\x05 \x01(\bR\x03raw\"r\n" +
 	"\fScannedValue\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\"\n" +
-	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\"\x86\x01\n" +
+	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\x12\x12\n" +
+	"\x04type\x18\x04 \x01(\tR\x04type\"\x86\x01\n" +
 	"\x10ScanKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12;\n" +
@@ -8143,7 +8255,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x11WatchKeysResponse\x12:\n" +
 	"\achanges\x18\x01 \x03(\v2 .pairdb.coordinator.v1.KeyChangeR\achanges\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12\x16\n" +
-	"\x06resync\x18\x03 \x01(\bR\x06resync\"\xcf\x01\n" +
+	"\x06resync\x18\x03 \x01(\bR\x06resync\"\xe3\x01\n" +
 	"\tKeyChange\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
@@ -8152,7 +8264,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\n" +
 	"updated_at\x18\x05 \x01(\x03R\tupdatedAt\x12#\n" +
 	"\rvalue_omitted\x18\x06 \x01(\bR\fvalueOmitted\x12\"\n" +
-	"\rexpires_at_ms\x18\a \x01(\x03R\vexpiresAtMs\"a\n" +
+	"\rexpires_at_ms\x18\a \x01(\x03R\vexpiresAtMs\x12\x12\n" +
+	"\x04type\x18\b \x01(\tR\x04type\"a\n" +
 	"\x13CreateTenantRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12-\n" +
 	"\x12replication_factor\x18\x02 \x01(\x05R\x11replicationFactor\"\xc0\x01\n" +

@@ -39,9 +39,9 @@ const (
 )
 
 // conditional reports whether a write or delete depends on the current value, or needs an
-// UpdateFunc because of its expiry.
+// UpdateFunc because of its expiry or its type.
 func (r *KeyRequest) conditional() bool {
-	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0
+	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0 || r.Type != ""
 }
 
 // checkConditional returns a conditional write or delete as the engine takes it.
@@ -54,7 +54,11 @@ func (g *Gate) checkConditional(r *KeyRequest, began time.Time) (coord.UpdateReq
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	return g.updateRequest(r, &write, writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt)
+	t, err := g.checkType(r)
+	if err != nil {
+		return coord.UpdateRequest{}, err
+	}
+	return g.updateRequest(r, &write, writeIf(condition, &write, t, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt, t)
 }
 
 func checkCondition(r *KeyRequest) (c condition, err error) {
@@ -115,7 +119,7 @@ func OtherVersion(found string) error {
 // writeIf writes or deletes a value if the current one meets a condition. With keepTTL,
 // the new value gets the expiry of the old one. ExpiresAt is KeyRequest.ExpiresAt. The response
 // is nil or an error.
-func writeIf(c condition, write *coord.WriteRequest, keepTTL bool, expiresAt int64) coord.UpdateFunc {
+func writeIf(c condition, write *coord.WriteRequest, t coord.ValueType, keepTTL bool, expiresAt int64) coord.UpdateFunc {
 	value, ttl, kind := write.Value, write.TTL, coord.MutationSet
 	if write.Delete {
 		kind = coord.MutationDelete
@@ -124,7 +128,7 @@ func writeIf(c condition, write *coord.WriteRequest, keepTTL bool, expiresAt int
 		if err := c.check(&found); err != nil {
 			return coord.Mutation{}, err
 		}
-		next := coord.Mutation{Kind: kind, Value: value}
+		next := coord.Mutation{Kind: kind, Value: value, Type: t}
 		switch {
 		case keepTTL && found.Exists:
 			next.Expires = found.Expires

@@ -28,6 +28,8 @@ type Options struct {
 	// DefaultLevel is the consistency level of requests that do not name one
 	// [the engine's default].
 	DefaultLevel coord.Level
+	// MaxMembers limits a collection that a request writes as a whole [no limit].
+	MaxMembers int
 	// MaxValue is the size limit of a value in bytes [coord.MaxValueBytes, which
 	// is also the maximum].
 	MaxValue int

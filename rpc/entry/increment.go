@@ -53,7 +53,7 @@ func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (co
 
 func (by *Increment) check(r *KeyRequest) error {
 	if r.conditional() {
-		return fmt.Errorf("%w: an increment has a condition, keep_ttl or expires_at_ms, want min, max and ttl_seconds", coord.ErrInvalidRequest)
+		return fmt.Errorf("%w: an increment has a condition, keep_ttl, expires_at_ms or type, want min, max and ttl_seconds", coord.ErrInvalidRequest)
 	}
 	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
 		return fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
@@ -73,6 +73,8 @@ func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		number, next := by.Initial, coord.Mutation{Kind: coord.MutationSet}
 		switch {
+		case found.Type != coord.TypeString:
+			return coord.Mutation{}, &rejectedError{kind: errNotANumber, text: "the value is a " + found.Type.String(), current: currentOf(&found)}
 		case found.Exists:
 			var ok bool
 			if number, ok = ParseNumber(found.Value); !ok {

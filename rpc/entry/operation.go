@@ -35,7 +35,8 @@ type Operation struct {
 	gate     *Gate
 	pass     limit.Pass
 	maxValue int
-	held     int // bytes of the value, as the limiter counts them
+	raw      bool // as in KeyRequest
+	held     int  // bytes of the value, as the limiter counts them
 	endSpan  func(Code, string)
 	waiter   Waiter
 }
@@ -67,7 +68,7 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 // StartRead starts a read in the same way. MaxValue is the size in bytes of the
 // largest value that the client accepts, 0 if there is no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
-	o.Method, o.maxValue = ReadKey, maxValue
+	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
 	read, err := g.checkRead(r, o.Began)
 	if g.start(ctx, o, r, read.Level, read.Deadline, parent, w, err) {
 		read.Trace = o.Trace
@@ -134,6 +135,9 @@ func (o *Operation) Written(r coord.WriteResult, err error) {
 func (o *Operation) Found(r coord.ReadResult, err error) {
 	limiter := o.gate.limiter
 	limiter.Leave(o.pass, len(r.Value), err)
+	if r.Type != coord.TypeString && !o.raw && (o.maxValue == 0 || len(r.Value) <= o.maxValue) {
+		r, err = showRead(r)
+	}
 	if o.maxValue != 0 && len(r.Value) > o.maxValue {
 		if o.TooLarge != nil {
 			r, err = coord.ReadResult{}, o.TooLarge

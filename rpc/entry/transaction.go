@@ -38,7 +38,7 @@ func (g *Gate) CheckStep(r *KeyRequest, by *Increment) (coord.UpdateFunc, error)
 		return increment(*by, write.TTL), by.check(r)
 	}
 	condition, err := checkCondition(r)
-	return writeIf(condition, &write, r.KeepTTL, r.ExpiresAt), err
+	return writeIf(condition, &write, coord.TypeString, r.KeepTTL, r.ExpiresAt), err
 }
 
 // Transact runs a transaction. Each key counts as one operation in the limits of the tenant. A response

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 // A coordinator executes this many imports and exports at once. Other imports
@@ -161,6 +162,9 @@ func checkVersion(v *coord.KeyVersion, maxValue int) error {
 	}
 	if v.Version.Stripped && len(v.Version.Value) > 0 {
 		return fmt.Errorf("a version whose value was dropped has a value of %d bytes, want none", len(v.Version.Value))
+	}
+	if v.Version.Type != coord.TypeString && !v.Version.Stripped {
+		return collection.Validate(v.Version.Type, v.Version.Value, 0) // a restore keeps what an earlier limit permitted
 	}
 	return nil
 }

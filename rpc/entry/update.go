@@ -35,7 +35,8 @@ func (r *rejectedError) Unwrap() error { return r.kind }
 // Current is the value that did not permit a conditional operation.
 type Current struct {
 	Absent  bool
-	Value   []byte
+	Value   []byte // see Show
+	Type    string `json:",omitempty"` // see TypeName
 	Omitted bool   // there is a value, but it is not included
 	Version string // empty if there is no value
 }
@@ -49,10 +50,11 @@ func currentOf(found *coord.State) *Current {
 	if !found.Exists {
 		return &Current{Absent: true}
 	}
-	c := &Current{Version: found.Change.String()}
+	c := &Current{Version: found.Change.String(), Type: TypeName(found.Type), Omitted: true}
 	// The engine only fetches large values for functions that need them.
-	if c.Omitted = found.Value == nil || len(found.Value) > maxCurrent; !c.Omitted {
-		c.Value = bytes.Clone(found.Value)
+	if found.Value != nil {
+		c.Value, c.Omitted = Show(found.Type, found.Value, maxCurrent)
+		c.Value = bytes.Clone(c.Value)
 	}
 	return c
 }

@@ -59,7 +59,7 @@ func TestConditions(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, write := range []coord.WriteRequest{{Value: []byte("new"), TTL: time.Minute}, {Delete: true}} {
-				next, _, kind := run(writeIf(c.need, &write, false, 0), c.found)
+				next, _, kind := run(writeIf(c.need, &write, coord.TypeString, false, 0), c.found)
 				want := coord.MutationSet
 				if write.Delete {
 					want = coord.MutationDelete
@@ -79,7 +79,7 @@ func TestConditions(t *testing.T) {
 }
 
 func TestKeepTTL(t *testing.T) {
-	update := writeIf(condition{}, &coord.WriteRequest{Value: []byte("new")}, true, 0)
+	update := writeIf(condition{}, &coord.WriteRequest{Value: []byte("new")}, coord.TypeString, true, 0)
 	if next, _, _ := run(update, value("old")); next.Expires != inAnHour {
 		t.Errorf("the new value expires at %d, want %d", next.Expires, inAnHour)
 	}

@@ -15,6 +15,8 @@ const (
 	// maxWatchedValue is the size from which on an update leaves a value out. With the other
 	// values in the same update, it must fit into what clients accept by default.
 	maxWatchedValue = 2 << 20
+	// maxWatchedBytes limits the keys and values of an update, of which collections grow as JSON.
+	maxWatchedBytes = maxWatchedValue + 1<<20
 	// watchSendTimeout is how long a client may take to receive an update.
 	watchSendTimeout = time.Minute
 	maxWatchToken    = 64 << 10
@@ -39,8 +41,9 @@ type WatchUpdate struct {
 // KeyState is the newest committed state of a key.
 type KeyState struct {
 	Key       string
-	Value     []byte
-	Omitted   bool // the value is too large for an update
+	Value     []byte // see Show
+	Type      string // see TypeName
+	Omitted   bool   // the value is too large for an update
 	Version   string
 	Deleted   bool
 	UpdatedAt time.Time
@@ -107,6 +110,7 @@ func sizeOf(u *coord.WatchUpdate) (bytes int) {
 
 func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
 	out := &WatchUpdate{Keys: make([]KeyState, len(u.Keys)), Token: base64.RawURLEncoding.EncodeToString(u.Token), Resync: u.Resync}
+	room := maxWatchedBytes
 	for i := range u.Keys {
 		v, state := &u.Keys[i].Version, &out.Keys[i]
 		state.Key = u.Keys[i].Key
@@ -119,13 +123,10 @@ func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
 		if v.Expires != 0 {
 			state.Expires = time.Unix(0, v.Expires)
 		}
-		switch {
-		case !values:
-		case len(v.Value) > maxWatchedValue:
-			state.Omitted = true
-		default:
-			state.Value = v.Value
+		if state.Type = TypeName(v.Type); values {
+			state.Value, state.Omitted = Show(v.Type, v.Value, min(maxWatchedValue, room))
 		}
+		room -= len(state.Key) + len(state.Value)
 	}
 	return out
 }

@@ -51,6 +51,7 @@ type loadOutput struct {
 		Status      string           `json:"status" enum:"success"`
 		Key         string           `json:"key"`
 		Value       string           `json:"value"`
+		Type        string           `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 		VectorClock map[string]int64 `json:"vector_clock"`
 	}
 }
@@ -86,6 +87,7 @@ func (s *service) keyValue(api huma.API) {
 				return errNotText
 			}
 			out.Body.Status, out.Body.Key, out.Body.Value, out.Body.VectorClock = "success", in.Key, string(found.Value), counters(found.Clock)
+			out.Body.Type = entry.TypeName(found.Type)
 			return err
 		})
 	})

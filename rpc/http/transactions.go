@@ -66,6 +66,7 @@ type stepResult struct {
 	ValueOmitted bool   `json:"value_omitted" doc:"the response is full"`
 	Version      string `json:"version" doc:"of a read; empty if an earlier step has changed the key"`
 	ExpiresAtMs  int64  `json:"expires_at_ms"`
+	Type         string `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 }
 
 // transactions adds the route for transactions.
@@ -96,7 +97,7 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 		b := &out.Body
 		b.Success, b.Matched, b.IsDuplicate, b.Results = true, response.Matched, response.IsDuplicate, make([]stepResult, len(response.Results))
 		for i, r := range response.Results {
-			if b.Results[i] = (stepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, r.ExpiresAtMs}); r.Value == nil {
+			if b.Results[i] = (stepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}); r.Value == nil {
 				b.Results[i].Value = []byte{} // not null
 			}
 		}

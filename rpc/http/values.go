@@ -44,6 +44,7 @@ func (v *Version) set(version string) { v.ETag, v.Version = quote(version), vers
 type getOutput struct {
 	Version
 	Status        int
+	Type          string `header:"PairDB-Type" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 	ContentType   string `header:"Content-Type"`
 	ContentLength string `header:"Content-Length"`
 	CacheControl  string `header:"Cache-Control"`
@@ -68,6 +69,7 @@ func (s *service) values(api huma.API) {
 	get := route("get-value", http.MethodGet, valuePath, "Get a value", 0)
 	get.Responses = map[string]*huma.Response{"200": {Content: map[string]*huma.MediaType{
 		"application/octet-stream": {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}},
+		"application/json":         {Schema: &huma.Schema{Description: "the members of a collection"}},
 	}}}
 	huma.Register(api, get, s.get)
 	huma.Register(api, route("head-value", http.MethodHead, valuePath, "Get the version and the size of a value", http.StatusOK), s.get)
@@ -97,6 +99,9 @@ func (s *service) get(ctx context.Context, in *Address) (*getOutput, error) {
 		}
 		version := found.Change.String()
 		out.set(version)
+		if out.Type = entry.TypeName(found.Type); out.Type != "" {
+			out.ContentType = "application/json"
+		}
 		switch {
 		case condition.OneOf != nil && !condition.OneOf.Contains(version):
 			return entry.OtherVersion(version)
@@ -162,6 +167,7 @@ type listOutput struct {
 	Body struct {
 		Keys          []string `json:"keys"`
 		Values        [][]byte `json:"values,omitempty" doc:"with include_values: in the order of keys"`
+		Types         []string `json:"types,omitempty" doc:"of the values: string, hash, set, zset or list; absent if all are strings. The value of a collection is its members as JSON."`
 		NextPageToken string   `json:"next_page_token,omitempty" doc:"absent on the last page"`
 	}
 }
@@ -186,6 +192,7 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 		out.Body.Keys = out.Body.Keys[:0]
 		account, bytes := s.gate.Limiter().Account(in.Tenant), 0
 		defer func() { account.Hold(-bytes) }()
+		var types []string
 		for _, key := range keys {
 			found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.Tenant, Key: key})
 			if errors.Is(err, coord.ErrKeyNotFound) {
@@ -199,6 +206,9 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 				return errPageTooLarge
 			}
 			out.Body.Keys, out.Body.Values = append(out.Body.Keys, key), append(out.Body.Values, found.Value)
+			if types = append(types, found.Type.String()); found.Type != coord.TypeString || out.Body.Types != nil {
+				out.Body.Types = types
+			}
 		}
 		return nil
 	})

@@ -42,6 +42,7 @@ type keyChange struct {
 	UpdatedAt    int64  `json:"updated_at" doc:"in milliseconds since 1970"`
 	ValueOmitted bool   `json:"value_omitted" doc:"the value is too large for an event: get it"`
 	ExpiresAt    int64  `json:"expires_at_ms" doc:"in milliseconds since 1970; 0: never. The expiry itself is not sent."`
+	Type         string `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 }
 
 func (s *service) watches(api huma.API) {
@@ -195,7 +196,7 @@ func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
 	m := watchKeysResponse{Changes: make([]keyChange, len(u.Keys)), Resync: u.Resync}
 	for i := range u.Keys {
 		k := &u.Keys[i]
-		m.Changes[i] = keyChange{Key: k.Key, Value: k.Value, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted}
+		m.Changes[i] = keyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted}
 		if k.Value == nil {
 			m.Changes[i].Value = []byte{} // not null
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -71,18 +72,24 @@ func (r *restoreJob) list(ctx context.Context, tenant string, versions []Version
 // compare describes the difference between a key and its version in the backup.
 func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Change, error) {
 	c := Change{Tenant: tenant, Key: v.Key}
+	head, _, err := coord.DecodeHead(v.Head, nil)
+	if err != nil {
+		return c, err
+	}
+	backup := readable(head.Type, v.Value)
 	var found *pb.ReadKeyValueResponse
-	err := r.conn.Retry(ctx, func(ctx context.Context) (err error) {
-		found, err = r.conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: tenant, Key: v.Key})
+	err = r.conn.Retry(ctx, func(ctx context.Context) (err error) {
+		found, err = r.conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: tenant, Key: v.Key, Raw: true})
 		return err
 	})
 	switch status.Code(err) {
 	case codes.OK:
 		c.Now = "changed at " + human.Time(found.GetUpdatedAt()/1000)
-		if bytes.Equal(found.GetValue(), v.Value) {
+		t, _ := collection.ParseType(found.GetType()) // none stands for a string
+		if t == head.Type && bytes.Equal(found.GetValue(), v.Value) {
 			c.Now += ", same value with another expiry"
 		}
-		c.Value, c.Backup = excerpts(found.GetValue(), v.Value)
+		c.Value, c.Backup = excerpts(readable(t, found.GetValue()), backup)
 		return c, nil
 	case codes.NotFound: // the key, or its tenant
 		c.Now = "deleted"
@@ -91,8 +98,17 @@ func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Ch
 	default:
 		return c, err
 	}
-	_, c.Backup = excerpts(nil, v.Value)
+	_, c.Backup = excerpts(nil, backup)
 	return c, nil
+}
+
+// readable returns a string as it is, and a collection as its type and its members.
+func readable(t coord.ValueType, value []byte) []byte {
+	if t == coord.TypeString {
+		return value
+	}
+	members, _ := collection.ToJSON(t, value) // of a damaged one, the type is enough
+	return append([]byte(t.String()+" "), members...)
 }
 
 // excerptWidth is the width of an excerpt. With its label it fits on the screen.

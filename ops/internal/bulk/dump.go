@@ -10,12 +10,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
+	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -30,7 +33,7 @@ type DumpOptions struct {
 	AcceptDataLoss bool
 }
 
-// Dump writes the keys, values and expiry times of a tenant as JSON lines, in token
+// Dump writes the keys, values and expiry times of all databases of a tenant as JSON lines, in token
 // order, and returns the totals. It is not a snapshot.
 func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (*progress.Tally, error) {
 	d := &dumper{conn: conn, opts: opts}
@@ -100,7 +103,10 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	var listing error
 	go func() {
 		defer close(slots)
-		listing = d.list(ctx, slots)
+		prefix := keyname.Prefix(0, d.opts.Prefix)
+		if listing = d.list(ctx, prefix, slots); listing == nil && prefix != "" {
+			listing = d.list(ctx, keyname.OtherDatabases, slots)
+		}
 	}()
 	err := d.print(slots, w)
 	cancel()
@@ -113,11 +119,15 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	return err
 }
 
-// list starts a read for each key whose value the listing lacks.
-func (d *dumper) list(ctx context.Context, slots chan<- slot) error {
-	req := &pb.ScanKeysRequest{TenantId: d.opts.Tenant, Prefix: d.opts.Prefix}
+// list starts a read for each key whose value the listing lacks. Prefix is that of the stored keys.
+func (d *dumper) list(ctx context.Context, prefix string, slots chan<- slot) error {
+	req := &pb.ScanKeysRequest{TenantId: d.opts.Tenant, Prefix: prefix, Raw: true}
 	req.IncludeValues = slices.Contains([]client.Level{"", client.One, client.Quorum}, client.Level(d.opts.Consistency))
 	return d.conn.EachKey(ctx, req, func(key string, listed *pb.ScannedValue) error {
+		e := storedEntry(key)
+		if !strings.HasPrefix(e.Key, d.opts.Prefix) {
+			return nil
+		}
 		s := make(slot, 1)
 		select {
 		case slots <- s:
@@ -125,7 +135,7 @@ func (d *dumper) list(ctx context.Context, slots chan<- slot) error {
 			return ctx.Err()
 		}
 		if listed != nil {
-			s <- dumped{Entry: Entry{Key: key, Value: listed.Value, Expires: listed.ExpiresAtMs}}
+			s <- withValue(e, listed.Type, listed.Value, listed.ExpiresAtMs)
 		} else {
 			d.reads.Go(func() { s <- d.read(ctx, key) })
 		}
@@ -134,16 +144,25 @@ func (d *dumper) list(ctx context.Context, slots chan<- slot) error {
 }
 
 func (d *dumper) read(ctx context.Context, key string) dumped {
-	out := dumped{Entry: Entry{Key: key}}
-	out.err = d.conn.Retry(ctx, func(ctx context.Context) error {
-		found, err := d.conn.Pipelined.Read(ctx, client.ReadRequest{Key: key, Tenant: d.opts.Tenant, Level: client.Level(d.opts.Consistency)})
-		if out.Value = found.Value; !found.ExpiresAt.IsZero() {
-			out.Expires = found.ExpiresAt.UnixMilli()
-		}
+	var found client.ReadResult
+	err := d.conn.Retry(ctx, func(ctx context.Context) (err error) {
+		found, err = d.conn.Pipelined.Read(ctx, client.ReadRequest{Key: key, Tenant: d.opts.Tenant, Level: client.Level(d.opts.Consistency), Raw: true})
 		return err
 	})
-	if errors.Is(out.err, client.ErrKeyNotFound) {
-		out.absent, out.err = true, nil
+	switch {
+	case errors.Is(err, client.ErrKeyNotFound):
+		return dumped{absent: true}
+	case err != nil:
+		return dumped{Entry: storedEntry(key), err: err}
+	}
+	return withValue(storedEntry(key), found.Type, found.Value, max(found.ExpiresAt.UnixMilli(), 0)) // the zero Time is before 1970
+}
+
+// withValue completes an entry with what the coordinator has sent.
+func withValue(e Entry, typeName string, value []byte, expires int64) dumped {
+	out := dumped{Entry: e}
+	if out.Value, out.Expires = value, expires; typeName != "" {
+		out.Type, out.err = collection.ParseType(typeName)
 	}
 	return out
 }

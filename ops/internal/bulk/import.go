@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
+	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 // ImportOptions configure an import.
@@ -42,9 +43,12 @@ type importJob struct {
 	entries chan Entry
 	memory  *semaphore.Weighted // bytes of entries that were read but not yet written
 	kept    atomic.Int64
+
+	mu      sync.Mutex
+	skipped map[string]*Skipped // by kind
+
 	// Only the reader of the source changes these.
 	damaged  int64
-	skipped  map[string]*Skipped // by kind
 	warnings []string
 }
 
@@ -162,6 +166,8 @@ func (i *importJob) Warn(text string) {
 
 // Skipped counts entries that are not imported.
 func (i *importJob) Skipped(kind, name string, n int64) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if i.skipped == nil {
 		i.skipped = map[string]*Skipped{}
 	}
@@ -180,12 +186,8 @@ func (i *importJob) write(e *Entry) {
 	if i.ctx.Err() != nil {
 		return
 	}
-	request := client.WriteRequest{
-		Tenant: cmp.Or(e.Tenant, i.opts.Tenant), Level: client.Level(i.opts.Consistency), Key: e.Key, Value: e.Value, IfAbsent: !i.opts.Overwrite,
-	}
-	if e.Expires != 0 {
-		request.ExpiresAt = time.UnixMilli(e.Expires)
-	}
+	request := e.request(i.opts.Consistency)
+	request.Tenant, request.IfAbsent = cmp.Or(e.Tenant, i.opts.Tenant), !i.opts.Overwrite
 	err := i.writer.write(i.ctx, request)
 	switch {
 	case err == nil:
@@ -193,6 +195,8 @@ func (i *importJob) write(e *Entry) {
 		i.Bytes.Add(weight(e))
 	case errors.Is(err, client.ErrConditionNotMet):
 		i.kept.Add(1)
+	case errors.Is(err, client.ErrInvalidRequest) && strings.Contains(err.Error(), collection.ErrTooManyMembers.Error()):
+		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // only the coordinator knows the limit
 	case i.ctx.Err() != nil: // interrupted, which is reported once
 	case failsAll(err):
 		i.stop(err)

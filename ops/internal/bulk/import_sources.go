@@ -19,7 +19,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// ImportRedis imports the strings of a Redis database into opts.Tenant, which must exist.
+// ImportRedis imports the strings and collections of Redis into opts.Tenant, which must exist.
 // Once writing has begun, it returns a result even with an error.
 func ImportRedis(ctx context.Context, conn *remote.Conn, source RedisSource, opts ImportOptions, reporter progress.Reporter) (*ImportResult, error) {
 	i := &importJob{conn: conn, opts: opts, reporter: reporter, partial: source.Partial}

@@ -17,7 +17,6 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/ctxio"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
-	"github.com/pairdb/coordinator/rpc/client"
 )
 
 const (
@@ -141,15 +140,8 @@ func (l *loader) write(ctx context.Context, r loadRecord) {
 	if ctx.Err() != nil {
 		return
 	}
-	request := client.WriteRequest{
-		Tenant: l.opts.Tenant, Level: client.Level(l.opts.Consistency), Key: r.Key, Value: r.Value, IdempotencyKey: l.opts.IdempotencyKey,
-	}
-	if r.Expires != 0 {
-		request.ExpiresAt = time.UnixMilli(r.Expires)
-		if request.Level == client.One { // the API rejects it together with a time of expiry
-			request.Level = client.Quorum
-		}
-	}
+	request := r.request(l.opts.Consistency)
+	request.Tenant, request.IdempotencyKey = l.opts.Tenant, l.opts.IdempotencyKey
 	if err := l.writer.write(ctx, request); err != nil {
 		if ctx.Err() != nil {
 			return // interrupted, which is reported once

@@ -40,13 +40,13 @@ var errAppendOnly = errors.New("this is the base of an append-only file, without
 // that have keys, and so does not tell whether there are other nodes.
 const clusterFile = "the file is of one node of a cluster; import the files of all primaries, or the running cluster"
 
-// ReadRDB passes the strings in database db of an RDB file to a sink. It reads the files of
-// Redis up to 8.8, Valkey up to 9.1 and KeyDB. In files of newer versions it fails at the
+// ReadRDB passes the strings and collections of an RDB file to a sink. Only is as RedisSource.DB.
+// It reads the files of Redis up to 8.8, Valkey up to 9.1 and KeyDB. In files of newer versions it fails at the
 // first type that it does not know; the entries before it have been passed on.
 //
 // An RDB file has one checksum, at its end. If that is wrong, all entries have been passed
 // on, and any of them may be wrong.
-func ReadRDB(r io.Reader, db int, to RedisSink) error {
+func ReadRDB(r io.Reader, only *int, to RedisSink) error {
 	f := &rdbFile{r: bufio.NewReaderSize(r, 64<<10), sum: ^uint64(0)}
 	if err := f.header(); err != nil {
 		return err
@@ -83,7 +83,7 @@ func ReadRDB(r io.Reader, db int, to RedisSink) error {
 			return f.end()
 		default:
 			if f.err == nil {
-				if err := f.entry(op, expires, database, uint64(db), to); err != nil {
+				if err := f.entry(op, expires, database, only, to); err != nil {
 					return err
 				}
 			}
@@ -130,46 +130,57 @@ func (f *rdbFile) aux(to RedisSink) error {
 		if string(value) == "1" {
 			return to.Incomplete(errAppendOnly)
 		}
+	case "keydb-subexpire-key": // it follows the collection
+		to.Warn("some members have an expiry of their own, which is not imported")
 	case "slot-info":
 		to.Warn(clusterFile)
 	}
 	return nil
 }
 
-// entry reads a key and its value.
-func (f *rdbFile) entry(kind byte, expires int64, database, want uint64, to Sink) error {
+// entry reads a key and its value. Only is as in ReadRDB.
+func (f *rdbFile) entry(kind byte, expires int64, database uint64, only *int, to Sink) error {
 	begin := f.at - 1
 	layout, known := f.layout(kind)
 	if !known {
 		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: import from the running server instead", begin, kind, f.name)
 	}
 	key, problem := f.text(coord.MaxKeyBytes)
-	where := fmt.Sprintf("key %q", key)
+	e, where := Entry{Key: string(key), Expires: expires}, fmt.Sprintf("key %q", key)
 	if problem != nil {
 		where, problem = fmt.Sprintf("the key at byte %d", begin), fmt.Errorf("key: %w", problem)
 	}
-	if kind != 0 || database != want || problem != nil {
+	var wanted bool
+	e.DB, wanted = targetDatabase(database, only)
+	t, isCollection := collectionNamed(layout.name)
+	if !wanted || kind != 0 && !isCollection || problem != nil {
 		f.skipAs(layout.elements)
 		switch {
 		case f.err != nil:
-		case database != want:
-			to.Skipped(fmt.Sprintf("key of database %d", database), string(key), 1)
-		case kind != 0:
-			to.Skipped(layout.name, string(key), 1)
+		case !wanted:
+			to.Skipped(fmt.Sprintf("key of database %d", database), e.Key, 1)
+		case kind != 0 && !isCollection:
+			to.Skipped(layout.name, e.Key, 1)
 		default:
 			to.Damaged(where, problem)
 		}
 		return f.failure()
 	}
-	value, problem := f.text(coord.MaxValueBytes)
-	if f.err != nil {
+	if isCollection {
+		c := f.collection(t, kind)
+		if f.err != nil {
+			return f.failure()
+		}
+		return c.pass(e, to)
+	}
+	if e.Value, problem = f.text(coord.MaxValueBytes); f.err != nil {
 		return f.failure()
 	}
 	if problem != nil {
 		to.Damaged(where, problem)
 		return nil
 	}
-	return to.Add(Entry{Key: string(key), Value: value, Expires: expires})
+	return to.Add(e)
 }
 
 // end compares the checksum of the file. A checksum of 0 stands for none.

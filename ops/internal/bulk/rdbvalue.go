@@ -28,7 +28,7 @@ var rdbLayouts = [...]rdbLayout{
 	4:  {"hash", "(tt)"},
 	5:  {"sorted set", "(tb)"},
 	7:  {"module value", "m"},
-	9:  {"hash", "t"},
+	9:  {"hash of Redis 2.4", "t"},
 	10: {"list", "t"},
 	11: {"set", "t"},
 	12: {"sorted set", "t"},
@@ -51,11 +51,11 @@ func (f *rdbFile) layout(kind byte) (l rdbLayout, known bool) {
 	case int(kind) < len(rdbLayouts):
 		l = rdbLayouts[kind]
 	case valkey && kind == 22:
-		l = rdbLayout{"hash", "(ttb)"}
+		l = rdbLayout{expiringFields, "(ttb)"}
 	case !valkey && kind == 24:
-		l = rdbLayout{"hash", "b(ltt)"}
+		l = rdbLayout{expiringFields, "b(ltt)"}
 	case !valkey && kind == 25:
-		l = rdbLayout{"hash", "bt"}
+		l = rdbLayout{expiringFields, "bt"}
 	case !valkey && kind == 26:
 		l = rdbLayout{"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb)))ll(t(tll))ll"}
 	case !valkey && kind == 27:
@@ -77,9 +77,7 @@ func (f *rdbFile) skipAs(elements string) {
 		case 'b':
 			f.uint64()
 		case 'd':
-			if n := f.byte(); n < 253 { // the others stand for infinity, and for no number
-				f.skip(uint64(n))
-			}
+			f.decimal()
 		case 'm':
 			f.skipModule()
 		case 'a':
@@ -160,7 +158,10 @@ func (f *rdbFile) skip(n uint64) {
 	}
 }
 
-var errCompressed = errors.New("the compressed value is damaged")
+var (
+	errCompressed = errors.New("the compressed value is damaged")
+	errTooLong    = errors.New("too long")
+)
 
 // text reads a text of at most a number of bytes. If it is longer, or if its content is
 // damaged, the error says so, and the reader continues behind it.
@@ -195,7 +196,7 @@ func (f *rdbFile) text(most int) ([]byte, error) {
 func (f *rdbFile) bytes(n, size uint64, most int) ([]byte, error) {
 	if most < 0 || max(n, size) > uint64(most) {
 		f.skip(n)
-		return nil, fmt.Errorf("%d bytes are too long, the limit is %d", size, most)
+		return nil, fmt.Errorf("%d bytes are %w, the limit is %d", size, errTooLong, most)
 	}
 	b := make([]byte, n)
 	f.read(b)

@@ -9,37 +9,57 @@ import (
 	"fmt"
 	"io"
 	"unicode/utf8"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // MaxLineBytes limits a line of JSON. The largest value fits, in base64.
 const MaxLineBytes = 16 << 20
 
-// record is a line of a dump: a key and its value, as text if it is
-// valid UTF-8, otherwise in base64.
+// record is a line of a dump. A key or a string is text if it is valid UTF-8, otherwise
+// base64. The empty key is base64, too. A collection is JSON. If a line would be too long with
+// text or JSON, it has the stored bytes in base64.
 type record struct {
-	Key     string  `json:"key"`
-	Value   *string `json:"value,omitempty"`
-	Base64  *string `json:"value_base64,omitempty"`
-	Expires int64   `json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
+	Key       string          `json:"key,omitempty"`
+	KeyBase64 *string         `json:"key_base64,omitempty"`
+	DB        int             `json:"db,omitempty"`
+	Type      string          `json:"type,omitempty"` // empty: a string
+	Value     *string         `json:"value,omitempty"`
+	Base64    *string         `json:"value_base64,omitempty"`
+	Members   json.RawMessage `json:"members,omitempty"`
+	Expires   int64           `json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
 }
 
 // encodeRecord appends the line of an entry, without its tenant, including the newline.
-func encodeRecord(dst *bytes.Buffer, e Entry) error {
-	r := record{Key: e.Key, Expires: e.Expires}
-	if utf8.Valid(e.Value) {
-		text := string(e.Value)
-		r.Value = &text
-	} else {
-		text := base64.StdEncoding.EncodeToString(e.Value)
-		r.Base64 = &text
+func encodeRecord(dst *bytes.Buffer, e Entry) (err error) {
+	r := record{Key: e.Key, DB: e.DB, Type: entry.TypeName(e.Type), Expires: e.Expires}
+	if e.Key == "" || !utf8.ValidString(e.Key) {
+		r.Key, r.KeyBase64 = "", new(base64.StdEncoding.EncodeToString([]byte(e.Key)))
 	}
-	encoder := json.NewEncoder(dst)
+	encoder, begin := json.NewEncoder(dst), dst.Len()
 	encoder.SetEscapeHTML(false)
+	if e.Type != coord.TypeString {
+		if r.Members, err = collection.ToJSON(e.Type, e.Value); err != nil {
+			return err
+		}
+	} else if utf8.Valid(e.Value) {
+		r.Value = new(string(e.Value))
+	}
+	if r.Value != nil || r.Members != nil {
+		if err := encoder.Encode(r); err != nil || dst.Len()-begin <= MaxLineBytes {
+			return err
+		}
+		dst.Truncate(begin)
+	}
+	r.Value, r.Members, r.Base64 = nil, nil, new(base64.StdEncoding.EncodeToString(e.Value))
 	return encoder.Encode(r)
 }
 
 // decodeRecord parses a line.
-func decodeRecord(line []byte) (Entry, error) {
+func decodeRecord(line []byte) (e Entry, err error) {
 	if !utf8.Valid(line) {
 		return Entry{}, errors.New("not valid UTF-8")
 	}
@@ -47,21 +67,65 @@ func decodeRecord(line []byte) (Entry, error) {
 	if err := json.Unmarshal(line, &r); err != nil {
 		return Entry{}, fmt.Errorf("not a JSON record: %w", err)
 	}
+	e = Entry{Key: r.Key, DB: r.DB, Expires: r.Expires}
 	switch {
-	case r.Key == "":
+	case r.Key == "" && r.KeyBase64 == nil:
 		return Entry{}, errors.New(`"key" is missing or empty`)
-	case (r.Value == nil) == (r.Base64 == nil):
-		return Entry{}, errors.New(`need either "value" or "value_base64"`)
+	case r.Key != "" && r.KeyBase64 != nil:
+		return Entry{}, errors.New(`need either "key" or "key_base64"`)
+	case r.DB < 0 || r.DB >= keyname.Databases:
+		return Entry{}, fmt.Errorf(`"db" is %d, want 0 to %d`, r.DB, keyname.Databases-1)
 	case r.Expires < 0:
 		return Entry{}, errors.New(`"expires_at_ms" is negative`)
-	case r.Value != nil:
-		return Entry{Key: r.Key, Value: []byte(*r.Value), Expires: r.Expires}, nil
+	case r.KeyBase64 != nil:
+		key, err := base64.StdEncoding.DecodeString(*r.KeyBase64)
+		if err != nil {
+			return Entry{}, fmt.Errorf(`"key_base64": %w`, err)
+		}
+		e.Key = string(key)
 	}
+	if r.Type == "" || r.Type == coord.TypeString.String() {
+		e.Value, err = r.text()
+	} else if e.Type, err = collection.ParseType(r.Type); err == nil {
+		e.Value, err = r.members(e.Type)
+	}
+	return e, err
+}
+
+// text returns the value of a string.
+func (r *record) text() ([]byte, error) {
+	switch {
+	case r.Members != nil:
+		return nil, errors.New(`"members" needs the "type" of a collection`)
+	case (r.Value == nil) == (r.Base64 == nil):
+		return nil, errors.New(`need either "value" or "value_base64"`)
+	case r.Value != nil:
+		return []byte(*r.Value), nil
+	}
+	return r.bytes()
+}
+
+// members returns the stored form of a collection.
+func (r *record) members(t coord.ValueType) ([]byte, error) {
+	switch {
+	case r.Value != nil || (r.Members == nil) == (r.Base64 == nil):
+		return nil, fmt.Errorf(`a %s needs "members", and no value`, t)
+	case r.Members != nil:
+		return collection.FromJSON(t, r.Members)
+	}
+	value, err := r.bytes()
+	if err != nil {
+		return nil, err
+	}
+	return value, collection.Validate(t, value, 0)
+}
+
+func (r *record) bytes() ([]byte, error) {
 	value, err := base64.StdEncoding.DecodeString(*r.Base64)
 	if err != nil {
-		return Entry{}, fmt.Errorf(`"value_base64": %w`, err)
+		return nil, fmt.Errorf(`"value_base64": %w`, err)
 	}
-	return Entry{Key: r.Key, Value: value, Expires: r.Expires}, nil
+	return value, nil
 }
 
 var errLineTooLong = fmt.Errorf("longer than %d bytes", MaxLineBytes)

@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	driver "github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 const (
@@ -22,18 +23,84 @@ const (
 	redisInline = 16 << 10
 )
 
-// redisServer reads one database of one server.
+// redisServer reads one server.
 type redisServer struct {
 	client *driver.Client
 	to     RedisSink
 	old    bool // PEXPIRETIME is not permitted, or the server is older than Redis 7
+	only   *int // as RedisSource.DB
+	target int  // the database into which the selected one is imported
+	// lastingFields is set once the server has shown that it cannot tell when fields expire.
+	lastingFields bool
 }
 
-// readAll passes on all strings.
+// readAll passes on the keys of all databases that are wanted, and counts the others.
 func (r *redisServer) readAll(ctx context.Context) error {
-	if err := r.otherDatabases(ctx); err != nil {
+	counts, err := r.countKeys(ctx)
+	if err == nil {
+		err = r.readDatabase(ctx)
+	}
+	if err != nil {
 		return err
 	}
+	others := slices.Sorted(maps.Keys(counts))
+	if counts == nil && r.only != nil {
+		r.to.Warn("keys of other databases are not counted, because the server rejects INFO")
+	} else if counts == nil {
+		for db := range keyname.Databases {
+			others = append(others, db)
+		}
+	}
+	for _, db := range others {
+		if db == r.client.Options().DB {
+			continue
+		}
+		selected, err := r.selectDatabase(ctx, db)
+		if selected {
+			err = r.readDatabase(ctx)
+		} else if counts[db] > 0 {
+			r.to.Skipped(fmt.Sprintf("key of database %d", db), "", counts[db])
+		}
+		if err != nil {
+			return fmt.Errorf("database %d: %w", db, err)
+		}
+	}
+	return nil
+}
+
+// countKeys returns the number of keys by database, or nil if the server does not tell.
+func (r *redisServer) countKeys(ctx context.Context) (map[int]int64, error) {
+	info, err := r.info(ctx)
+	if info == nil {
+		return nil, err
+	}
+	counts := map[int]int64{}
+	for name, text := range info {
+		var db int
+		var keys int64
+		if _, err := fmt.Sscanf(name+":"+text, "db%d:keys=%d", &db, &keys); err == nil {
+			counts[db] = keys
+		}
+	}
+	return counts, nil
+}
+
+// selectDatabase reports false if a database is not wanted, or the server does not offer it.
+func (r *redisServer) selectDatabase(ctx context.Context, db int) (selected bool, err error) {
+	if r.target, selected = targetDatabase(uint64(db), r.only); !selected {
+		return false, nil
+	}
+	switch err = r.client.Do(ctx, "select", db).Err(); {
+	case rejected(err):
+		r.to.Warn("only database 0 is read, because the server rejects SELECT")
+	case !driver.HasErrorPrefix(err, "DB index") && !driver.HasErrorPrefix(err, "SELECT is not allowed"):
+		return err == nil, err
+	}
+	return false, nil
+}
+
+// readDatabase passes on the keys of the selected database.
+func (r *redisServer) readDatabase(ctx context.Context) error {
 	for cursor := uint64(0); ; {
 		keys, next, err := r.client.Scan(ctx, cursor, "", redisBatch).Result()
 		if err != nil {
@@ -53,23 +120,6 @@ func (r *redisServer) readAll(ctx context.Context) error {
 	}
 }
 
-// otherDatabases counts the keys of other databases.
-func (r *redisServer) otherDatabases(ctx context.Context) error {
-	info, err := r.info(ctx)
-	if err == nil && info == nil {
-		r.to.Warn("keys of other databases are not counted, because the server rejects INFO")
-	}
-	for name, counts := range info {
-		count, _, _ := strings.Cut(strings.TrimPrefix(counts, "keys="), ",")
-		number, isDatabase := strings.CutPrefix(name, "db")
-		n, err := strconv.ParseInt(count, 10, 64)
-		if isDatabase && err == nil && number != strconv.Itoa(r.client.Options().DB) {
-			r.to.Skipped("key of database "+number, "", n)
-		}
-	}
-	return err
-}
-
 // redisKey contains the responses about one key.
 type redisKey struct {
 	kind    *driver.StatusCmd
@@ -81,24 +131,31 @@ type redisKey struct {
 // ask asks for a key and its whole value, or the beginning of it. The expiry comes last: it
 // shows whether the key still exists.
 func (r *redisServer) ask(ctx context.Context, p driver.Pipeliner, key string, whole bool) redisKey {
-	expiry := "pexpiretime"
-	if r.old {
-		expiry = "pttl"
-	}
-	k := redisKey{kind: p.Type(ctx, key), size: p.StrLen(ctx, key), expires: driver.NewIntCmd(ctx, expiry, key)}
+	k := redisKey{kind: p.Type(ctx, key), size: p.StrLen(ctx, key)}
 	if whole {
 		k.value = p.Get(ctx, key)
 	} else {
 		k.value = p.GetRange(ctx, key, 0, redisInline-1)
 	}
-	_ = p.Process(ctx, k.expires) // it is only queued
+	k.expires = r.askExpiry(ctx, p, key)
 	return k
 }
 
-// read passes on the strings among keys. Unless it asks for whole values, it reads those
+func (r *redisServer) askExpiry(ctx context.Context, p driver.Pipeliner, key string) *driver.IntCmd {
+	name := "pexpiretime"
+	if r.old {
+		name = "pttl"
+	}
+	expires := driver.NewIntCmd(ctx, name, key)
+	_ = p.Process(ctx, expires) // it is only queued
+	return expires
+}
+
+// read passes on keys. Unless it asks for whole values, it reads those strings
 // again that may be incomplete: long ones one by one, and empty ones together.
 func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error {
-	found, now, err := r.fetch(ctx, keys, whole)
+	found := make([]redisKey, len(keys))
+	now, err := r.fetch(ctx, len(keys), func(p driver.Pipeliner, i int) { found[i] = r.ask(ctx, p, keys[i], whole) })
 	if err != nil {
 		return err
 	}
@@ -107,7 +164,12 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 		return r.read(ctx, keys, whole)
 	}
 	var empty []string
+	var collections []redisCollection
 	for i, k := range found {
+		if t, err := collection.ParseType(k.kind.Val()); err == nil {
+			collections = append(collections, redisCollection{key: keys[i], kind: t})
+			continue
+		}
 		// The size does not show whether a value is complete, because other clients can
 		// change the key between two commands.
 		switch partial := !whole && k.kind.Val() == "string" && k.size.Val() <= coord.MaxValueBytes; {
@@ -122,35 +184,34 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 			return err
 		}
 	}
-	if len(empty) == 0 {
-		return nil
+	if err := r.readCollections(ctx, collections); err != nil || len(empty) == 0 {
+		return err
 	}
 	return r.read(ctx, empty, true)
 }
 
-// fetch reads keys in one round trip. It returns the server's time if the server is old
-// and permits TIME, and otherwise that of this machine.
-func (r *redisServer) fetch(ctx context.Context, keys []string, whole bool) ([]redisKey, time.Time, error) {
-	found := make([]redisKey, len(keys))
+// fetch calls ask for n keys, and sends their commands in one round trip. It returns the server's time
+// if the server is old and permits TIME, and otherwise that of this machine.
+func (r *redisServer) fetch(ctx context.Context, n int, ask func(p driver.Pipeliner, i int)) (time.Time, error) {
 	var now *driver.TimeCmd
 	began := time.Now()
 	_, err := r.client.Pipelined(ctx, func(p driver.Pipeliner) error {
 		if r.old {
 			now = p.Time(ctx)
 		}
-		for i, key := range keys {
-			found[i] = r.ask(ctx, p, key, whole)
+		for i := range n {
+			ask(p, i)
 		}
 		return nil
 	})
 	// Errors of single commands are in their responses.
 	if reply := driver.Error(nil); err != nil && !errors.As(err, &reply) {
-		return nil, time.Time{}, fmt.Errorf("read from Redis: %w", err)
+		return time.Time{}, fmt.Errorf("read from Redis: %w", err)
 	}
 	if now == nil || rejected(now.Err()) {
-		return found, began, nil
+		return began, nil
 	}
-	return found, now.Val(), now.Err()
+	return now.Val(), now.Err()
 }
 
 func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
@@ -160,7 +221,7 @@ func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
 	case kind == "none", errors.Is(k.value.Err(), driver.Nil):
 		return nil
 	case kind != "string":
-		r.to.Skipped(strings.Replace(kind, "zset", "sorted set", 1), key, 1)
+		r.to.Skipped(kind, key, 1)
 		return nil
 	}
 	if err := errors.Join(k.size.Err(), k.value.Err(), k.expires.Err()); err != nil {
@@ -171,15 +232,24 @@ func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
 		r.to.Damaged(fmt.Sprintf("key %q", key), fmt.Errorf("%d bytes are too long, the limit is %d", size, coord.MaxValueBytes))
 		return nil
 	}
-	e := Entry{Key: key, Value: []byte(k.value.Val())}
-	switch expires := k.expires.Val(); {
-	case expires == -2: // deleted since the key was listed
+	e, exists := r.entry(key, k.expires.Val(), now)
+	if !exists {
 		return nil
-	case expires == -1: // never
+	}
+	e.Value = []byte(k.value.Val())
+	return r.to.Add(e)
+}
+
+// entry returns an entry without a value, for the response to askExpiry. It reports false if
+// the key was deleted since it was listed.
+func (r *redisServer) entry(key string, expires int64, now time.Time) (e Entry, exists bool) {
+	e = Entry{DB: r.target, Key: key}
+	switch {
+	case expires < 0: // -1: never
 	case r.old:
 		e.Expires = now.UnixMilli() + expires
 	default:
 		e.Expires = expires
 	}
-	return r.to.Add(e)
+	return e, expires != -2
 }

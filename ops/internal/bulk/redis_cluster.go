@@ -39,6 +39,7 @@ func readCluster(ctx context.Context, seed *redisServer, options driver.Options)
 		served += r.last - r.first + 1
 		if o := r.options(options); primaries[o.Addr] == nil {
 			primaries[o.Addr] = newRedisServer(o, seed.to)
+			primaries[o.Addr].only = seed.only
 			defer primaries[o.Addr].client.Close()
 		}
 	}

@@ -15,16 +15,20 @@ import (
 	driver "github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 // redisTimeout limits the wait for a response, unless the URL sets read_timeout.
 const redisTimeout = time.Minute
 
-// RedisSource is a Redis database.
+// RedisSource is a Redis server or file.
 type RedisSource struct {
 	Location string // an RDB file, HOST:PORT, or a redis:// or rediss:// URL
 	Password string // of a server, if the URL has none
-	DB       int
+	// DB is the only database that is read, into database 0. So is one that the URL names.
+	// Without either, all keys keep their database.
+	DB *int
 	// CA, Cert and Key are PEM files for the connection to a server. CA or Cert enables TLS.
 	CA, Cert, Key string
 	// Partial accepts a file or server that says that it has only a part of the data. No
@@ -32,7 +36,7 @@ type RedisSource struct {
 	Partial bool
 }
 
-// ReadRedis passes the strings of a running Redis server to a sink, or those of all primaries
+// ReadRedis passes the keys of a running Redis server to a sink, or those of all primaries
 // if the server belongs to a cluster. Keys that change in the meantime have their old or their
 // new value, and their old or their new expiry. Keys that are created may be missing. The log
 // of the Redis driver is disabled for the whole process.
@@ -43,6 +47,7 @@ func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
 	}
 	driver.SetLogger(&logging.VoidLogger{}) // errors are returned
 	r := newRedisServer(*options, to)
+	r.only = source.onlyDatabase(options.DB)
 	defer r.client.Close()
 	state, err := r.state(ctx)
 	switch {
@@ -88,8 +93,8 @@ func (s *RedisSource) options() (*driver.Options, error) {
 	if options.Password == "" {
 		options.Password = s.Password
 	}
-	if s.DB != 0 {
-		options.DB = s.DB
+	if s.DB != nil {
+		options.DB = *s.DB
 	}
 	if options.ReadTimeout == 0 {
 		options.ReadTimeout = redisTimeout
@@ -103,6 +108,23 @@ func (s *RedisSource) options() (*driver.Options, error) {
 		options.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
 	return options, s.loadCertificates(options.TLSConfig)
+}
+
+// onlyDatabase returns the database of the connection if the user has chosen it, and otherwise nil.
+func (s *RedisSource) onlyDatabase(connected int) *int {
+	u, err := url.Parse(s.Location)
+	if s.DB != nil || connected != 0 || err == nil && (u.Path == "/0" || u.Query().Has("db")) {
+		return &connected
+	}
+	return nil
+}
+
+// targetDatabase returns where the keys of a database go, and whether they are imported. Only is as RedisSource.DB.
+func targetDatabase(database uint64, only *int) (target int, wanted bool) {
+	if only != nil {
+		return 0, database == uint64(*only)
+	}
+	return int(database), database < keyname.Databases
 }
 
 func (s *RedisSource) loadCertificates(config *tls.Config) error {

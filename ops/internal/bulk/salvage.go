@@ -22,10 +22,12 @@ func (d *dumper) salvage(ctx context.Context, w io.Writer) (missing remote.Missi
 			if err != nil {
 				return fmt.Errorf("read %q: %w", v.GetKey(), err)
 			}
-			if !head.Live(time.Now()) || !strings.HasPrefix(v.GetKey(), d.opts.Prefix) {
+			e := storedEntry(v.GetKey())
+			if !head.Live(time.Now()) || !strings.HasPrefix(e.Key, d.opts.Prefix) {
 				continue
 			}
-			if err := d.printEntry(w, Entry{Key: v.GetKey(), Value: v.GetValue(), Expires: time.Unix(0, head.Expires).UnixMilli()}); err != nil {
+			e.Type, e.Value, e.Expires = head.Type, v.GetValue(), time.Unix(0, head.Expires).UnixMilli()
+			if err := d.printEntry(w, e); err != nil {
 				return err
 			}
 		}

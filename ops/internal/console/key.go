@@ -13,6 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 const (
@@ -49,7 +51,8 @@ type shownCopy struct {
 	Node       string  `json:"node"`
 	TookMillis float64 `json:"took_ms"`
 	Error      string  `json:"error,omitempty"`
-	Held       string  `json:"held"` // value, deleted or absent
+	Held       string  `json:"held"`           // value, deleted or absent
+	Type       string  `json:"type,omitempty"` // of a collection, whose Value is JSON
 	Value      string  `json:"value"`
 	Binary     bool    `json:"binary"` // Value is in hexadecimal
 	Size       int     `json:"size"`
@@ -140,7 +143,13 @@ func showCopy(held *coord.Copy) shownCopy {
 	if v.Tombstone {
 		shown.Held = "deleted"
 	}
-	shown.Value, shown.Binary = showValue(v.Value)
+	if shown.Type = entry.TypeName(v.Type); shown.Type == "" {
+		shown.Value, shown.Binary = showValue(v.Value)
+	} else if members, err := collection.ToJSON(v.Type, v.Value); err == nil {
+		shown.Value = cut(string(members), maxShownBytes)
+	} else if !v.Stripped {
+		shown.Value = err.Error()
+	}
 	shown.Timestamp, shown.UpdatedAt = v.Timestamp, v.UpdatedAt().UTC().Format("2006-01-02T15:04:05.000000000Z")
 	shown.Writer = fmt.Sprintf("%s/%d", v.Writer.ID, v.Writer.Incarnation)
 	shown.Clock = v.Clock.String()

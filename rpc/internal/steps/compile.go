@@ -50,7 +50,9 @@ func compileTest(m *pb.Comparison) (func(*coord.State) bool, error) {
 		}
 		return func(found *coord.State) bool { return found.Exists && found.Change == version }, nil
 	case *pb.Comparison_Value:
-		return func(found *coord.State) bool { return found.Exists && bytes.Equal(found.Value, test.Value) }, nil
+		return func(found *coord.State) bool {
+			return found.Exists && found.Type == coord.TypeString && bytes.Equal(found.Value, test.Value)
+		}, nil
 	}
 	if present := m.GetPresent(); present || m.GetAbsent() {
 		return func(found *coord.State) bool { return found.Exists == present }, nil

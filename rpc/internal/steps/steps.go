@@ -20,7 +20,7 @@ const (
 	// rememberedBytes limits the values of a response that a receipt must hold.
 	rememberedBytes = 64 << 10
 	// resultBytes is the maximum size of a result without the value of a read.
-	resultBytes = 64
+	resultBytes = 72
 )
 
 // Compile validates a request, and returns it as a transaction.
@@ -103,10 +103,8 @@ func describe(result *pb.StepResult, found *coord.State, room int) int {
 	if result.Absent = !found.Exists; result.Absent {
 		return 0
 	}
-	result.Version, result.ExpiresAtMs = found.Change.String(), milliseconds(found.Expires)
-	if result.ValueOmitted = len(found.Value) > room; !result.ValueOmitted {
-		result.Value = found.Value
-	}
+	result.Version, result.Type, result.ExpiresAtMs = found.Change.String(), entry.TypeName(found.Type), milliseconds(found.Expires)
+	result.Value, result.ValueOmitted = entry.Show(found.Type, found.Value, room)
 	return len(result.Value)
 }
 

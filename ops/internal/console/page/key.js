@@ -130,6 +130,7 @@ function showKey(a) {
     add('by', c.writer);
     add('clock', c.clock);
     add('responded in', duration(c.took_ms / 1000));
+    if (c.type) add('type', c.type);
     if (c.held === 'value') add('size', `${c.size} bytes${c.binary ? ', in hexadecimal' : ''}`);
     const card = element('div', { class: 'copy', 'data-copy': c.node, 'data-relation': c.relation }, element('h3', {}, c.node), list);
     card.style.borderLeftColor = nodeColor(i);

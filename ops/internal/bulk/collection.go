@@ -1,0 +1,99 @@
+package bulk
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
+)
+
+// maxMembers is the most that redis.max_members may permit.
+const maxMembers = 1 << 16
+
+// expiringFields is a kind of key that is not imported, because its fields would stay forever.
+const expiringFields = "hash with expiring fields"
+
+// kindName returns a type as the report of an import names it.
+func kindName(t coord.ValueType) string {
+	if t == coord.TypeSortedSet {
+		return "sorted set"
+	}
+	return t.String()
+}
+
+// tooLarge returns the kind of a collection that no setting would permit.
+func tooLarge(t coord.ValueType) string { return kindName(t) + " that is too large" }
+
+// collectionNamed is the inverse of kindName, for collections.
+func collectionNamed(name string) (coord.ValueType, bool) {
+	for t := coord.TypeHash; t.Known(); t++ {
+		if kindName(t) == name {
+			return t, true
+		}
+	}
+	return coord.TypeString, false
+}
+
+// builder makes a collection of elements: names, each followed by its value in a hash and by
+// its score in a sorted set. It keeps none once the collection is too large or damaged.
+type builder struct {
+	kind    coord.ValueType
+	members []collection.Member
+	open    bool // the last member lacks its value or score
+	bytes   int
+	err     error // wraps errTooLong if the collection is too large
+}
+
+func (b *builder) fail(err error) {
+	if b.err == nil && err != nil {
+		b.err, b.members = err, nil
+	}
+}
+
+// add adds an element, which the builder keeps.
+func (b *builder) add(element []byte) {
+	switch {
+	case b.err != nil:
+	case b.open && b.kind == coord.TypeSortedSet:
+		score, err := strconv.ParseFloat(string(element), 64)
+		b.members[len(b.members)-1].Score, b.open = score, false
+		if err != nil {
+			b.fail(fmt.Errorf("the score %.32q is not a number", element))
+		}
+		return
+	case b.open:
+		b.members[len(b.members)-1].Value, b.open = element, false
+	default:
+		b.members = append(b.members, collection.Member{Name: element})
+		b.open = b.kind == coord.TypeHash || b.kind == coord.TypeSortedSet
+	}
+	if b.bytes += len(element); b.bytes > coord.MaxValueBytes || len(b.members) > maxMembers {
+		b.fail(errTooLong)
+	}
+}
+
+// pass gives the collection to a sink as the value of e, or says why it is not imported.
+func (b *builder) pass(e Entry, to Sink) error {
+	switch {
+	case b.open:
+		b.fail(errors.New("the last member is incomplete"))
+	case collection.Size(b.kind, b.members) > coord.MaxValueBytes:
+		b.fail(errTooLong)
+	case b.err == nil && len(b.members) == 0:
+		return nil // Redis has no empty collections
+	}
+	if e.Type = b.kind; b.err == nil {
+		e.Value, b.err = collection.Build(b.kind, b.members)
+	}
+	switch {
+	case errors.Is(b.err, errTooLong):
+		to.Skipped(tooLarge(b.kind), e.Key, 1)
+	case b.err != nil:
+		to.Damaged(fmt.Sprintf("key %q", e.Key), b.err)
+	default:
+		return to.Add(e)
+	}
+	return nil
+}

@@ -1,0 +1,189 @@
+package bulk
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"math/bits"
+	"strconv"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// maxPackedBytes limits a text that holds many elements. Each takes a few bytes more than when it is stored.
+const maxPackedBytes = 2 * coord.MaxValueBytes
+
+// plainNode marks a node of a list that is one element, and not a listpack.
+const plainNode = 1
+
+var errPacked = errors.New("the packed members are damaged")
+
+// collection reads a value whose layout is that of a collection (see rdbLayouts), to its end.
+func (f *rdbFile) collection(t coord.ValueType, kind byte) *builder {
+	b := &builder{kind: t}
+	// element reads a text, and adds what it holds.
+	element := func(unpack func([]byte, *builder)) {
+		if b.err != nil {
+			f.skipAs("t")
+		} else if text, err := f.text(maxPackedBytes); err != nil {
+			b.fail(err)
+		} else {
+			unpack(text, b)
+		}
+	}
+	switch kind {
+	case 10, 12, 13:
+		element(unpackZiplist)
+	case 11:
+		element(unpackIntset)
+	case 16, 17, 20:
+		element(unpackListpack)
+	default:
+		for n := f.length(); n > 0 && f.err == nil; n-- {
+			switch {
+			case kind == 14:
+				element(unpackZiplist)
+			case kind == 18 && f.length() != plainNode:
+				element(unpackListpack)
+			default:
+				element(unpackNothing)
+			}
+			switch kind {
+			case 3:
+				b.add(f.decimal())
+			case 4:
+				element(unpackNothing)
+			case 5:
+				b.add(strconv.AppendFloat(nil, math.Float64frombits(f.uint64()), 'g', -1, 64))
+			}
+		}
+	}
+	return b
+}
+
+// decimal reads a number with a decimal point, as text.
+func (f *rdbFile) decimal() []byte {
+	n := f.byte()
+	if n >= 253 {
+		return []byte([...]string{"nan", "inf", "-inf"}[n-253])
+	}
+	text := make([]byte, n)
+	f.read(text)
+	return text
+}
+
+// packed is the rest of a text with many elements. Reading beyond its end fails the builder.
+type packed struct {
+	rest []byte
+	*builder
+}
+
+func (p *packed) take(n uint64) []byte {
+	if n > uint64(len(p.rest)) {
+		p.fail(errPacked)
+		return nil
+	}
+	taken := p.rest[:n]
+	p.rest = p.rest[n:]
+	return taken
+}
+
+// unsigned reads a little-endian number of at most 8 bytes.
+func (p *packed) unsigned(width uint64) uint64 {
+	var b [8]byte
+	copy(b[:], p.take(width))
+	return binary.LittleEndian.Uint64(b[:])
+}
+
+// addSigned adds a number whose sign is the highest of size bits.
+func (p *packed) addSigned(n, size uint64) {
+	p.add(strconv.AppendInt(nil, int64(n<<(64-size))>>(64-size), 10))
+}
+
+func (p *packed) addInteger(width uint64) { p.addSigned(p.unsigned(width), 8*width) }
+
+// more reports whether an element follows, and not the last byte.
+func (p *packed) more() bool {
+	if len(p.rest) == 0 || p.rest[0] == 0xff && len(p.rest) > 1 {
+		p.fail(errPacked)
+	}
+	return p.err == nil && p.rest[0] != 0xff
+}
+
+func unpackNothing(text []byte, b *builder) { b.add(text) }
+
+// unpackIntset reads the width of the numbers, their count, and the numbers.
+func unpackIntset(text []byte, b *builder) {
+	p := packed{text, b}
+	width, count := p.unsigned(4), p.unsigned(4)
+	if width != 2 && width != 4 && width != 8 || width*count != uint64(len(p.rest)) {
+		p.fail(errPacked)
+	}
+	for p.err == nil && len(p.rest) > 0 {
+		p.addInteger(width)
+	}
+}
+
+// unpackZiplist reads the format of Redis before version 7. After a header of 10 bytes, each element
+// has the size of the one before, a byte that says how it is encoded, and its content.
+func unpackZiplist(text []byte, b *builder) {
+	p := packed{text, b}
+	for p.take(10); p.more(); {
+		if p.unsigned(1) == 0xfe {
+			p.take(4)
+		}
+		switch first := p.unsigned(1); {
+		case first < 0x40:
+			p.add(p.take(first))
+		case first < 0x80:
+			p.add(p.take(first&0x3f<<8 | p.unsigned(1)))
+		case first == 0x80:
+			p.add(p.take(uint64(bits.ReverseBytes32(uint32(p.unsigned(4))))))
+		case first == 0xc0, first == 0xd0, first == 0xe0:
+			p.addInteger(2 << (first>>4 - 0xc))
+		case first == 0xf0:
+			p.addInteger(3)
+		case first == 0xfe:
+			p.addInteger(1)
+		case first > 0xf0 && first < 0xfe:
+			p.addSigned(first-0xf1, 64)
+		default:
+			p.fail(errPacked)
+		}
+	}
+}
+
+// unpackListpack reads the format of Redis 7 and later. After a header of 6 bytes, each element has a
+// byte that says how it is encoded, its content, and the size of both.
+func unpackListpack(text []byte, b *builder) {
+	p := packed{text, b}
+	for p.take(6); p.more(); {
+		before := len(p.rest)
+		switch first := p.unsigned(1); {
+		case first < 0x80:
+			p.addSigned(first, 64)
+		case first < 0xc0:
+			p.add(p.take(first & 0x3f))
+		case first < 0xe0:
+			p.addSigned(first<<8|p.unsigned(1), 13)
+		case first < 0xf0:
+			p.add(p.take(first&0x0f<<8 | p.unsigned(1)))
+		case first == 0xf0:
+			p.add(p.take(p.unsigned(4)))
+		case first <= 0xf4:
+			p.addInteger([...]uint64{2, 3, 4, 8}[first-0xf1])
+		default:
+			p.fail(errPacked)
+		}
+		p.skipSize(before - len(p.rest))
+	}
+}
+
+// skipSize skips the size behind an element of a listpack, which has 7 bits in each byte. Where it
+// fills two or more bytes exactly, some servers put a zero in front.
+func (p *packed) skipSize(size int) {
+	if len(p.rest) > 0 && p.rest[0] == 0 {
+		p.take(1)
+	}
+	p.take(uint64(bits.Len(uint(size))+6) / 7)
+}

@@ -1,0 +1,131 @@
+package bulk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	driver "github.com/redis/go-redis/v9"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	// maxRedisMemory is the most memory that a collection which fits into a value takes in Redis. It
+	// also limits the collections that are read in one round trip.
+	maxRedisMemory = 2*coord.MaxValueBytes + maxMembers*memberOverhead
+	// memberOverhead is more than Redis needs for a member, besides its bytes.
+	memberOverhead = 128
+	// guessedMemberBytes is the size of a member if the server does not tell its memory.
+	guessedMemberBytes = 1 << 10
+)
+
+// redisCollection contains the responses about a collection.
+type redisCollection struct {
+	key      string
+	kind     coord.ValueType
+	count    *driver.Cmd
+	memory   *driver.IntCmd
+	elements *driver.Cmd
+	expires  *driver.IntCmd
+	fields   *driver.Cmd // when those of a hash expire; may be nil
+}
+
+// commands returns the commands that count and read the members.
+func (c *redisCollection) commands() (count, read []any) {
+	switch c.kind {
+	case coord.TypeHash:
+		return []any{"hlen", c.key}, []any{"hgetall", c.key}
+	case coord.TypeSet:
+		return []any{"scard", c.key}, []any{"smembers", c.key}
+	case coord.TypeSortedSet:
+		return []any{"zcard", c.key}, []any{"zrange", c.key, 0, -1, "withscores"}
+	}
+	return []any{"llen", c.key}, []any{"lrange", c.key, 0, -1}
+}
+
+// readCollections passes on collections. It measures them first, because one command reads all
+// members: that gives them as they were at one moment, but a huge one would stall the server.
+func (r *redisServer) readCollections(ctx context.Context, all []redisCollection) error {
+	if len(all) == 0 {
+		return nil
+	}
+	_, err := r.fetch(ctx, len(all), func(p driver.Pipeliner, i int) {
+		count, _ := all[i].commands()
+		all[i].count, all[i].memory = p.Do(ctx, count...), p.MemoryUsage(ctx, all[i].key)
+	})
+	if err != nil {
+		return err
+	}
+	var batch []redisCollection
+	bytes := int64(0)
+	for _, c := range all {
+		count, _ := c.count.Int64() // reading the members reports the error
+		if count > maxMembers || c.memory.Val() > maxRedisMemory {
+			r.to.Skipped(tooLarge(c.kind), c.key, 1)
+			continue
+		}
+		batch = append(batch, c)
+		if bytes += cmp.Or(c.memory.Val(), count*guessedMemberBytes); bytes > maxRedisMemory {
+			if err := r.readMembers(ctx, batch); err != nil {
+				return err
+			}
+			batch, bytes = nil, 0
+		}
+	}
+	return r.readMembers(ctx, batch)
+}
+
+func (r *redisServer) readMembers(ctx context.Context, batch []redisCollection) error {
+	now, err := r.fetch(ctx, len(batch), func(p driver.Pipeliner, i int) {
+		_, read := batch[i].commands()
+		batch[i].elements, batch[i].expires = p.Do(ctx, read...), r.askExpiry(ctx, p, batch[i].key)
+	})
+	if err == nil && !r.lastingFields {
+		_, err = r.fetch(ctx, len(batch), func(p driver.Pipeliner, i int) { batch[i].askFields(ctx, p) })
+	}
+	for i := 0; i < len(batch) && err == nil; i++ {
+		err = r.passCollection(&batch[i], now)
+	}
+	return err
+}
+
+// askFields asks when the fields of a hash expire.
+func (c *redisCollection) askFields(ctx context.Context, p driver.Pipeliner) {
+	elements, _ := c.elements.Slice()
+	if c.kind != coord.TypeHash || len(elements) == 0 {
+		return
+	}
+	command := []any{"httl", c.key, "fields", len(elements) / 2}
+	for i := 0; i < len(elements); i += 2 {
+		command = append(command, elements[i])
+	}
+	c.fields = p.Do(ctx, command...)
+}
+
+func (r *redisServer) passCollection(c *redisCollection, now time.Time) error {
+	elements, err := c.elements.StringSlice()
+	if err := errors.Join(err, c.expires.Err()); err != nil {
+		r.to.Damaged(fmt.Sprintf("key %q", c.key), err)
+		return nil
+	}
+	if c.fields != nil {
+		left, err := c.fields.Int64Slice()
+		if r.lastingFields = rejected(err); slices.ContainsFunc(left, func(seconds int64) bool { return seconds >= 0 }) {
+			r.to.Skipped(expiringFields, c.key, 1)
+			return nil
+		}
+	}
+	e, exists := r.entry(c.key, c.expires.Val(), now)
+	if !exists {
+		return nil
+	}
+	b := builder{kind: c.kind}
+	for _, element := range elements {
+		b.add([]byte(element))
+	}
+	return b.pass(e, r.to)
+}
