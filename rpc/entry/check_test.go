@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 func TestChecks(t *testing.T) {
@@ -35,6 +36,12 @@ func TestChecks(t *testing.T) {
 		{"key of 1 KiB", CheckKey(long(1024)), ""},
 		{"empty key", CheckKey(""), "key is empty"},
 		{"key of 1025 bytes", CheckKey(long(1025)), "key is 1025 bytes, want 1 to 1024"},
+		{"escaped key", CheckKey(keyname.Stored(0, strings.Repeat("\xff", 1024))), ""},
+		{"escaped key of 1025 bytes", CheckKey(keyname.Stored(0, long(1024)+"\xff")), "key is 1025 bytes"},
+		{"key that needs no escape", CheckKey("a\x01%\x02b"), "reserved for escaped keys"},
+		{"key of another database", CheckKey(keyname.Stored(1, "a")), "reserved for escaped keys"},
+		{"raw key of another database", checkKey(keyname.Stored(1, ""), true), ""},
+		{"raw internal key", checkKey(coord.LeaseKey("a"), true), "leases and transactions"},
 		{"key with NUL", CheckKey("\x00"), "key holds a NUL at byte 0"},
 		{"key of invalid UTF-8", CheckKey("\xc3\x28"), "key is not valid UTF-8"},
 
@@ -103,7 +110,7 @@ func FuzzChecks(f *testing.F) {
 		if checkTenant(s) == nil && (s == "" || len(s) > coord.MaxTenantBytes || strings.ContainsAny(s, ":\x00\n\x7f") || !utf8.ValidString(s)) {
 			t.Errorf("tenant %q was accepted", s)
 		}
-		if CheckKey(s) == nil && (s == "" || len(s) > coord.MaxKeyBytes || strings.Contains(s, "\x00") || !utf8.ValidString(s)) {
+		if CheckKey(s) == nil && (s == "" || len(s) > keyname.MaxBytes || strings.Contains(s, "\x00") || !utf8.ValidString(s)) {
 			t.Errorf("key %q was accepted", s)
 		}
 		for _, err := range []error{checkTenant(s), CheckKey(s), checkText("idempotency_key", s, 0, coord.MaxIDBytes), checkNodeID(s), checkHost(s)} {

@@ -10,11 +10,13 @@ import (
 	"testing"
 )
 
-// sample is what the files in testdata/rdb contain in database 0.
+// sample is what the files in testdata/rdb contain, except that of Redis 6.
 func sample() map[string]string {
 	return map[string]string{
 		":plain": "hello", ":number": "12345", ":negative": "-7", ":leading-zero": "0042", ":empty": "",
 		":long": strings.Repeat("abcdefgh", 100), ":binary": "\x00\x01\xfe\xff", ":with-expiry": "soon @4102444800123",
+		":a-list": `list ["three","two","one"]`, ":a-set": `set ["blue","green","red"]`, ":a-number-set": `set ["1","2","3"]`,
+		":a-sorted-set": `zset {"one":1,"two":2.5}`, ":a-hash": `hash {"field1":"value1","field2":"value2"}`, "3:in-database-3": "yes",
 	}
 }
 
@@ -28,29 +30,28 @@ func readFile(t testing.TB, path ...string) []byte {
 }
 
 func TestReadRDB(t *testing.T) {
-	for name, more := range map[string]map[string]int64{
-		"redis-7.0.15.rdb": {}, "valkey-8.0.1.rdb": {},
-		"redis-7.4.1.rdb":                  {"hash": 1}, // with fields that expire
-		"keydb-2024-04-active-replica.rdb": {"set": 1},  // with members that expire
-		"redis-8.6.2.rdb":                  {"hash": 1, "stream": 1, "module value": 1},
-		"redis-8.8.0.rdb":                  {"hash": 1, "stream": 1, "module value": 1, "array": 2},
-		"valkey-9.1.0.rdb":                 {"hash": 1},
+	for name, skipped := range map[string]map[string]int64{
+		"redis-7.0.15.rdb": {"stream": 1}, "valkey-8.0.1.rdb": {"stream": 1}, "keydb-2024-04-active-replica.rdb": {"stream": 1},
+		"redis-7.4.1.rdb":  {expiringFields: 1, "stream": 1},
+		"redis-8.6.2.rdb":  {expiringFields: 1, "stream": 2, "module value": 1},
+		"redis-8.8.0.rdb":  {expiringFields: 1, "stream": 2, "module value": 1, "array": 2},
+		"valkey-9.1.0.rdb": {expiringFields: 1, "stream": 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			file := readFile(t, "rdb", name)
-			f := newFound()
-			if err := ReadRDB(bytes.NewReader(file), 0, f); err != nil || len(f.damaged)+len(f.warnings) > 0 {
+			file, f, want, warnings := readFile(t, "rdb", name), newFound(), sample(), 0
+			if strings.HasPrefix(name, "keydb") {
+				want[":a-set-with-member-expiry"], warnings = `set ["goes","stays"]`, 1
+			}
+			if err := ReadRDB(bytes.NewReader(file), nil, f); err != nil || len(f.damaged) > 0 || len(f.warnings) != warnings {
 				t.Errorf("%v, damaged: %v, warnings: %q", err, f.damaged, f.warnings)
 			}
-			skipped := map[string]int64{"list": 1, "set": 2, "sorted set": 1, "hash": 1, "stream": 1, "key of database 3": 1}
-			others := int64(14)
-			for kind, n := range more {
-				skipped[kind] += n
+			others := int64(len(want) - 1)
+			for _, n := range skipped {
 				others += n
 			}
-			f.expect(t, sample(), skipped)
+			f.expect(t, want, skipped)
 			f = newFound()
-			if err := ReadRDB(bytes.NewReader(file), 3, f); err != nil {
+			if err := ReadRDB(bytes.NewReader(file), new(3), f); err != nil {
 				t.Error(err)
 			}
 			f.expect(t, map[string]string{":in-database-3": "yes"}, map[string]int64{"key of database 0": others})
@@ -58,13 +59,41 @@ func TestReadRDB(t *testing.T) {
 	}
 }
 
+func TestZiplists(t *testing.T) {
+	f := newFound()
+	if err := ReadRDB(bytes.NewReader(readFile(t, "rdb", "redis-6.2.6.rdb")), nil, f); err != nil {
+		t.Error(err)
+	}
+	f.expect(t, map[string]string{
+		":list": `list ["0","12","13","-1","127","-129","32767","32768","-8388608","8388608","2147483648","-9223372036854775808","007","","` +
+			strings.Repeat("a", 300) + `","` + strings.Repeat("b", 17000) + `","end"]`,
+		":hash": `hash {"1":"2","f":"v"}`, ":sorted": `zset {"low":"-inf","one":1,"two":2.5,"high":"inf"}`, ":numbers": `set ["-70000","1"]`,
+	}, nil)
+}
+
+func TestDamagedCollectionsInRDB(t *testing.T) {
+	file := "REDIS0003" +
+		"\x02\x01a\x02\x01x\x01x" + // a set with a member twice
+		"\x10\x01b\x09header\x01\x01\xff" + // a field without a value
+		"\x14\x01c\x08header\x85x" + // a member beyond the end
+		"\x03\x01d\x02\x01x\x031.5\x01y\xff" +
+		"\xfe\x10\x00\x01e\x01v\xff"
+	f := newFound()
+	if err := ReadRDB(strings.NewReader(file), nil, f); err != nil || len(f.damaged) != 3 {
+		t.Errorf("%v, damaged %v", err, f.damaged)
+	}
+	f.expect(t, map[string]string{":d": `zset {"y":"-inf","x":1.5}`}, map[string]int64{"key of database 16": 1})
+}
+
 func TestRDBOfAClusterNode(t *testing.T) {
 	for _, name := range []string{"redis-8.8.0-cluster.rdb", "valkey-9.1.0-cluster.rdb"} {
 		f := newFound()
-		if err := ReadRDB(bytes.NewReader(readFile(t, "rdb", name)), 0, f); err != nil || !slices.Contains(f.warnings, clusterFile) {
+		if err := ReadRDB(bytes.NewReader(readFile(t, "rdb", name)), nil, f); err != nil || !slices.Contains(f.warnings, clusterFile) {
 			t.Errorf("%s: %v, warnings: %q", name, err, f.warnings)
 		}
-		f.expect(t, sample(), map[string]int64{"list": 1, "set": 2, "sorted set": 1, "hash": 2, "stream": 1})
+		want := sample()
+		delete(want, "3:in-database-3")
+		f.expect(t, want, map[string]int64{expiringFields: 1, "stream": 1})
 	}
 }
 
@@ -77,7 +106,7 @@ func TestAppendOnlyFilesAreRejected(t *testing.T) {
 		"file appendonly.aof.1.base.rdb seq 1 type b\n",
 	} {
 		f := newFound()
-		if err := ReadRDB(strings.NewReader(file), 0, f); err == nil || !strings.Contains(err.Error(), appendOnlyAdvice) || len(f.entries) > 0 {
+		if err := ReadRDB(strings.NewReader(file), nil, f); err == nil || !strings.Contains(err.Error(), appendOnlyAdvice) || len(f.entries) > 0 {
 			t.Errorf("%q: %d entries, error %v", file, len(f.entries), err)
 		}
 	}
@@ -87,7 +116,7 @@ func TestDamagedRDB(t *testing.T) {
 	file := readFile(t, "rdb", "redis-7.0.15.rdb")
 	read := func(file []byte) (*found, error) {
 		f := newFound()
-		return f, ReadRDB(bytes.NewReader(file), 0, f)
+		return f, ReadRDB(bytes.NewReader(file), nil, f)
 	}
 	t.Run("value", func(t *testing.T) {
 		f, err := read(bytes.Replace(file, []byte("hello"), []byte("jello"), 1))
@@ -109,7 +138,7 @@ func TestDamagedRDB(t *testing.T) {
 				t.Errorf("%d bytes are a whole file", n)
 			}
 			for key, e := range f.entries {
-				if want, _, _ := strings.Cut(sample()[key], " @"); string(e.Value) != want {
+				if want, _, _ := strings.Cut(sample()[key], " @"); content(e) != want {
 					t.Errorf("%d bytes: %s is %q", n, key, e.Value)
 				}
 			}
@@ -132,11 +161,11 @@ func TestDamagedRDB(t *testing.T) {
 func TestTypesOfValkey(t *testing.T) {
 	hash := "\x16\x01h\x01\x05field\x05value\xff\xff\xff\xff\xff\xff\xff\xff"
 	f := newFound()
-	if err := ReadRDB(strings.NewReader("VALKEY080"+hash+"\x00\x01a\x01b\xff\x00\x00\x00\x00\x00\x00\x00\x00"), 0, f); err != nil {
+	if err := ReadRDB(strings.NewReader("VALKEY080"+hash+"\x00\x01a\x01b\xff\x00\x00\x00\x00\x00\x00\x00\x00"), nil, f); err != nil {
 		t.Error(err)
 	}
-	f.expect(t, map[string]string{":a": "b"}, map[string]int64{"hash": 1})
-	if err := ReadRDB(strings.NewReader("REDIS0012"+hash), 0, newFound()); err == nil || !strings.Contains(err.Error(), "type 22") {
+	f.expect(t, map[string]string{":a": "b"}, map[string]int64{expiringFields: 1})
+	if err := ReadRDB(strings.NewReader("REDIS0012"+hash), nil, newFound()); err == nil || !strings.Contains(err.Error(), "type 22") {
 		t.Error(err)
 	}
 }
@@ -147,7 +176,7 @@ func TestTooLongInRDB(t *testing.T) {
 		"\x00\x01a\x80\x00\xa0\x00\x01" + strings.Repeat("v", 10<<20+1) +
 		"\x00\x01b\x01v\xff"
 	f := newFound()
-	if err := ReadRDB(strings.NewReader(file), 0, f); err != nil || len(f.damaged) != 2 || f.damaged[`key "a"`] == nil {
+	if err := ReadRDB(strings.NewReader(file), nil, f); err != nil || len(f.damaged) != 2 || f.damaged[`key "a"`] == nil {
 		t.Errorf("%v, damaged %v", err, f.damaged)
 	}
 	f.expect(t, map[string]string{":b": "v"}, map[string]int64{})
@@ -162,6 +191,6 @@ func FuzzReadRDB(f *testing.F) {
 		f.Add(readFile(f, "rdb", filepath.Base(path)))
 	}
 	f.Fuzz(func(_ *testing.T, file []byte) {
-		_ = ReadRDB(bytes.NewReader(file), 0, newFound()) // any error is fine
+		_ = ReadRDB(bytes.NewReader(file), nil, newFound()) // any error is fine
 	})
 }

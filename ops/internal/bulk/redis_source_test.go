@@ -156,3 +156,20 @@ func TestReadRedisWithTLS(t *testing.T) {
 	}
 	f.expect(t, map[string]string{":k": "v"}, nil)
 }
+
+func TestReadRedisDatabasesWithLeastRights(t *testing.T) {
+	server := redistest.Start(t, redistest.Options{})
+	do(t, server, "EVAL", "redis.call('HSET', 'h', 'f', 'v') redis.call('SELECT', 15) return redis.call('SADD', 's', 'm')", 0)
+	for _, c := range []struct {
+		right    string
+		entries  int
+		skipped  int64
+		warnings int
+	}{{"+select", 2, 0, 0}, {"+info", 1, 1, 1}} {
+		f := newFound()
+		err := ReadRedis(t.Context(), userOf(t, server, "+@read", c.right), f)
+		if err != nil || len(f.entries) != c.entries || f.skipped["key of database 15"] != c.skipped || len(f.warnings) != c.warnings {
+			t.Errorf("with %s: %d entries, skipped %v, warnings %q, error %v", c.right, len(f.entries), f.skipped, f.warnings, err)
+		}
+	}
+}

@@ -33,6 +33,15 @@ for n, size in pairs({small = 3, large = 600}) do
 end
 redis.call('SETRANGE', 'huge', 10 * 1024 * 1024 - 1, 'x')
 redis.call('SETRANGE', 'too long', 10 * 1024 * 1024, 'x')
+for _, v in ipairs({0, 127, 128, -1, 4095, -4097, 32768, -8388609, '2147483648', '-9223372036854775808', '007', '', '\255'}) do
+	redis.call('RPUSH', 'odd\0list', v)
+end
+for _, size in ipairs({63, 64, 125, 126, 4095, 4096, 16377, 16378, 16379}) do
+	redis.call('RPUSH', 'odd\0list', string.rep('v', size))
+end
+redis.call('PEXPIREAT', 'odd\0list', 4102444800123)
+redis.call('ZADD', 'small-sorted', '-inf', 'lowest', 1e300, 'high')
+redis.call('RPUSH', 'too large', string.rep('v', 10 * 1024 * 1024))
 redis.call('SET', 'empty', '')
 redis.call('SET', 'expires', 'v', 'PXAT', 4102444800123)
 redis.call('SET', 'expires in 3000', 'v', 'PXAT', 32503680000000)
@@ -59,8 +68,8 @@ func TestReadRedis(t *testing.T) {
 			if err := ReadRedis(t.Context(), RedisSource{Location: server.Addr(), Password: "secret"}, live); err != nil {
 				t.Fatal(err)
 			}
-			skipped := map[string]int64{"list": 2, "set": 4, "sorted set": 2, "hash": 2, "stream": 2, "key of database 5": 1}
-			if len(live.entries) != 607 || !maps.Equal(live.skipped, skipped) || live.damaged[`key "too long"`] == nil || len(live.damaged) != 1 {
+			skipped := map[string]int64{"stream": 2, "list that is too large": 1}
+			if len(live.entries) != 619 || !maps.Equal(live.skipped, skipped) || live.damaged[`key "too long"`] == nil || len(live.damaged) != 1 {
 				t.Errorf("%d entries, skipped %v, damaged %v", len(live.entries), live.skipped, live.damaged)
 			}
 			file, err := os.Open(filepath.Join(dir, "dump.rdb"))
@@ -69,7 +78,7 @@ func TestReadRedis(t *testing.T) {
 			}
 			defer file.Close()
 			saved := newFound()
-			if err := ReadRDB(file, 0, saved); err != nil {
+			if err := ReadRDB(file, nil, saved); err != nil {
 				t.Fatal(err)
 			}
 			if saved.damaged[`key "too long"`] == nil || len(saved.damaged) != 1 {
@@ -77,7 +86,7 @@ func TestReadRedis(t *testing.T) {
 			}
 			want := map[string]string{}
 			for key, e := range saved.entries {
-				want[key] = string(e.Value)
+				want[key] = content(e)
 				// An old server only says how long a value still exists.
 				if got := live.entries[key].Expires; got != e.Expires && (settings == nil || max(got-e.Expires, e.Expires-got) > 1000) {
 					t.Errorf("%s expires at %d, want %d", key, got, e.Expires)
@@ -94,7 +103,7 @@ func TestReadRedis(t *testing.T) {
 			if err := ReadRedis(t.Context(), RedisSource{Location: "redis://:secret@" + server.Addr() + "/5"}, other); err != nil {
 				t.Fatal(err)
 			}
-			other.expect(t, map[string]string{":k": "v"}, map[string]int64{"key of database 0": int64(len(want)) + 1 + 12})
+			other.expect(t, map[string]string{":k": "v"}, map[string]int64{"key of database 0": int64(len(want)) + 3})
 		})
 	}
 }

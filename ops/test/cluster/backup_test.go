@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -197,5 +199,72 @@ func TestExportIsOfOneCluster(t *testing.T) {
 		c.Must(export(coord.ExportRequest{Cluster: start.Cluster}))
 		expectError(c, "export of another cluster", export(coord.ExportRequest{Cluster: "other"}), coord.ErrInvalidRequest)
 		expectError(c, "incremental export without a quorum", export(coord.ExportRequest{Since: &start.Mark, AcceptLoss: true}), coord.ErrInvalidRequest)
+	}}.run(t)
+}
+
+// The engine never looks into a value, so any bytes serve as a collection.
+func TestTypesAndDatabasesSurvive(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		ctx, e, n3 := c.Context(), c.Engine(), c.Node("n3")
+		hinted, repaired, joint := keyname.Stored(0, "\xff"), keyname.Stored(15, strings.Repeat("\xff", coord.MaxKeyBytes)), keyname.Stored(1, "k")
+		want := map[string]coord.ValueType{hinted: coord.TypeHash, repaired: coord.TypeList, joint: coord.TypeHash, "replaced": coord.TypeString}
+		check := func(when string) {
+			c.Converge()
+			for _, n := range c.Nodes() {
+				found := map[string]coord.ValueType{}
+				for _, item := range n.Contents() {
+					if !coord.IsInternalKey(item.Position.Key) {
+						found[item.Position.Key] = item.Head.Type
+					}
+				}
+				expect(c, "the types on "+n.ID+" are right "+when, maps.Equal(found, want), true)
+			}
+		}
+		n3.Crash()
+		for key, kind := range map[string]coord.ValueType{hinted: coord.TypeHash, repaired: coord.TypeList, "replaced": coord.TypeSet} {
+			_, err := e.Update(ctx, coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: func(coord.State, time.Time) (coord.Mutation, any) {
+				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("members"), Type: kind}, nil
+			}})
+			c.Must(err)
+		}
+		c.Put("replaced", "v")
+		_, err := e.Transact(ctx, coord.TransactionRequest{
+			Tenant: cluster.Tenant, Writes: []string{hinted, joint}, // the first is only locked
+			Run: func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
+				found, _ := get(hinted)
+				return map[string]coord.Mutation{joint: {Kind: coord.MutationSet, Value: found.Value, Type: found.Type}}, nil, nil
+			},
+		})
+		c.Must(err)
+		c.Heal()
+		c.AwaitUnlocked()
+		check("after hints and repair")
+
+		before := c.Topology().Nodes[2]
+		n3.LoseDisk()
+		c.Heal()
+		c.AwaitRebuild(before)
+		check("after a rebuild")
+
+		for db, keys := range map[int]int{0: 2, 1: 1, 2: 0, coord.AllDatabases: 4} {
+			page, err := e.Keys(ctx, coord.KeysRequest{Tenant: cluster.Tenant, Database: db, Limit: 10})
+			c.Must(err)
+			expect(c, "listed keys", len(page.Keys), keys)
+			for i, key := range page.Keys {
+				expect(c, "listed type", page.Types[i], want[key])
+			}
+		}
+
+		backup, err := cluster.TakeBackup(ctx, e, nil)
+		c.Must(err)
+		_, err = e.CreateTenant(ctx, "copy", 3)
+		c.Must(err)
+		_, err = backup.Restore(ctx, e, "copy")
+		c.Must(err)
+		for key, kind := range want {
+			found, err := e.Read(ctx, coord.ReadRequest{Tenant: "copy", Key: key})
+			c.Must(err)
+			expect(c, "restored type", found.Type, kind)
+		}
 	}}.run(t)
 }

@@ -31,10 +31,10 @@ func TestImportRedis(t *testing.T) {
 		value   string
 		expires int64
 	}{
-		{[]string{file}, "8 keys written, 0 kept", "soon", 4102444800123},
+		{[]string{file}, "14 keys written, 0 kept", "soon", 4102444800123},
 		{[]string{server.Addr()}, "0 keys written, 1 kept", "soon", 4102444800123},
 		{[]string{"-overwrite", server.Addr()}, "1 key written, 0 kept", "live", 4102444800124},
-		{[]string{file}, "0 keys written, 8 kept", "live", 4102444800124},
+		{[]string{file}, "0 keys written, 14 kept", "live", 4102444800124},
 	} {
 		out, stderr, code := dev.Command(append([]string{"import", "redis"}, step.args...)...)
 		if code != 0 || !strings.HasPrefix(out, step.out) {
