@@ -65,9 +65,9 @@ or a missing quorum are retried. Loading the same file again is safe if nobody
 else writes the same keys.
 
 A line with "expires_at_ms" expires at this time, in milliseconds since 1970. A
-collection has "type" (hash, set, zset or list) and "members" instead of a value.
-Both are written at least at consistency quorum. "db" is a database of the Redis
-protocol, and "key_base64" replaces "key" if that is empty or not text.`,
+collection has "type" (hash, set, zset or list) and "members" instead of a
+value. Both are written at least at consistency quorum. "db" is a database of
+the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
 		Flags: in.flags("tenant consistency idempotency-key", concurrencyFlag(&opts.Concurrency, writesInFlight),
 			&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
 		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {

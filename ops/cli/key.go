@@ -85,7 +85,7 @@ func put(ctx context.Context, in *invocation, ttl int64, condition *pb.Condition
 func (in *invocation) getCommand() *cli.Command {
 	return &cli.Command{
 		Name: "get", ArgsUsage: "KEY", Usage: "Print a value, without a newline",
-		Description: "A hash, a set, a sorted set or a list is printed as JSON, and its type on standard error.",
+		Description: "A collection is printed as JSON, and its type on standard error.",
 		Flags:       in.flags("tenant consistency", in.traceFlag()), Action: in.does(get),
 	}
 }

@@ -59,7 +59,10 @@ func checkKey(key string, raw bool) error {
 	if strings.IndexByte(key, keyname.MarkByte) < 0 {
 		return checkText("key", key, 1, coord.MaxKeyBytes)
 	}
-	if err := checkStoredKey(key); err != nil {
+	if coord.IsInternalKey(key) {
+		return fmt.Errorf("%w: key begins like those of leases and transactions", coord.ErrInvalidRequest)
+	}
+	if err := checkText("key", key, 1, keyname.MaxBytes); err != nil {
 		return err
 	}
 	switch db, original, ok := keyname.Parse(key); {
@@ -69,14 +72,6 @@ func checkKey(key string, raw bool) error {
 		return fmt.Errorf("%w: key is %d bytes, want at most %d", coord.ErrInvalidRequest, len(original), coord.MaxKeyBytes)
 	}
 	return nil
-}
-
-// checkStoredKey fails unless a tenant can hold a key.
-func checkStoredKey(key string) error {
-	if coord.IsInternalKey(key) {
-		return fmt.Errorf("%w: key begins like those of leases and transactions", coord.ErrInvalidRequest)
-	}
-	return checkText("key", key, 1, keyname.MaxBytes)
 }
 
 func checkValue(value []byte, most int) error {

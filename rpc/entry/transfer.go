@@ -148,7 +148,7 @@ func (g *Gate) beginImport(ctx context.Context, tenant string, versions []coord.
 }
 
 func checkVersion(v *coord.KeyVersion, maxValue int) error {
-	if err := checkStoredKey(v.Key); err != nil {
+	if err := checkKey(v.Key, true); err != nil {
 		return err
 	}
 	if err := checkValue(v.Version.Value, maxValue); err != nil {
