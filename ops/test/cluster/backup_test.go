@@ -240,10 +240,9 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 		c.AwaitUnlocked()
 		check("after hints and repair")
 
-		before := c.Topology().Nodes[2]
 		n3.LoseDisk()
-		c.Heal()
-		c.AwaitRebuild(before)
+		c.Await(c.Add(n3))
+		c.Refresh()
 		check("after a rebuild")
 
 		for db, keys := range map[int]int{0: 2, 1: 1, 2: 0, coord.AllDatabases: 4} {
