@@ -99,6 +99,7 @@ func (c *connection) Flush(db int) resp.Reply {
 	if db != coord.AllDatabases {
 		call.Target += ":" + strconv.Itoa(db)
 	}
+	defer c.server.censuses.forget(c.tenant)
 	if failed := c.serveCall(&call, walkTimeout, func(ctx context.Context) error {
 		var changed atomic.Bool
 		err := c.eachPage(ctx, db, "", func(page *coord.KeysPage) (bool, error) { return true, c.deleteKeys(ctx, page.Keys, &changed) })
