@@ -86,7 +86,7 @@ func (c *connection) countKeys(fresh bool) census {
 		return last
 	}
 	var counted census
-	pages := 0
+	pages, began := 0, time.Now()
 	failed := c.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, censusTimeout, func(ctx context.Context) error {
 		return c.eachPage(ctx, coord.AllDatabases, "", func(page *coord.KeysPage) (bool, error) {
 			counted.add(page)
@@ -95,7 +95,7 @@ func (c *connection) countKeys(fresh bool) census {
 			} else {
 				known.put(c.tenant, counted)
 			}
-			return pages < censusPages, nil
+			return pages < censusPages && time.Since(began) < censusTimeout/2, nil
 		})
 	})
 	if failed != nil && pages == 0 {

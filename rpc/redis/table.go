@@ -32,8 +32,8 @@ func newTable() *command.Table {
 		}},
 		command.Family{Name: "server", Commands: []command.Command{
 			own(parseInfo, command.Command{Name: "info", Arity: -1,
-				Differs: "It has few fields, and reports version " + redisVersion + ". `# Keyspace` counts up to 10,000 keys of the tenant, and estimates from these if there are more. " +
-					"Above 1,000 keys, deleted ones included, the count may be 10 s old, except with `INFO keyspace`."}),
+				Differs: "It has few fields, and reports version " + redisVersion + ". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, it estimates from these, and may miss a small database. " +
+					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."}),
 			own(parseConfig, command.Command{Name: "config", Arity: -2, Differs: "Only `GET`, for the few settings that clients and tools ask for."}),
 		}},
 	)...)

@@ -2,8 +2,8 @@ package command
 
 import (
 	"bytes"
+	"errors"
 	"math/big"
-	"regexp"
 	"strconv"
 	"strings"
 )
@@ -20,10 +20,6 @@ const (
 	maxLongDoubleBytes = 5<<10 - 1
 )
 
-// longDoubleSyntax matches finite numbers of C in lower case. The groups are the digits and the
-// exponent of a decimal one, and then of a hexadecimal one.
-var longDoubleSyntax = regexp.MustCompile(`^[+-]?(?:(\d+\.?\d*|\.\d+)(?:e([+-]?\d+))?|0x([\da-f]+\.?[\da-f]*|\.[\da-f]+)(?:p([+-]?\d+))?)$`)
-
 // ParseLongDouble parses a number, which may be infinite. It reports false for other text, and for a
 // number that is too large or too small.
 func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
@@ -36,15 +32,11 @@ func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
 		n.f.SetInf(lower[0] == '-')
 		return n, len(lower) == len(text) // ToLower also maps a letter outside ASCII to i
 	}
-	parts := longDoubleSyntax.FindStringSubmatch(lower)
-	if parts == nil {
-		return n, false
-	}
-	if strings.Trim(parts[1]+parts[3], "0.") == "" {
-		return n, true
-	}
-	// The exact fraction is computed only for an exponent that may give a number within the range.
-	if exponent, _ := strconv.Atoi(parts[2] + parts[4]); exponent > maxExponent+len(text) || exponent < minExponent-len(text) {
+	mantissa, scale, valid := splitNumber(lower)
+	switch {
+	case !valid || strings.Trim(mantissa, "0.") == "":
+		return n, valid
+	case scale > int64(maxExponent+len(text)) || scale < int64(minExponent-len(text)): // the exact fraction would be huge
 		return n, false
 	}
 	exact, valid := new(big.Rat).SetString(lower)
@@ -53,6 +45,24 @@ func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
 	}
 	exponent := n.f.SetPrec(mantissaBits).SetRat(exact).MantExp(nil)
 	return n, minExponent <= exponent && exponent <= maxExponent
+}
+
+// splitNumber returns the digits and the exponent of a decimal or hexadecimal number of C in lower case.
+func splitNumber(text string) (mantissa string, exponent int64, valid bool) {
+	if text != "" && (text[0] == '+' || text[0] == '-') {
+		text = text[1:]
+	}
+	digits, mark := "0123456789", "e"
+	if rest, hexadecimal := strings.CutPrefix(text, "0x"); hexadecimal {
+		text, digits, mark = rest, digits+"abcdef", "p"
+	}
+	mantissa, scale, scaled := strings.Cut(text, mark)
+	exponent, err := strconv.ParseInt(scale, 10, 64) // an exponent that is out of range becomes the nearest one
+	if scaled && errors.Is(err, strconv.ErrSyntax) {
+		return "", 0, false
+	}
+	pointless := strings.Replace(mantissa, ".", "", 1)
+	return mantissa, exponent, pointless != "" && strings.Trim(pointless, digits) == ""
 }
 
 // IsInf reports whether the number is infinite.
