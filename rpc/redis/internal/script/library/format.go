@@ -1,0 +1,194 @@
+package library
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
+)
+
+// directive is a conversion of printf in C. Package fmt differs from it in many corners.
+type directive struct {
+	flags     string
+	width     int
+	precision int // -1: none
+	verb      byte
+}
+
+func format(c lua.Call) []lua.Value {
+	template, out := c.String(1), c.NewBuffer()
+	for n := 2; ; {
+		plain, rest, found := strings.Cut(template, "%")
+		if out.Add(plain); !found {
+			return c.Return(out.String())
+		}
+		if template, found = strings.CutPrefix(rest, "%"); found {
+			out.AddByte('%')
+			continue
+		}
+		c.Check(n <= len(c.Args), n, "no value")
+		c.Spend(16)
+		var d directive
+		template = d.parse(c, rest)
+		d.write(c, out, n)
+		n++
+	}
+}
+
+// parse reads what follows a percent sign, and returns the rest.
+func (d *directive) parse(c lua.Call, s string) string {
+	const flags = "-+ #0"
+	rest := strings.TrimLeft(s[:min(len(s), len(flags)+1)], flags)
+	if d.flags = s[:min(len(s), len(flags)+1)-len(rest)]; len(d.flags) > len(flags) {
+		c.Fail("invalid format (repeated flags)")
+	}
+	s = s[len(d.flags):]
+	number := func() (n int) {
+		for i := 0; i < 2 && isDigit(byteAt(s, 0)); i++ {
+			n, s = 10*n+int(s[0]-'0'), s[1:]
+		}
+		return n
+	}
+	d.width, d.precision = number(), -1
+	if byteAt(s, 0) == '.' {
+		s = s[1:]
+		d.precision = number()
+	}
+	if d.verb = byteAt(s, 0); isDigit(d.verb) {
+		c.Fail("invalid format (width or precision too long)")
+	}
+	return s[min(1, len(s)):]
+}
+
+func (d *directive) has(flag string) bool { return strings.Contains(d.flags, flag) }
+
+func (d *directive) write(c lua.Call, out *lua.Buffer, n int) {
+	switch d.verb {
+	case 'c':
+		out.Add(lua.BeforeNUL(d.pad("", string([]byte{byte(c.Long(n))}), false)))
+	case 'd', 'i':
+		i := lua.Truncate(c.Number(n))
+		out.Add(d.integer(d.sign(i < 0), strings.TrimPrefix(strconv.FormatInt(i, 10), "-")))
+	case 'o', 'u', 'x', 'X':
+		out.Add(d.unsigned(toUnsigned(c.Number(n))))
+	case 'e', 'E', 'f', 'g', 'G':
+		f := c.Number(n)
+		_, exponent := math.Frexp(f)
+		c.Spend(20 + 4*max(d.precision, exponent, -exponent))
+		out.Add(d.float(f))
+	case 'q':
+		quote(out, c.String(n))
+	case 's':
+		s := c.String(n)
+		if d.precision >= 0 || len(s) < 100 { // otherwise the C implementation does not call printf
+			if d.precision >= 0 {
+				s = s[:min(len(s), d.precision)]
+			}
+			s = d.pad("", lua.BeforeNUL(s), false)
+		}
+		out.Add(s)
+	default:
+		c.Fail("invalid option '%%%s' to 'format'", lua.BeforeNUL(string([]byte{d.verb})))
+	}
+}
+
+// toUnsigned converts a number like C on amd64.
+func toUnsigned(f float64) uint64 {
+	if f >= 1<<63 {
+		return uint64(lua.Truncate(f-(1<<63))) ^ 1<<63
+	}
+	return uint64(lua.Truncate(f))
+}
+
+// pad fills the width. Zeros go between the prefix and the body.
+func (d *directive) pad(prefix, body string, numeric bool) string {
+	missing := max(d.width-len(prefix)-len(body), 0)
+	switch {
+	case d.has("-"):
+		return prefix + body + strings.Repeat(" ", missing)
+	case numeric && d.has("0"):
+		return prefix + strings.Repeat("0", missing) + body
+	}
+	return strings.Repeat(" ", missing) + prefix + body
+}
+
+func (d *directive) sign(negative bool) string {
+	switch {
+	case negative:
+		return "-"
+	case d.has("+"):
+		return "+"
+	case d.has(" "):
+		return " "
+	}
+	return ""
+}
+
+func (d *directive) integer(prefix, digits string) string {
+	if digits == "0" && d.precision == 0 {
+		digits = ""
+	}
+	digits = strings.Repeat("0", max(d.precision-len(digits), 0)) + digits
+	if d.verb == 'o' && d.has("#") && !strings.HasPrefix(digits, "0") {
+		digits = "0" + digits
+	}
+	return d.pad(prefix, digits, d.precision < 0)
+}
+
+func (d *directive) unsigned(u uint64) string {
+	switch d.verb {
+	case 'o':
+		return d.integer("", strconv.FormatUint(u, 8))
+	case 'u':
+		return d.integer("", strconv.FormatUint(u, 10))
+	}
+	if d.has("#") && u != 0 {
+		return d.inCase(d.integer("0x", strconv.FormatUint(u, 16)))
+	}
+	return d.inCase(d.integer("", strconv.FormatUint(u, 16)))
+}
+
+func (d *directive) float(f float64) string {
+	sign, magnitude, precision := d.sign(math.Signbit(f)), math.Abs(f), d.precision
+	if math.IsNaN(f) || math.IsInf(f, 0) {
+		return d.inCase(d.pad(sign, lua.FormatNumber(magnitude, 1), false))
+	}
+	if precision < 0 {
+		precision = 6
+	}
+	verb := d.verb | ('a' - 'A')
+	if verb == 'g' {
+		precision = max(precision, 1)
+	}
+	if d.has("#") {
+		return d.inCase(d.pad(sign, fmt.Sprintf("%#.*"+string(verb), precision, magnitude), true))
+	}
+	return d.inCase(d.pad(sign, strconv.FormatFloat(magnitude, verb, precision, 64), true))
+}
+
+// inCase returns a text in the case of the verb.
+func (d *directive) inCase(text string) string {
+	if d.verb < 'a' {
+		return strings.ToUpper(text)
+	}
+	return text
+}
+
+func quote(out *lua.Buffer, s string) {
+	out.AddByte('"')
+	for i := range len(s) {
+		switch s[i] {
+		case '"', '\\', '\n':
+			out.AddByte('\\', s[i])
+		case '\r':
+			out.Add(`\r`)
+		case 0:
+			out.Add(`\000`)
+		default:
+			out.AddByte(s[i])
+		}
+	}
+	out.AddByte('"')
+}

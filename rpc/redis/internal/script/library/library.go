@@ -1,0 +1,62 @@
+// Package library has the Lua libraries that Redis offers to scripts: the basic functions, string, table,
+// math, coroutine, bit, struct, cjson and cmsgpack. Nothing in it reaches files, clocks or other runs.
+//
+// Every function follows the rule of package lua: it pays for work and memory before it uses them.
+package library
+
+import (
+	"maps"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
+)
+
+// functions are the functions of a library, by name.
+type functions map[string]func(lua.Call) []lua.Value
+
+// fields are values by name.
+type fields = map[string]lua.Value
+
+// with returns the functions and further values.
+func (f functions) with(others fields) fields {
+	all := fields{}
+	maps.Copy(all, others)
+	for name, function := range f {
+		all[name] = lua.Native(function)
+	}
+	return all
+}
+
+// Environment returns all libraries, and further global variables, which must be frozen.
+func Environment(more map[string]lua.Value) *lua.Environment {
+	globals, text := basics(), lua.Frozen(stringLibrary().with(nil))
+	maps.Copy(globals, more)
+	maps.Copy(globals, fields{
+		"string":    text,
+		"table":     lua.Frozen(tableLibrary().with(nil)),
+		"math":      lua.Frozen(mathLibrary()),
+		"coroutine": lua.Frozen(coroutineLibrary().with(nil)),
+		"bit":       lua.Frozen(bitLibrary().with(nil)),
+		"struct":    lua.Frozen(structLibrary().with(nil)),
+		"cjson":     lua.Frozen(jsonLibrary(lua.Private[jsonSettings])),
+		"cmsgpack":  lua.Frozen(msgpackLibrary()),
+	})
+	return &lua.Environment{Globals: lua.Frozen(globals), StringMetatable: lua.Frozen(fields{"__index": text})}
+}
+
+// results collects a number of results that is not known in advance.
+type results struct {
+	lua.Call
+	values []lua.Value
+}
+
+func (r *results) add(v lua.Value, tooMany string) {
+	r.CheckResults(len(r.values)+1, tooMany)
+	r.Allocate(64)
+	r.values = append(r.values, v)
+}
+
+// prepend returns a value followed by others.
+func prepend(c lua.Call, first lua.Value, rest []lua.Value) []lua.Value {
+	c.Spend(4 + len(rest))
+	return append([]lua.Value{first}, rest...)
+}

@@ -1,0 +1,90 @@
+package lua
+
+import (
+	"errors"
+	"iter"
+	"slices"
+)
+
+// Coroutine is a Lua thread. It has a goroutine from its first resumption until it or the run ends.
+type Coroutine struct {
+	status   string
+	function *Function
+	values   []Value // that it receives, yields or returns
+	cause    any     // of the panic that has ended it
+	next     func() (struct{}, bool)
+	yield    func(struct{}) bool
+	stop     func()
+}
+
+// coroutineBytes is about what an idle goroutine occupies.
+const coroutineBytes = 16 << 10
+
+var errStopped = errors.New("the run has ended")
+
+// Status returns what coroutine.status returns.
+func (c *Coroutine) Status() string { return c.status }
+
+// NewCoroutine returns a suspended coroutine. It returns nil if the function is written in Go.
+func (m *Machine) NewCoroutine(f *Function) *Coroutine {
+	if f.code == nil {
+		return nil
+	}
+	m.Allocate(coroutineBytes)
+	return &Coroutine{status: "suspended", function: f}
+}
+
+// Running returns the current coroutine, or nil in the main program.
+func (m *Machine) Running() *Coroutine { return m.coroutine }
+
+// Resume continues a coroutine. It returns the values that it yields or returns, or its error.
+func (m *Machine) Resume(c *Coroutine, args []Value) ([]Value, *Error) {
+	if c.status != "suspended" {
+		return nil, &Error{Value: "cannot resume " + c.status + " coroutine"}
+	}
+	m.Spend(errorSteps + len(args))
+	resumer := m.thread
+	if c.next == nil {
+		c.next, c.stop = iter.Pull(func(yield func(struct{}) bool) {
+			c.yield, m.thread = yield, thread{coroutine: c, frame: frame{depth: resumer.depth}}
+			c.cause = try(func() { c.values = m.Call(c.function, c.values...) })
+		})
+		m.coroutines = append(m.coroutines, c)
+	}
+	resumer.coroutine.become("normal")
+	c.status, c.values = "running", args
+	if _, alive := c.next(); !alive {
+		c.status = "dead"
+	}
+	m.thread = resumer
+	resumer.coroutine.become("running")
+	if raised, ok := c.cause.(*Error); ok {
+		return nil, raised
+	} else if c.cause != nil {
+		panic(c.cause)
+	}
+	return c.values, nil
+}
+
+func (c *Coroutine) become(status string) {
+	if c != nil {
+		c.status = status
+	}
+}
+
+// Yield suspends the current coroutine, and returns the values with which it is resumed. Only Lua
+// functions may lie between it and the start of the coroutine.
+func (m *Machine) Yield(values []Value) []Value {
+	own := m.thread
+	c := own.coroutine
+	m.Spend(len(own.callers) + len(values))
+	if c == nil || own.site == nil || slices.ContainsFunc(own.callers[2:], func(f frame) bool { return f.site == nil }) {
+		m.failHere("attempt to yield across metamethod/C-call boundary")
+	}
+	c.status, c.values = "suspended", values
+	if !c.yield(struct{}{}) {
+		Abort(errStopped)
+	}
+	m.thread = own
+	return c.values
+}

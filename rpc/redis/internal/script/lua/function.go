@@ -1,0 +1,136 @@
+package lua
+
+// Function is a function in Lua or in Go.
+type Function struct {
+	native   func(Call) []Value
+	code     *code
+	upvalues []*cell
+}
+
+// cell holds a local variable that functions share.
+type cell struct{ value Value }
+
+// code is a compiled function. Nothing changes it after the compilation.
+type code struct {
+	source     string
+	parameters []*local
+	variadic   bool
+	slots      int // for local variables
+	levels     int // of its syntax tree
+	body       statement
+}
+
+// Native returns a function that is written in Go. It may return a part of its arguments.
+func Native(f func(c Call) []Value) *Function { return &Function{native: f} }
+
+// NewNative is Native during a run, for a function that holds a few words of state.
+func (m *Machine) NewNative(f func(c Call) []Value) *Function {
+	m.Allocate(4 * objectBytes)
+	return Native(f)
+}
+
+// nativeLevels is how many levels of the Go stack a function in Go needs, unless it calls Descend.
+const nativeLevels = 3
+
+// Call calls a value. The results are valid until the machine is used again.
+func (m *Machine) Call(f Value, args ...Value) []Value {
+	at := len(m.stack)
+	m.push(f)
+	m.pushAll(args)
+	return m.call(at, nil)
+}
+
+// CallOne calls a value, and returns its first result.
+func (m *Machine) CallOne(f Value, args ...Value) Value { return nth(m.Call(f, args...), 0) }
+
+func nth(values []Value, i int) Value {
+	if i < len(values) {
+		return values[i]
+	}
+	return nil
+}
+
+func (m *Machine) push(v Value) {
+	if len(m.stack) == cap(m.stack) {
+		m.stack = grow(&m.meter, m.stack, 1, valueBytes)
+	}
+	m.stack = append(m.stack, v)
+}
+
+func (m *Machine) pushAll(values []Value) {
+	m.Spend(len(values))
+	m.stack = append(grow(&m.meter, m.stack, len(values), valueBytes), values...)
+}
+
+// callable returns the function that runs if the value at a place of the stack is called.
+func (m *Machine) callable(at int, s *site) *Function {
+	if f, ok := m.stack[at].(*Function); ok {
+		return f
+	}
+	f, ok := m.Metafield(m.stack[at], "__call").(*Function)
+	if !ok {
+		m.failOperand("call", m.stack[at], s)
+	}
+	m.push(nil)
+	m.Spend(len(m.stack) - at)
+	copy(m.stack[at+1:], m.stack[at:])
+	m.stack[at] = f
+	return f
+}
+
+// call calls the value at a place of the stack with the values above it, and removes them all.
+func (m *Machine) call(at int, s *site) (results []Value) {
+	f := m.callable(at, s)
+	if m.depth == MaxCallDepth {
+		Abort(&BoundError{MaxCallDepth, "nested calls"})
+	}
+	m.Spend(4)
+	m.callers = append(grow(&m.meter, m.callers, 1, objectBytes), m.frame)
+	m.frame = frame{function: f, site: s, depth: m.depth + 1, levels: m.levels}
+	if f.native != nil {
+		m.Descend(nativeLevels)
+		results = f.native(Call{m, m.stack[at+1 : len(m.stack) : len(m.stack)]})
+	} else {
+		results = m.execute(at)
+	}
+	last := len(m.callers) - 1
+	m.frame, m.callers, m.stack = m.callers[last], m.callers[:last], m.stack[:at]
+	return results
+}
+
+// Descend pays for levels of the Go stack. A recursive function in Go calls it with 1 and then with -1.
+func (m *Machine) Descend(levels int) {
+	if m.levels += levels; m.levels > m.deepest {
+		m.Allocate((m.levels - m.deepest) * levelBytes)
+		m.deepest = m.levels
+	}
+}
+
+// execute runs the Lua function of the current frame, and then those that it calls in tail position.
+func (m *Machine) execute(at int) []Value {
+	for {
+		code, given := m.function.code, len(m.stack)-at-1
+		m.Descend(code.levels)
+		m.base, m.varargs = at+1, 0
+		if code.variadic {
+			m.base, m.varargs = len(m.stack), max(given-len(code.parameters), 0)
+		}
+		m.stack = grow(&m.meter, m.stack, code.slots, valueBytes)
+		args := m.stack[at+1:]
+		m.stack = m.stack[:m.base+code.slots]
+		m.Spend(len(code.parameters))
+		for i, parameter := range code.parameters {
+			parameter.declare(m, nth(args, i))
+		}
+		switch code.body(m) {
+		case returns:
+			return m.results
+		case callsTail:
+			m.Descend(-code.levels)
+			m.stack = append(m.stack[:at], m.results...)
+			m.function, m.tail = m.stack[at].(*Function), true
+		default:
+			return nil
+		}
+	}
+}

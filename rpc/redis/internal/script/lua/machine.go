@@ -1,0 +1,215 @@
+package lua
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+)
+
+// Environment is what all runs share. Its tables are frozen.
+type Environment struct {
+	Globals         *Table
+	StringMetatable *Table
+}
+
+// Machine is the state of one run. It is not safe for concurrent use.
+type Machine struct {
+	meter
+	thread
+	env *Environment
+
+	variables  *Table // global variables of this run
+	allGlobals *Table // _G, once a script has asked for it
+	private    map[any]any
+	coroutines []*Coroutine
+	results    []Value // of the statement return
+	returned   [4]Value
+}
+
+// thread is the calls in progress of the main program or of a coroutine.
+type thread struct {
+	frame
+	callers   []frame
+	stack     []Value // local variables, arguments and intermediate values
+	deepest   int     // levels of the Go stack that are paid for
+	coroutine *Coroutine
+}
+
+// frame is a call in progress.
+type frame struct {
+	function *Function
+	site     *site // of the call; nil if Go has made it
+	base     int   // of its local variables in the stack
+	varargs  int   // how many values below base are its variable arguments
+	line     int
+	depth    int  // of calls
+	levels   int  // of the Go stack, at most
+	tail     bool // it has replaced its caller
+}
+
+// Error is an error that a script has raised, and could have caught.
+type Error struct {
+	Value  Value
+	Source string // of the innermost Lua function
+	Line   int
+}
+
+func (e *Error) Error() string { return fmt.Sprint(e.Value) }
+
+// ErrDefect is the error of a run in which Go code has panicked.
+var ErrDefect = errors.New("internal error of the Lua interpreter")
+
+type abortion struct{ err error }
+
+// Abort ends the current run with an error that no script can catch.
+func Abort(err error) { panic(abortion{err}) }
+
+// Run calls f with a new machine, and returns what the run has used. The error is an *Error, a
+// *BoundError, one that was passed to Abort, or wraps ErrDefect.
+func Run(env *Environment, budget Budget, f func(m *Machine)) (used Budget, err error) {
+	m := &Machine{env: env, meter: meter{budget: budget}, thread: thread{stack: make([]Value, 0, 24), callers: make([]frame, 0, 3)}}
+	switch cause := try(func() { f(m) }).(type) {
+	case nil:
+	case *Error:
+		err = cause
+	case abortion:
+		err = cause.err
+	default:
+		err = fmt.Errorf("%w: %v", ErrDefect, cause)
+	}
+	for _, c := range m.coroutines {
+		c.stop()
+	}
+	return Budget{Steps: min(m.granted-m.fuel, budget.Steps), Bytes: m.bytes}, err
+}
+
+// try returns the value with which f has panicked, or nil.
+func try(f func()) (cause any) {
+	defer func() { cause = recover() }()
+	f()
+	return nil
+}
+
+// Protect calls f, and returns the error that a script has raised in it, or nil.
+func (m *Machine) Protect(f func()) *Error {
+	frame, callers, top := m.frame, len(m.callers), len(m.stack)
+	cause := try(f)
+	if cause == nil {
+		return nil
+	}
+	raised, ok := cause.(*Error)
+	if !ok {
+		panic(cause)
+	}
+	m.Spend(errorSteps + 8*(m.levels-frame.levels))
+	m.frame, m.callers, m.stack = frame, m.callers[:callers], m.stack[:top]
+	return raised
+}
+
+// Raise raises an error.
+func (m *Machine) Raise(v Value) {
+	f := &m.frame
+	for i := len(m.callers) - 1; i >= 0 && !f.isLua(); i-- {
+		f = &m.callers[i]
+	}
+	e := &Error{Value: v}
+	if f.isLua() {
+		e.Source, e.Line = f.function.code.source, f.line
+	}
+	panic(e)
+}
+
+func (f *frame) isLua() bool { return f.function != nil && f.function.code != nil }
+
+// Where returns the position of a call as the prefix of a message. Level 0 is the running function, and
+// level 1 its caller. A function in Go has no position.
+func (m *Machine) Where(level int) string {
+	m.Spend(min(max(level, 0), m.depth))
+	f := &m.frame
+	for i := len(m.callers) - 1; level > 0; i, level = i-1, level-1 {
+		if f.tail {
+			level--
+		}
+		if i < 0 || level == 0 {
+			return ""
+		}
+		f = &m.callers[i]
+	}
+	if !f.isLua() {
+		return ""
+	}
+	return f.function.code.source + ":" + strconv.Itoa(f.line) + ": "
+}
+
+// Fail raises an error of a function in Go, with the position of its caller.
+func (m *Machine) Fail(format string, args ...any) { m.fail(1, format, args) }
+
+// failHere raises an error of an operation of the language.
+func (m *Machine) failHere(format string, args ...any) { m.fail(0, format, args) }
+
+func (m *Machine) fail(level int, format string, args []any) {
+	size := objectBytes + len(format)
+	for _, argument := range args {
+		text, _ := argument.(string)
+		size += 3 * len(text)
+	}
+	m.Allocate(size)
+	m.Raise(m.Where(level) + fmt.Sprintf(format, args...))
+}
+
+// Define adds a global variable for this run.
+func (m *Machine) Define(name, v Value) {
+	if m.variables == nil {
+		m.variables = m.NewTable()
+	}
+	m.Set(m.variables, name, v)
+}
+
+// global returns a global variable that is not in the environment.
+func (m *Machine) global(name Value) Value {
+	if m.variables != nil {
+		if v := m.Get(m.variables, name); v != nil {
+			return v
+		}
+	}
+	if name == "_G" {
+		return m.globalTable()
+	}
+	text, _ := m.ToString(name)
+	m.failHere(unknownGlobal, text)
+	return nil
+}
+
+const unknownGlobal = "Script attempted to access nonexistent global variable '%s'"
+
+func (m *Machine) globalTable() *Table {
+	if m.allGlobals == nil {
+		all := m.NewTable()
+		m.Define("_G", all)
+		for _, part := range []*Table{m.env.Globals, m.variables} {
+			for name, v := range m.Pairs(part) {
+				m.Set(all, name, v)
+			}
+		}
+		all.meta = Frozen(map[string]Value{"__index": Native(func(c Call) []Value {
+			c.Fail(unknownGlobal, c.String(2))
+			return nil
+		})})
+		all.frozen, m.allGlobals = true, all
+	}
+	return m.allGlobals
+}
+
+// Private returns the state that a library keeps during one run. It is identified by its type, and is
+// zero at first.
+func Private[T any](m *Machine) *T {
+	state, found := m.private[(*T)(nil)].(*T)
+	if !found {
+		if m.private == nil {
+			m.private = map[any]any{}
+		}
+		state = new(T)
+		m.private[(*T)(nil)] = state
+	}
+	return state
+}
