@@ -34,6 +34,8 @@ type TransactionRequest struct {
 	// count once. An undeclared key costs further round trips.
 	Reads, Writes []string
 	Run           TransactionFunc
+	// Expected, unless it is nil, reports the undeclared keys that do not count towards MaxUndeclaredKeys.
+	Expected func(key string) bool
 	// IdempotencyKey, Fingerprint, Encode and Decode are the same as in UpdateRequest, except
 	// that the key belongs to the whole tenant, and a response may have MaxReceiptBytes.
 	// They are ignored without Writes.

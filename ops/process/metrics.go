@@ -14,9 +14,10 @@ func measureServer(page *metrics.Set, s *api.Server) {
 	page.Gauge("coordinator_connections", "Open client connections.", func() float64 { return float64(s.Connections()) })
 }
 
-// measureRedis adds the connections of Redis clients to the metrics.
+// measureRedis adds the connections and the scripts of Redis clients to the metrics.
 func measureRedis(page *metrics.Set, s *redis.Server) {
 	page.Gauge("coordinator_redis_connections", "Open connections of Redis clients.", func() float64 { return float64(s.Connections()) })
+	page.Outcomes("coordinator_redis_scripts_total", "Calls of Lua scripts by outcome.", s.Scripts)
 }
 
 // measureHTTP adds the connections of HTTP clients to the metrics.

@@ -79,7 +79,7 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 		return coord.TransactionResult{}, err
 	}
 	defer grant.Release()
-	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t}
+	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t, grant: grant}
 	req.Run = meter.run
 	result, err := g.engine().Transact(ctx, req)
 	g.limiter.Leave(pass, meter.found, err)
@@ -114,21 +114,25 @@ func checkTransaction(t *Transaction) (int, error) {
 }
 
 // meter applies the size limit of values and the tenant's quota to what a transaction stores, which only
-// its result shows. They permit every transaction that needs no more space.
+// its result shows. They permit every transaction that needs no more space. Keys that the function finds
+// count in the tenant's rate like declared ones.
 type meter struct {
 	*Transaction
 	gate     *Gate
+	grant    *limit.Grant
 	found    int // bytes of the values that the function has looked at
 	admitted int // by the quota, in earlier runs
 }
 
 func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
 	m.found = 0
+	keys := map[string]struct{}{}
 	var invalid error // the function may name keys that the request has not declared
 	checked := func(key string) (coord.State, bool) {
 		if invalid = cmp.Or(invalid, checkKey(key, m.Raw)); invalid != nil {
 			return coord.State{}, false
 		}
+		keys[key] = struct{}{}
 		return get(key)
 	}
 	changes, response, err := m.Run(func(key string) (coord.State, bool) {
@@ -152,6 +156,7 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 	if invalid != nil {
 		return nil, nil, invalid
 	}
+	err = cmp.Or(err, m.grant.Extend(m.Tenant, len(keys)))
 	if err == nil && more > m.admitted {
 		err = m.gate.limiter.Store(m.Tenant, more-m.admitted)
 		m.admitted = more

@@ -21,6 +21,8 @@ type Grant struct {
 	limiter *Limiter
 	pass    Pass // holds the bytes, and one of the places in flight
 	width   int64
+	paid    int // operations
+	timeout time.Duration
 	began   time.Time
 	tokens  float64 // operations that may start at once
 	rate    float64 // of the others, per second; 0: no limit
@@ -48,7 +50,7 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	}
 	// Half of the free places remain for other requests.
 	free := (l.window.allowed.Load() - l.inFlight.Load()) / 2
-	g := &Grant{limiter: l, pass: pass, began: now, width: max(min(int64(d.Operations), maxWidth, free), 1)}
+	g := &Grant{limiter: l, pass: pass, began: now, paid: d.Operations, timeout: timeout, width: max(min(int64(d.Operations), maxWidth, free), 1)}
 	t := pass.tenant
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,6 +101,26 @@ func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration
 		return &Rejection{Kind: ErrTooLong, Text: fmt.Sprintf("%v: the request has %d operations, want at most %.0f, which take %v at the tenant's limit of %d per second",
 			ErrRate, operations, most, max(timeout, time.Second), t.limits.OperationsPerSecond)}
 	}
+	return nil
+}
+
+// Extend raises the number of operations of a request that has found more keys. It fails with the
+// *Rejection that Admit would have returned for so many. Only one goroutine may call it.
+func (g *Grant) Extend(id string, operations int) error {
+	if operations <= g.paid {
+		return nil
+	}
+	if err := g.limiter.checkDuration(id, operations, g.timeout); err != nil {
+		g.limiter.limited.Add(1)
+		return err
+	}
+	t := g.pass.tenant
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.operations != nil {
+		spend(t.operations, operations-g.paid, time.Now())
+	}
+	g.paid = operations
 	return nil
 }
 

@@ -66,6 +66,9 @@ func (w *wave) add(s startedStep) {
 	if s.Joint != nil {
 		w.reserve(s.Joint.Keys()...)
 	}
+	if s.Script != nil && len(s.Script.Keys) > 0 {
+		w.reserve(s.Script.Keys...)
+	}
 	w.steps = append(w.steps, s)
 	w.left.Add(1)
 }
@@ -109,6 +112,8 @@ func (c *connection) startSteps(j *job) bool {
 	switch next := &j.Steps[j.started]; {
 	case len(w.steps) >= w.limit, next.Joint != nil && slices.ContainsFunc(next.Joint.Keys(), w.has):
 		return false
+	case next.Script != nil && (next.Script.Alone && len(w.steps) > 0 || slices.ContainsFunc(next.Script.Keys, w.has)):
+		return false
 	case w.has(next.Key):
 		return len(j.Steps) == 1
 	case j.Guard != nil && j.Guard() != nil:
@@ -116,7 +121,7 @@ func (c *connection) startSteps(j *job) bool {
 		return true
 	case j.group == nil && len(j.Steps) == 1:
 		c.start(j)
-		return true
+		return next.Script == nil || !next.Script.Alone
 	case j.group == nil:
 		var failure *entry.Failure
 		if j.group, failure = c.admit(j.Steps); failure != nil {
@@ -184,6 +189,9 @@ func (c *connection) start(j *job) {
 	switch r := c.request(s); {
 	case s.Joint != nil:
 		req := coord.TransactionRequest{Tenant: c.tenant, Reads: s.Joint.Reads, Writes: s.Joint.Writes, Run: s.Joint.Transaction}
+		if s.Script != nil {
+			req.Run, req.Expected = s.Script.Transaction, s.Script.Expected
+		}
 		gate.StartTransaction(c.ctx, o, &entry.Transaction{TransactionRequest: req, Bytes: s.Joint.Bytes, Raw: true}, &c.wave)
 	case s.ReadOnly:
 		gate.StartRead(c.ctx, o, &r, 0, "", &c.wave)
@@ -202,6 +210,7 @@ func (c *connection) finishWave() {
 	w, bytes := &c.wave, 0
 	for _, s := range w.steps {
 		s.finish()
+		s.continueScript()
 		size := s.Reply.Size()
 		s.job.held += size
 		bytes += size
@@ -256,7 +265,7 @@ func (j *job) end() {
 func (s startedStep) finish() {
 	o := s.operation
 	switch {
-	case o.Failure != nil && errors.Is(o.Err, coord.ErrTransactionLimit):
+	case o.Failure != nil && errors.Is(o.Err, coord.ErrTransactionLimit) && s.Script == nil:
 		advised := *o.Failure
 		advised.Message += pipelineAdvice
 		s.Reply = rejection(&advised)
@@ -269,6 +278,17 @@ func (s startedStep) finish() {
 		s.Reply = resp.OK()
 	default:
 		s.Reply = o.Response.(resp.Reply)
+	}
+}
+
+// continueScript starts a job again if its scripts need another kind of operation.
+func (s startedStep) continueScript() {
+	if s.Script == nil {
+		return
+	}
+	failure := s.operation.Failure
+	if next := s.Script.Ended(s.Reply, failure != nil && failure != entry.KeyNotFound); next != nil {
+		*s.Step, s.job.started = *next, 0
 	}
 }
 

@@ -173,6 +173,7 @@ func (c *connection) take(args [][]byte) {
 	queued := c.transaction.bytes
 	t, accepted := c.parse(cmd, args, overhead)
 	size, overhead = size+t.Memory, overhead+t.Memory
+	size += t.Retains
 	switch x := &c.transaction; {
 	case !accepted && cmd != nil && cmd.Name == "exec":
 		c.discard()

@@ -26,7 +26,7 @@ the applications that were tested, and those that should not use PairDB.
 func TestPageOfCommands(t *testing.T) {
 	const path = "../../ops/docs/redis-commands.md"
 	want := pageIntroduction
-	for _, f := range newTable().Families() {
+	for _, f := range newTable(scripts.NewRunner(false)).Families() {
 		want += describeFamily(f)
 	}
 	if *rewrite {

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
 )
 
 // Options configure a Server. A zero field takes the default in brackets.
@@ -39,6 +40,7 @@ type Server struct {
 	commands    *command.Table
 	started     time.Time
 	censuses    censuses
+	scripts     *scripts.Runner
 	operations  sync.Pool // of *entry.Operation
 	writers     sync.Pool // of *bufio.Writer
 
@@ -55,8 +57,9 @@ func New(opts Options) (*Server, error) {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
 	}
 	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, 1000), cmp.Or(opts.MaxMembers, 4096)
+	runner := scripts.NewRunner(opts.NoScripts)
 	return &Server{
-		opts: opts, started: time.Now(), commands: newTable(), open: map[*connection]struct{}{},
+		opts: opts, started: time.Now(), commands: newTable(runner), scripts: runner, open: map[*connection]struct{}{},
 		connections: opts.Gate.NewPool(rejections.Redis, opts.MaxConnections, entry.AuthenticationTimeout),
 		operations:  sync.Pool{New: func() any { return new(entry.Operation) }},
 		writers:     sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 16<<10) }},

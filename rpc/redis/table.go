@@ -6,13 +6,15 @@ import (
 
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command/collections"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
 )
 
 // newTable returns all commands: those of package command, and those that need a connection.
-func newTable() *command.Table {
+func newTable(runner *scripts.Runner) *command.Table {
 	const signIn = command.BeforeAuth | command.Session
 	const tenants = "The user name is the tenant, and the password its token. It is rejected in a `MULTI` block."
 	return command.NewTable(append(collections.Families(),
+		runner.Family(),
 		command.Family{Name: "transactions", Commands: []command.Command{
 			own(parseMulti, command.Command{Name: "multi", Arity: 1, Flags: command.Immediate}),
 			own(parseExec, command.Command{Name: "exec", Arity: 1, Flags: command.Immediate,

@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
@@ -37,6 +38,7 @@ type transaction struct {
 	before  selection // at MULTI. A queued SELECT applies at once to the commands that are queued after it.
 	bytes   int       // that count as memory of the client
 	tasks   []command.Task
+	scripts *scripts.Request              // nil if no task is a script
 	watched map[string]*coord.Observation // by key; nil until the key was read
 }
 
@@ -155,7 +157,12 @@ func (x *transaction) task() command.Task {
 	for i := range x.tasks {
 		j.Declare(&x.tasks[i])
 	}
-	t := j.Task()
+	var t command.Task
+	if x.scripts != nil {
+		t = x.scripts.Task(&j)
+	} else {
+		t = j.Task()
+	}
 	t.Guard = func() *resp.Reply {
 		for _, seen := range x.watched {
 			if seen == nil { // WATCH has failed

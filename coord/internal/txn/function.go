@@ -54,7 +54,7 @@ func (t *transaction) add(name string, writable bool) error {
 
 // discover adds a key that the function needs.
 func (t *transaction) discover(name string, writable bool) error {
-	if t.byName[name] == nil {
+	if t.byName[name] == nil && (t.Expected == nil || !t.Expected(name)) {
 		if t.undeclared++; t.undeclared > coord.MaxUndeclaredKeys {
 			return fmt.Errorf("%w: want at most %d keys that it has not declared", coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
 		}

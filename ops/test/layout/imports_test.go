@@ -48,6 +48,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		"modernc.org/sqlite":                 "backends/sqlite",
 		"github.com/jackc/pgx":               "backends/postgres backends/postgrestest ops/internal/bulk",
 		"github.com/redis/go-redis":          "backends/redis backends/redistest ops/internal/bulk",
+		"github.com/yuin/gopher-lua":         "rpc/redis/internal/script/lua",
 		"github.com/hashicorp/hcl":           "ops/config",
 		"github.com/hashicorp/go-hclog":      "ops/process ops/internal/telemetry/logging",
 		"github.com/urfave/cli":              "ops/cli",

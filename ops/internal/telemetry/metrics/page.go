@@ -7,6 +7,7 @@
 package metrics
 
 import (
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -51,6 +52,16 @@ func (p *Page) Gauge(name, help string, read func() float64) {
 // called as by Gauge.
 func (p *Page) Counter(name, help string, read func() uint64) {
 	p.add(family{name, "counter", help, func(w *writer) { w.count(name, "", read()) }})
+}
+
+// Outcomes adds a counter with the label outcome. Read is called as by Gauge.
+func (p *Page) Outcomes(name, help string, read func() map[string]uint64) {
+	p.add(family{name, "counter", help, func(w *writer) {
+		counts := read()
+		for _, outcome := range slices.Sorted(maps.Keys(counts)) {
+			w.count(name, `outcome="`+outcome+`"`, counts[outcome])
+		}
+	}})
 }
 
 // Write appends the page in the Prometheus text format, ordered by name.

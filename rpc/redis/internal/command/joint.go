@@ -34,11 +34,11 @@ func (j *Joint) Task() Task {
 	case slices.ContainsFunc(all, func(key string) bool { return key != all[0] }):
 		return OnKey(Step{Key: all[0], Joint: j})
 	}
-	return OnKey(Step{Key: all[0], ReadOnly: len(j.Writes) == 0, Other: ReplaceOther, whole: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(Whole(all[0], len(j.Writes) == 0, func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		keys := coord.NewDraft(func(string) (coord.State, bool) { return *found, true }, now)
 		reply := j.Run(keys)
 		return keys.Changes()[all[0]], reply
-	}})
+	}))
 }
 
 // Declare adds the keys of a task.

@@ -20,6 +20,8 @@ type Task struct {
 	Refused bool
 	// Memory is how many bytes the task may allocate beyond its arguments and the values of its keys.
 	Memory int
+	// Retains is how many bytes the task keeps in memory apart from its arguments.
+	Retains int
 	// Join combines the replies of the steps. It is nil if there is only one step.
 	Join func(replies []resp.Reply) resp.Reply
 	// Serial replaces Steps in a command that needs more than the values of keys.
@@ -42,9 +44,26 @@ type Step struct {
 	Frees    bool            // Run stores no more than the key has, so a full quota permits it
 	Value    []byte          // that Run may store, if the client has sent one
 	Joint    *Joint          // replaces all of the above if the step needs several keys at once; Key is one of them
+	Script   *Script         // nil unless the step runs scripts
 	whole    bool            // Run is a Joint on one key, which chooses the type itself
 
 	Reply resp.Reply // valid when the step has run
+}
+
+// Script is the part of a step whose keys are known only when it runs.
+type Script struct {
+	Keys  []string // that it may touch, so it runs in order with other commands on them
+	Alone bool     // it runs in order with all other commands
+	// Transaction replaces the function of the step's Joint. Expected is as in coord.TransactionRequest.
+	Transaction coord.TransactionFunc
+	Expected    func(key string) bool
+	// Ended gets the reply, and whether the operation has failed. If it returns a step, that runs instead.
+	Ended func(reply resp.Reply, failed bool) *Step
+}
+
+// Whole returns a step whose function gets values of any type, and chooses the type of what it stores.
+func Whole(key string, readOnly bool, run Func) Step {
+	return Step{Key: key, ReadOnly: readOnly, Other: ReplaceOther, whole: true, Run: run}
 }
 
 // OtherType is what a step does with a value that does not have its type.

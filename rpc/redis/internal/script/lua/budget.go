@@ -48,13 +48,14 @@ func (e *BoundError) Error() string {
 	return fmt.Sprintf("the script exceeds its bound of %d %s", e.Limit, e.Unit)
 }
 
-// meter is the part of a Machine that counts.
+// Account is a budget, and what runs have used of it.
+type Account struct{ Limit, Used Budget }
+
+// meter is the part of a Machine that counts. Its used steps include the fuel.
 type meter struct {
-	budget  Budget
-	granted int // steps so far, including fuel
-	fuel    int // steps until the next check
-	bytes   int
-	began   time.Time // zero during the first ration, so that a short run never reads the clock
+	Account
+	fuel  int       // steps until the next check
+	began time.Time // zero during the first ration, so that a short run never reads the clock
 }
 
 // Spend pays for steps.
@@ -65,26 +66,35 @@ func (m *meter) Spend(steps int) {
 }
 
 func (m *meter) refuel() {
-	used := m.granted - m.fuel
+	used := m.Used.Steps - m.fuel
 	switch {
-	case used > m.budget.Steps:
-		Abort(&BoundError{m.budget.Steps, "steps"})
-	case used < ration || m.budget.Time == 0:
+	case used > m.Limit.Steps:
+		Abort(&BoundError{m.Limit.Steps, "steps"})
+	case used < ration || m.Limit.Time == 0:
 	case m.began.IsZero():
 		m.began = time.Now()
-	case time.Since(m.began) > m.budget.Time:
-		Abort(&BoundError{int(m.budget.Time.Milliseconds()), "milliseconds"})
+	case m.total().Time > m.Limit.Time:
+		Abort(&BoundError{int(m.Limit.Time.Milliseconds()), "milliseconds"})
 	}
-	m.fuel = min(ration, m.budget.Steps-used)
-	m.granted = used + m.fuel
+	m.fuel = min(ration, m.Limit.Steps-used)
+	m.Used.Steps = used + m.fuel
+}
+
+// total returns what has been used so far.
+func (m *meter) total() Budget {
+	used := m.Used
+	if used.Steps = min(used.Steps-m.fuel, m.Limit.Steps); !m.began.IsZero() {
+		used.Time += time.Since(m.began)
+	}
+	return used
 }
 
 // Allocate pays for bytes of memory, and for filling them.
 func (m *meter) Allocate(bytes int) {
-	if bytes < 0 || bytes > m.budget.Bytes-m.bytes {
-		Abort(&BoundError{m.budget.Bytes, "bytes of memory"})
+	if bytes < 0 || bytes > m.Limit.Bytes-m.Used.Bytes {
+		Abort(&BoundError{m.Limit.Bytes, "bytes of memory"})
 	}
-	m.bytes += bytes
+	m.Used.Bytes += bytes
 	m.Spend(1 + bytes/BytesPerStep)
 }
 

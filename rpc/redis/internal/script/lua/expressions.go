@@ -263,4 +263,3 @@ func (c *compiler) constructor(e *ast.TableExpr) expression {
 		return t
 	}
 }
-

@@ -64,10 +64,10 @@ type abortion struct{ err error }
 // Abort ends the current run with an error that no script can catch.
 func Abort(err error) { panic(abortion{err}) }
 
-// Run calls f with a new machine, and returns what the run has used. The error is an *Error, a
+// Run calls f with a new machine, and adds what it uses to the account. The error is an *Error, a
 // *BoundError, one that was passed to Abort, or wraps ErrDefect.
-func Run(env *Environment, budget Budget, f func(m *Machine)) (used Budget, err error) {
-	m := &Machine{env: env, meter: meter{budget: budget}, thread: thread{stack: make([]Value, 0, 24), callers: make([]frame, 0, 3)}}
+func Run(env *Environment, account *Account, f func(m *Machine)) (err error) {
+	m := &Machine{env: env, meter: meter{Account: *account}, thread: thread{stack: make([]Value, 0, 24), callers: make([]frame, 0, 3)}}
 	switch cause := try(func() { f(m) }).(type) {
 	case nil:
 	case *Error:
@@ -80,7 +80,8 @@ func Run(env *Environment, budget Budget, f func(m *Machine)) (used Budget, err 
 	for _, c := range m.coroutines {
 		c.stop()
 	}
-	return Budget{Steps: min(m.granted-m.fuel, budget.Steps), Bytes: m.bytes}, err
+	account.Used = m.total()
+	return err
 }
 
 // try returns the value with which f has panicked, or nil.

@@ -1,0 +1,92 @@
+package scripts
+
+import (
+	"container/list"
+	"sync"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/script"
+)
+
+// Sizes of the cache.
+const (
+	tenantCacheBytes = 32 << 20
+	cacheBytes       = 128 << 20
+)
+
+// cache holds compiled scripts by tenant and name. A tenant beyond its limit loses the script that it has
+// not used for the longest time. If all together are beyond theirs, the tenant that has most does.
+type cache struct {
+	tenantLimit, limit int
+
+	mu      sync.Mutex
+	tenants map[string]*tenantCache // none is empty
+	bytes   int
+}
+
+type tenantCache struct {
+	name   string
+	byName map[string]*list.Element
+	recent list.List // of *script.Script, the last used one first
+	bytes  int
+}
+
+func newCache(tenantLimit, limit int) *cache {
+	return &cache{tenantLimit: tenantLimit, limit: limit, tenants: map[string]*tenantCache{}}
+}
+
+// get returns a script, or nil.
+func (c *cache) get(tenant, sha string) *script.Script {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := c.tenants[tenant]
+	if t == nil || t.byName[sha] == nil {
+		return nil
+	}
+	element := t.byName[sha]
+	t.recent.MoveToFront(element)
+	return element.Value.(*script.Script)
+}
+
+func (c *cache) put(tenant string, s *script.Script) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := c.tenants[tenant]
+	if t == nil {
+		t = &tenantCache{name: tenant, byName: map[string]*list.Element{}}
+		c.tenants[tenant] = t
+	}
+	if t.byName[s.SHA] != nil {
+		return
+	}
+	t.byName[s.SHA] = t.recent.PushFront(s)
+	t.bytes, c.bytes = t.bytes+s.Size, c.bytes+s.Size
+	for t.bytes > c.tenantLimit {
+		c.evict(t)
+	}
+	for c.bytes > c.limit {
+		for _, other := range c.tenants {
+			if other.bytes > t.bytes {
+				t = other
+			}
+		}
+		c.evict(t)
+	}
+}
+
+func (c *cache) evict(t *tenantCache) {
+	s := t.recent.Remove(t.recent.Back()).(*script.Script)
+	delete(t.byName, s.SHA)
+	t.bytes, c.bytes = t.bytes-s.Size, c.bytes-s.Size
+	if len(t.byName) == 0 {
+		delete(c.tenants, t.name)
+	}
+}
+
+func (c *cache) flush(tenant string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t := c.tenants[tenant]; t != nil {
+		c.bytes -= t.bytes
+		delete(c.tenants, tenant)
+	}
+}

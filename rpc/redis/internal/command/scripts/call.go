@@ -1,0 +1,124 @@
+package scripts
+
+import (
+	"errors"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
+)
+
+// call is a script with its input, and with what it inherits from its connection.
+type call struct {
+	script     *script.Script
+	input      script.Input
+	bytes      int // of the input
+	readOnly   bool
+	commands   *command.Table
+	db         int
+	maxMembers int
+	outcome    atomic.Uint32 // of the last run, which may outlive an operation that has failed
+}
+
+// newCall copies the arguments, of which the first ones are KEYS.
+func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly bool) *call {
+	c := &call{script: s, readOnly: readOnly, commands: client.Commands(), db: client.Database(), maxMembers: client.MaxMembers()}
+	all := make([]string, len(args))
+	for i, argument := range args {
+		all[i], c.bytes = string(argument), c.bytes+len(argument)
+	}
+	c.input = script.Input{Keys: all[:keys], Args: all[keys:], Seed: client.Seed()}
+	return c
+}
+
+func (c *call) hasSameScript(other *call) bool { return c.script == other.script }
+
+// errFirstKey ends a run without data.
+var errFirstKey = errors.New("the script has reached a key")
+
+// probe runs the script without data. If the error is errFirstKey, it returns the keys of that command.
+func (c *call) probe(now time.Time, budget lua.Budget) (first command.Joint, err error) {
+	h := c.newHost(now)
+	_, err = c.script.Run(&c.input, h, &lua.Account{Limit: budget})
+	return h.touched, err
+}
+
+// host executes the commands of one run. It implements script.Host and command.Env.
+type host struct {
+	*call
+	keys    *coord.Draft  // nil: the run ends at its first key
+	touched command.Joint // by the current command
+	now     time.Time
+	db      int
+	random  rand.PCG
+}
+
+func (c *call) newHost(now time.Time) *host {
+	h := &host{call: c, now: now, db: c.db}
+	h.random.Seed(c.input.Seed, 1)
+	return h
+}
+
+func (h *host) Own(argument []byte) []byte { return argument }
+func (h *host) Database() int              { return h.db }
+func (h *host) Select(db int)              { h.db = db }
+func (h *host) MaxMembers() int            { return h.maxMembers }
+func (h *host) Now() time.Time             { return h.now }
+func (h *host) Seed() uint64               { return h.random.Uint64() }
+func (h *host) Knows(name []byte) bool     { return h.commands.Lookup(name) != nil }
+
+const notAllowed = "ERR This Redis command is not allowed from script"
+
+func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
+	cmd := h.commands.Lookup(args[0])
+	switch {
+	case cmd == nil:
+		return resp.Error("ERR Unknown Redis command called from script"), nil
+	case !cmd.Accepts(len(args)):
+		return resp.Error("ERR Wrong number of args calling Redis command from script"), nil
+	case cmd.Is(command.NoScript):
+		return resp.Error(notAllowed), nil
+	case cmd.Is(command.Write) && h.readOnly:
+		return resp.Error("ERR Write commands are not allowed from read-only scripts."), nil
+	}
+	task := cmd.Parse(h, args)
+	if len(task.Steps) == 0 {
+		return task.Reply, nil
+	}
+	h.touched = command.Joint{Reads: h.touched.Reads[:0], Writes: h.touched.Writes[:0]}
+	if h.touched.Declare(&task); h.keys == nil {
+		return resp.Reply{}, errFirstKey
+	}
+	before := h.payForValues(meter)
+	reply := task.RunOn(h.keys)
+	// A value that a command has replaced is garbage, so only growth counts as memory.
+	meter.Allocate(max(h.payForValues(meter)-before, 0))
+	return reply, nil
+}
+
+// Prices of the keys of a command, before it runs and again afterwards.
+const (
+	keySteps = 20
+	// A command may decode and encode each member of a collection, but it only copies a string.
+	collectionBytesPerStep = 16
+)
+
+// payForValues pays for the values of the current command, and returns their size.
+func (h *host) payForValues(meter script.Meter) (bytes int) {
+	for _, keys := range [][]string{h.touched.Reads, h.touched.Writes} {
+		for _, key := range keys {
+			found, rate := h.keys.Get(key), collectionBytesPerStep
+			if found.Type == coord.TypeString {
+				rate = lua.BytesPerStep
+			}
+			meter.Spend(keySteps + len(found.Value)/rate)
+			bytes += len(found.Value)
+		}
+	}
+	return bytes
+}

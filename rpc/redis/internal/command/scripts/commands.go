@@ -1,0 +1,196 @@
+package scripts
+
+import (
+	"errors"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
+)
+
+// Client is what scripts need from the connection that sends them.
+type Client interface {
+	command.Env
+	Tenant() string
+	Commands() *command.Table
+	Memory() resp.Memory
+	// Block returns the request of the open MULTI block, or nil if there is none.
+	Block() *Request
+}
+
+// Outcome is how a call of a script has ended.
+type Outcome uint8
+
+const (
+	notRun    Outcome = iota
+	Succeeded         // the reply is no error
+	Failed            // the reply is an error of the script, or of its operation
+	Exceeded          // a bound has ended it
+	Unknown           // the reply is NOSCRIPT
+)
+
+// Runner holds the scripts of all tenants of a coordinator. It is safe for concurrent use.
+type Runner struct {
+	off      bool
+	cache    *cache
+	slots    *slots
+	outcomes [Unknown + 1]atomic.Uint64
+}
+
+// NewRunner returns a runner. If it is off, it refuses all commands.
+func NewRunner(off bool) *Runner {
+	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes), slots: newSlots(max(runtime.GOMAXPROCS(0)/2, 2))}
+}
+
+// Count returns how many calls have had an outcome.
+func (r *Runner) Count(o Outcome) uint64 { return r.outcomes[o].Load() }
+
+// Family returns the commands.
+func (r *Runner) Family() command.Family {
+	const unknown = "Each coordinator has its own cache of scripts, so expect `NOSCRIPT` at any time."
+	// The keys of EVAL are not in the table, because its KEYS need not be keys, and must reach the script unchanged.
+	eval := func(name string, flags command.Flags, differs string) command.Command {
+		bySHA, readOnly := strings.HasPrefix(name, "evalsha"), flags == command.ReadOnly
+		return command.Command{Name: name, Arity: -3, Flags: flags | command.NoScript, Differs: differs,
+			Parser: r.parser(func(c Client, args [][]byte) command.Task { return r.parseEval(c, args, bySHA, readOnly) })}
+	}
+	return command.Family{Name: "scripting", Commands: []command.Command{
+		eval("eval", command.Write, "Scripts have [bounds and a few differences](redis.md#scripts)."),
+		eval("eval_ro", command.ReadOnly, ""),
+		eval("evalsha", command.Write, unknown),
+		eval("evalsha_ro", command.ReadOnly, ""),
+		{Name: "script", Arity: -2, Flags: command.NoScript, Parser: r.parser(r.parseScript),
+			Differs: "`LOAD`, `EXISTS` and `FLUSH` concern the tenant's scripts on one coordinator, and take effect at once within `MULTI`. `KILL` never finds a script."},
+	}}
+}
+
+func (r *Runner) parser(parse func(Client, [][]byte) command.Task) command.Parser {
+	return func(env command.Env, args [][]byte) command.Task {
+		c, ok := env.(Client)
+		switch {
+		case r.off:
+			return command.Refused("ERR scripts are turned off by the setting redis.scripts")
+		case !ok:
+			return command.Refused(notAllowed)
+		}
+		return parse(c, args)
+	}
+}
+
+func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) command.Task {
+	const shaBytes = 40
+	keys, valid := entry.ParseNumber(args[2])
+	switch {
+	case bySHA && len(args[1]) != shaBytes:
+		return r.noScript()
+	case !valid:
+		return command.Rejected(command.NotIntegerError)
+	case keys > int64(len(args)-3):
+		return command.Rejected("ERR Number of keys can't be greater than number of args")
+	case keys < 0:
+		return command.Rejected("ERR Number of keys can't be negative")
+	}
+	s, err := r.find(c.Tenant(), args[1], bySHA)
+	switch {
+	case err != nil:
+		r.outcomes[outcomeOf(err)].Add(1)
+		return command.Replied(failure(err))
+	case s == nil:
+		return r.noScript()
+	case readOnly && s.HasFlags && !s.NoWrites:
+		return command.Rejected("ERR Can not execute a script with write flag using *_ro command.")
+	}
+	call := newCall(c, s, args[3:], int(keys), readOnly || s.NoWrites)
+	var t command.Task
+	request := c.Block()
+	if request == nil {
+		request = new(Request)
+		t = request.Task(request.add(r, c, call))
+	} else {
+		t = command.OnKey(command.Step{Joint: request.add(r, c, call)})
+	}
+	if slices.IndexFunc(request.calls, call.hasSameScript) == len(request.calls)-1 {
+		t.Retains = s.Size // even if the cache drops it
+	}
+	return t
+}
+
+func (r *Runner) noScript() command.Task {
+	r.outcomes[Unknown].Add(1)
+	return command.Replied(resp.Error("NOSCRIPT No matching script. Please use EVAL."))
+}
+
+// shortSource is the size up to which a script is compiled without a slot.
+const shortSource = 4 << 10
+
+// find returns the script with a name or a source. It returns nil for an unknown name.
+func (r *Runner) find(tenant string, text []byte, bySHA bool) (*script.Script, error) {
+	if bySHA {
+		return r.cache.get(tenant, strings.ToLower(string(text))), nil
+	}
+	if s := r.cache.get(tenant, script.SHA(text)); s != nil {
+		return s, nil
+	}
+	if len(text) > shortSource {
+		release, err := r.slots.take(tenant)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+	}
+	s, err := script.Compile(text, lua.Budget{Steps: fullSteps, Bytes: fullBytes})
+	if err == nil {
+		r.cache.put(tenant, s)
+	}
+	return s, err
+}
+
+func outcomeOf(err error) Outcome {
+	if _, ok := errors.AsType[*lua.BoundError](err); ok {
+		return Exceeded
+	}
+	return Failed
+}
+
+// failure is the reply to a script that was not compiled, or was cut short.
+func failure(err error) resp.Reply {
+	if outcomeOf(err) == Exceeded {
+		return resp.Error("ERR " + err.Error() + " (not_applied)")
+	}
+	return resp.Error("ERR " + err.Error())
+}
+
+func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
+	switch sub := strings.ToLower(resp.Printable(args[1])); {
+	case sub == "load" && len(args) == 3:
+		s, err := r.find(c.Tenant(), args[2], false)
+		if err != nil {
+			return command.Replied(failure(err))
+		}
+		return command.Replied(resp.String(s.SHA))
+	case sub == "exists" && len(args) > 2:
+		known := make([]resp.Reply, len(args)-2)
+		for i, name := range args[2:] {
+			s, _ := r.find(c.Tenant(), name, true) // only a compilation fails
+			known[i] = resp.Boolean(s != nil)
+		}
+		return command.Replied(resp.Array(known...))
+	case sub == "flush":
+		if mode := strings.ToLower(resp.Printable(args[len(args)-1])); len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
+			return command.Rejected("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+		}
+		r.cache.flush(c.Tenant())
+		return command.Replied(resp.OK())
+	case sub == "kill" && len(args) == 2:
+		return command.Replied(resp.Error("NOTBUSY No scripts in execution right now."))
+	case sub == "load" || sub == "exists" || sub == "kill":
+		return command.Refused(command.ArityError("script|" + sub))
+	}
+	return command.Refused("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try SCRIPT HELP.")
+}

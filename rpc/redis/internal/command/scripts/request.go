@@ -1,0 +1,202 @@
+package scripts
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
+)
+
+// Budgets of a run. The scripts of a MULTI block share them.
+const (
+	smallSteps = 30_000
+	smallBytes = 1 << 20
+
+	// A transaction is aborted by those who have waited a second for its keys.
+	fullSteps = 20_000_000
+	fullBytes = 128 << 20
+	fullTime  = time.Second
+
+	// totalSteps bounds all runs of a request together.
+	totalSteps = 5 * fullSteps
+)
+
+// Request is the scripts of one atomic operation: a single one, or those of a MULTI block. The zero
+// Request has none. Its runs follow each other, so it needs no lock.
+type Request struct {
+	runner *Runner
+	tenant string
+	memory resp.Memory
+	began  time.Time
+	calls  []*call
+	names  names
+
+	joint *command.Joint // all commands, and the keys that they are known to touch
+	// alone is set if the request must not run beside other commands of its connection: it touches
+	// keys that they cannot expect, or takes long.
+	alone bool
+	long  bool // the small budget is not enough
+	spent int  // steps, in all runs
+	held  int  // bytes of a large reply
+
+	run *run // the current one
+}
+
+// add adds a script. The result runs it, and has its first keys.
+func (r *Request) add(runner *Runner, client Client, c *call) *command.Joint {
+	r.runner, r.tenant, r.memory, r.began = runner, client.Tenant(), client.Memory(), client.Now()
+	r.calls = append(r.calls, c)
+	r.names.add(c.db, c.input.Keys)
+	first, err := c.probe(r.began, lua.Budget{Steps: smallSteps, Bytes: smallBytes})
+	r.long = r.long || err != nil && !errors.Is(err, errFirstKey)
+	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
+	first.Bytes, first.Run = c.bytes, func(keys *coord.Draft) resp.Reply { return r.run.script(c, keys) }
+	return &first
+}
+
+// Task returns the cheapest atomic task for commands among which are the scripts of the request.
+func (r *Request) Task(j *command.Joint) command.Task {
+	r.joint = j
+	keys := j.Keys()
+	switch {
+	case r.long || slices.ContainsFunc(keys, func(key string) bool { return key != keys[0] }):
+	case len(keys) > 0:
+		return command.OnKey(r.onKey(keys[0]))
+	default:
+		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.began); finished {
+			r.end(false)
+			return command.Replied(reply)
+		}
+	}
+	return command.OnKey(r.transaction())
+}
+
+// unfinished is the reply of an operation on one key that has given up. No real status has a line break.
+const unfinished = "\n"
+
+// onKey returns the step that runs the request as an operation on one key.
+func (r *Request) onKey(key string) command.Step {
+	s := command.Whole(key, len(r.joint.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
+			if name != key {
+				return coord.State{}, false
+			}
+			return *found, true
+		}, now)
+		if !finished {
+			return command.Keep(resp.Status(unfinished))
+		}
+		return changes[key], reply
+	})
+	s.Script = &command.Script{Keys: r.names.besides(key), Alone: r.alone, Ended: func(reply resp.Reply, failed bool) *command.Step {
+		if !failed && reply.IsStatus() && reply.Text() == unfinished {
+			return new(r.transaction())
+		}
+		r.end(failed)
+		return nil
+	}}
+	return s
+}
+
+func (r *Request) readOnly() bool {
+	return !slices.ContainsFunc(r.calls, func(c *call) bool { return !c.readOnly })
+}
+
+// attempt runs the request with the small budget, and reports whether that and the keys were enough.
+func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, resp.Reply, bool) {
+	changes, reply := r.execute(get, now, lua.Budget{Steps: smallSteps, Bytes: smallBytes})
+	r.long = r.run.cutShort && len(r.run.missing) == 0
+	return changes, reply, !r.run.cutShort && len(r.run.missing) == 0
+}
+
+func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
+	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}}
+	keys := coord.NewDraft(r.run.fetch, now)
+	reply := r.joint.Run(keys)
+	r.spent += r.run.account.Used.Steps
+	if r.run.changes = keys.Changes(); len(r.run.missing) > 0 {
+		return nil, resp.Reply{}
+	}
+	return r.run.changes, reply
+}
+
+// transaction returns the step that runs the request as a transaction. It declares the keys that an
+// unfinished run has asked for.
+func (r *Request) transaction() command.Step {
+	j := &command.Joint{Reads: r.joint.Reads, Writes: r.joint.Writes, Bytes: r.joint.Bytes}
+	if r.run != nil {
+		r.alone = r.alone || slices.ContainsFunc(r.run.missing, r.names.lacks)
+		j.Reads = slices.Concat(j.Reads, slices.DeleteFunc(r.run.missing, r.names.lacks)) // the transaction counts the others
+		for _, key := range j.Reads {
+			if _, changed := r.run.changes[key]; changed {
+				j.Writes = append(j.Writes, key)
+			}
+		}
+	}
+	s := command.Step{Joint: j, Script: &command.Script{
+		Keys: r.names.stored, Alone: r.alone || r.long, Transaction: r.transact,
+		Expected: func(key string) bool { return !r.names.lacks(key) },
+		Ended: func(_ resp.Reply, failed bool) *command.Step {
+			r.end(failed)
+			return nil
+		},
+	}}
+	if keys := j.Keys(); len(keys) > 0 {
+		s.Key = keys[0]
+	}
+	return s
+}
+
+// transact implements coord.TransactionFunc.
+func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+	if !r.long {
+		if changes, reply, _ := r.attempt(get, now); !r.long {
+			r.run.guess()
+			return changes, reply, nil
+		}
+	}
+	if r.spent > totalSteps-fullSteps {
+		r.runner.outcomes[Exceeded].Add(1)
+		r.calls = nil
+		return nil, failure(&lua.BoundError{Limit: totalSteps, Unit: "steps in all its runs"}), nil
+	}
+	release, err := r.runner.slots.take(r.tenant)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
+	changes, reply := r.execute(get, now, lua.Budget{Steps: fullSteps, Bytes: fullBytes, Time: fullTime})
+	r.run.guess()
+	return changes, reply, r.hold(reply.Size())
+}
+
+// hold counts a large reply as memory of the client until its transaction has ended.
+func (r *Request) hold(bytes int) error {
+	r.memory.Hold(-r.held)
+	if r.held = 0; bytes > limit.Large && !r.memory.HasRoom(bytes) {
+		return entry.ErrNoMemory
+	}
+	r.held = bytes
+	r.memory.Hold(bytes)
+	return nil
+}
+
+// end counts the outcomes. Failed is set if the operation has failed.
+func (r *Request) end(failed bool) {
+	if r.held > 0 {
+		r.memory.Hold(-r.held)
+	}
+	for _, c := range r.calls {
+		outcome := Outcome(c.outcome.Load())
+		if failed {
+			outcome = Failed
+		}
+		r.runner.outcomes[outcome].Add(1)
+	}
+}

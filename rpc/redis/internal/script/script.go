@@ -1,0 +1,169 @@
+// Package script runs Lua scripts as Redis does. It adds the table redis to the language in package lua
+// and the libraries in package library, and converts between values and replies. It knows nothing about
+// keys: the commands of a script go to a Host.
+package script
+
+import (
+	"crypto/sha1"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/library"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
+)
+
+// Bounds that do not depend on a budget.
+const (
+	MaxSourceBytes = 1 << 20
+	MaxReplyBytes  = 32 << 20
+	MaxReplyDepth  = 200
+)
+
+// Script is a compiled script. Any number of runs may use it at once.
+type Script struct {
+	SHA      string
+	HasFlags bool // it begins with #!lua
+	NoWrites bool // one of its flags is no-writes
+	Size     int  // about how many bytes it occupies
+
+	main *lua.Function
+}
+
+// environment is immutable, so all runs share it.
+var environment = sync.OnceValue(func() *lua.Environment {
+	api := redisTable()
+	return library.Environment(map[string]lua.Value{"redis": api, "server": api})
+})
+
+// SHA returns the name of a script: the SHA-1 hash of its source, in lower case.
+func SHA(source []byte) string {
+	sum := sha1.Sum(source)
+	return hex.EncodeToString(sum[:])
+}
+
+// Compile compiles a script within a budget. The error is a *lua.BoundError, or has the words of Redis.
+func Compile(source []byte, budget lua.Budget) (*Script, error) {
+	if len(source) > MaxSourceBytes {
+		return nil, &lua.BoundError{Limit: MaxSourceBytes, Unit: "bytes of source"}
+	}
+	s := &Script{SHA: SHA(source)}
+	body, err := s.readFlags(string(source))
+	if err != nil {
+		return nil, err
+	}
+	account := lua.Account{Limit: budget}
+	err = lua.Run(environment(), &account, func(m *lua.Machine) { s.main = m.Compile("user_script", body) })
+	if _, invalid := errors.AsType[*lua.Error](err); invalid {
+		return nil, rejection("Error compiling script (new function): " + err.Error())
+	} else if err != nil {
+		return nil, err
+	}
+	s.Size = account.Used.Bytes / 6 // the rest was for the parser
+	return s, nil
+}
+
+// rejection is an error with the words of Redis.
+type rejection string
+
+func (r rejection) Error() string { return string(r) }
+
+// readFlags reads a first line such as "#!lua flags=no-writes". The rest keeps its line numbers.
+func (s *Script) readFlags(source string) (rest string, err error) {
+	if s.HasFlags = strings.HasPrefix(source, "#!"); !s.HasFlags {
+		return source, nil
+	}
+	line, _, found := strings.Cut(source, "\n")
+	if !found {
+		return "", rejection("Invalid script shebang")
+	}
+	words := strings.Fields(line)
+	if words[0] != "#!lua" {
+		return "", rejection("Unexpected engine in script shebang: " + resp.Printable([]byte(words[0])))
+	}
+	for _, option := range words[1:] {
+		flags, found := strings.CutPrefix(option, "flags=")
+		if !found {
+			return "", rejection("Unknown lua shebang option: " + resp.Printable([]byte(option)))
+		}
+		for flag := range strings.FieldsFuncSeq(flags, func(r rune) bool { return r == ',' }) {
+			switch flag {
+			case "no-writes":
+				s.NoWrites = true
+			case "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys", "allow-key-locking":
+			default:
+				return "", rejection("Unexpected flag in script shebang: " + resp.Printable([]byte(flag)))
+			}
+		}
+	}
+	return source[len(line):], nil
+}
+
+// Meter is the budget of a run. Its methods do not return if the budget is used up.
+type Meter interface {
+	Spend(steps int)
+	Allocate(bytes int)
+}
+
+// Host executes the commands of a script.
+type Host interface {
+	// Call executes a command, and pays for it. It may keep and change args. An error ends the run.
+	Call(meter Meter, args [][]byte) (resp.Reply, error)
+	// Knows reports whether a command exists.
+	Knows(name []byte) bool
+}
+
+// Input is what a script is called with. Runs with the same input and the same replies do the same.
+type Input struct {
+	Keys, Args []string
+	Seed       uint64 // of math.random
+}
+
+// Run runs the script, and returns its reply. An error of the script is a reply.
+// Err is set if the run was cut short: it is a *lua.BoundError, one of the host, or wraps lua.ErrDefect.
+func (s *Script) Run(in *Input, host Host, account *lua.Account) (reply resp.Reply, err error) {
+	err = lua.Run(environment(), account, func(m *lua.Machine) {
+		lua.Private[session](m).host = host
+		library.Seed(m, in.Seed)
+		m.Define("KEYS", list(m, in.Keys))
+		m.Define("ARGV", list(m, in.Args))
+		var result lua.Value
+		if raised := m.Protect(func() { result = m.CallOne(s.main) }); raised != nil {
+			reply = s.failure(m, raised)
+		} else {
+			reply = (&replier{Machine: m}).reply(result, 1)
+		}
+	})
+	return reply, err
+}
+
+func list(m *lua.Machine, items []string) *lua.Table {
+	t := m.NewTable()
+	for i, item := range items {
+		m.SetAt(t, i+1, item)
+	}
+	return t
+}
+
+// failure is the reply to an error that the script has not caught.
+func (s *Script) failure(m *lua.Machine, raised *lua.Error) resp.Reply {
+	code, v := "ERR ", raised.Value
+	if t, ok := v.(*lua.Table); ok {
+		code, v = "", m.Get(t, "err")
+	}
+	text, isText := m.ToString(v)
+	switch _, isBool := v.(bool); {
+	case isText:
+	case code == "":
+		text = "ERR unknown error"
+	case isBool:
+		text = fmt.Sprint(v)
+	default:
+		text = lua.TypeName(v)
+	}
+	(&replier{Machine: m}).count(len(text))
+	return resp.Error(fmt.Sprintf("%s%s script: %s, on @%s:%d.", code, lua.BeforeNUL(text), s.SHA, raised.Source, raised.Line))
+}
