@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the page of commands")

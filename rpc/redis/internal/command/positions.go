@@ -14,6 +14,7 @@ type Keys struct {
 	First, Last int  // positions of a range of keys; 0: none. Last is -1 for the last argument.
 	Count       int  // position of an argument that says how many keys follow it; 0: none
 	Paired      bool // a value follows each key
+	Names       bool // they need not be keys, so the parser gets them unchecked and unchanged
 }
 
 // The positions that most commands have.
@@ -52,6 +53,9 @@ func (k Keys) each(args [][]byte, visit func(position int)) bool {
 
 // store replaces the keys in args with the stored keys of a database. It returns an error reply if one is too long.
 func (k Keys) store(db int, args [][]byte) (refusal string) {
+	if k.Names {
+		return ""
+	}
 	k.each(args, func(i int) {
 		switch key := args[i]; {
 		case len(key) > coord.MaxKeyBytes:

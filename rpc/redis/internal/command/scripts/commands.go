@@ -54,10 +54,9 @@ func (r *Runner) Count(o Outcome) uint64 { return r.outcomes[o].Load() }
 // Family returns the commands.
 func (r *Runner) Family() command.Family {
 	const unknown = "Each coordinator has its own cache of scripts, so expect `NOSCRIPT` at any time."
-	// The keys of EVAL are not in the table, because its KEYS need not be keys, and must reach the script unchanged.
 	eval := func(name string, flags command.Flags, differs string) command.Command {
 		bySHA, readOnly := strings.HasPrefix(name, "evalsha"), flags == command.ReadOnly
-		return command.Command{Name: name, Arity: -3, Flags: flags | command.NoScript, Differs: differs,
+		return command.Command{Name: name, Arity: -3, Keys: command.Keys{Count: 2, Names: true}, Flags: flags | command.NoScript, Differs: differs,
 			Parser: r.parser(func(c Client, args [][]byte) command.Task { return r.parseEval(c, args, bySHA, readOnly) })}
 	}
 	return command.Family{Name: "scripting", Commands: []command.Command{
