@@ -188,6 +188,7 @@ func TestGoodFiles(t *testing.T) {
 		Insecure: true, Warnings: []string{"insecure = true: non-loopback addresses may lack TLS and tokens"},
 		Server: Server{Listen: "[::]:6000", MaxConnections: 2000, ReadTimeout: 250 * time.Millisecond,
 			WriteTimeout: 90 * time.Second, ShutdownTimeout: 0},
+		Redis: RedisListener{MaxMembers: 100},
 		Metadata: Metadata{Postgres: &Postgres{URL: NewSecret("postgresql://alice:s3cret@db-1:5433/meta?sslmode=require"),
 			MaxConnections: 5, MinConnections: 5, ConnMaxLifetime: time.Hour}},
 		Idempotency: Idempotency{

@@ -71,3 +71,8 @@ logging {
   level  = "warn"
   format = "text"
 }
+
+redis {
+  max_members = 100
+  scripts     = false
+}
