@@ -151,7 +151,8 @@ func listCommand(r *random) command {
 	item := func() string { return r.pick("a", "a", "b", r.member()) }
 	push := cmd(r.pick("LPUSH", "RPUSH", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX"), key).with(r.several(5, func() []string { return []string{item()} })...)
 	return r.oneOf(key,
-		push, push, push, cmd("LINSERT", key, r.pick("BEFORE", "AFTER", "after", "x"), item(), item()), cmd("LSET", key, r.index(), item()),
+		push, push, push, cmd("LINSERT", key, r.pick("BEFORE", "AFTER", "after", "x"), item(), item()),
+		cmd("LSET", key, r.pick("0", "1", "-1", "-3", "5", "100", "x"), item()), // Redis truncates a huge index
 		cmd(r.pick("LPOP", "RPOP"), key).with(r.some(1, r.index())...), r.multiPop("LMPOP", "list", end()),
 		cmd("LREM", key, r.index(), item()), cmd("LTRIM", key, r.index(), r.index()),
 		cmd("LMOVE", key, r.keyOf("list"), end(), end()), cmd("RPOPLPUSH", key, r.keyOf("list")),

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"testing"
 )
 
 func (r *random) score() string {
@@ -102,4 +103,20 @@ func sameScores(got, want reply) bool {
 	w, err := strconv.ParseFloat(want.text, 64)
 	otherDigits := err == nil && math.Float64bits(g) == math.Float64bits(w) && len(want.text) > 16
 	return got.kind == want.kind && (got.text == want.text || otherDigits) && slices.EqualFunc(got.items, want.items, sameScores)
+}
+
+// TestScoresLikeRedis compares how numbers of all sizes and lengths are printed.
+func TestScoresLikeRedis(t *testing.T) {
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		r := p.random()
+		var commands []command
+		for range *commandCount / 40 {
+			digits := strconv.FormatUint(r.Uint64(), 10)
+			score := r.pick("", "-") + digits[:1+r.IntN(len(digits))] + "e" + strconv.Itoa(r.IntN(50)-25)
+			commands = append(commands, cmd("ZADD", "z", score, "m"), cmd("ZSCORE", "z", "m").comparedBy(sameScores))
+		}
+		for part := range slices.Chunk(commands, pipelineLength) {
+			p.compare(t, part)
+		}
+	})
 }

@@ -26,7 +26,8 @@ func hashCommands() []command.Command {
 		{Name: "hlen", Arity: 2, Keys: one, Flags: reads, Parser: hash(parseLength)},
 		{Name: "hkeys", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Array, nameOf))},
 		{Name: "hvals", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Array, valueOf))},
-		{Name: "hgetall", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Map, nameOf, valueOf))},
+		{Name: "hgetall", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Map, nameOf, valueOf)),
+			Differs: "The fields are in the order in which they were added. Redis keeps that order only in a small hash."},
 		{Name: "hrandfield", Arity: -2, Keys: one, Flags: reads, Parser: hash(sample("withvalues", valueOf)), Differs: randomDiffers},
 		{Name: "hscan", Arity: -3, Keys: one, Flags: reads, Parser: hash(scan(nameOf, valueOf)), Differs: scanDiffers},
 	}

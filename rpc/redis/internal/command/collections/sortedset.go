@@ -24,7 +24,7 @@ func sortedSetCommands() []command.Command {
 
 		{Name: "zcard", Arity: 2, Keys: one, Flags: reads, Parser: zset(parseLength)},
 		{Name: "zscore", Arity: 3, Keys: one, Flags: reads, Parser: zset(lookUp(scoreOf)),
-			Differs: "All commands print the shortest digits of a score. For about one fraction in a hundred, Redis prints other digits that mean the same number."},
+			Differs: "All commands print the shortest digits of a score. For about one in a hundred long numbers, Redis prints other digits that mean the same. A score of -0 is stored as 0; Redis keeps the sign in a large set."},
 		{Name: "zmscore", Arity: -3, Keys: one, Flags: reads, Parser: zset(lookUpEach(scoreOf))},
 		{Name: "zrank", Arity: -3, Keys: one, Flags: reads, Parser: zset(rankFrom(front))},
 		{Name: "zrevrank", Arity: -3, Keys: one, Flags: reads, Parser: zset(rankFrom(back))},

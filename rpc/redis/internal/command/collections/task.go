@@ -107,7 +107,7 @@ func (vs *values) overwrite(key string, members []member) resp.Reply {
 	return count(len(members))
 }
 
-// store applies all changes, or none. At most one key of a command grows, so the order does not matter.
+// store applies all changes, or none.
 func (vs *values) store(maxMembers int) {
 	changes := make(map[string]coord.Mutation, len(vs.byKey))
 	for key, v := range vs.byKey {

@@ -1,0 +1,32 @@
+package protocols
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// The members are longer than coord.ShortValueBytes, so each command has to fetch the value.
+func TestCollectionsShrinkWithAFullQuota(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		long := strings.Repeat("v", coord.ShortValueBytes+1)
+		c.expect("HSET h a 1 b "+long+" -> 2", "SADD s a b "+long+" -> 3", "ZADD z 1 a 2 b 3 c 4 "+long+" -> 4", "RPUSH l a b c "+long+" -> 4")
+		s.limit(coord.LimitsChange{StoredBytes: new(int64(1))})
+		c.expect("HSET h c "+long+" -> ERR QUOTA_EXCEEDED", "SUNIONSTORE t s -> ERR QUOTA_EXCEEDED",
+			"HDEL h a -> 1", "SREM s a -> 1", "ZPOPMIN z -> [a 1]", "ZREMRANGEBYSCORE z 2 2 -> 1", "ZMPOP 2 absent z MIN -> [z [[c 3]]]",
+			"LPOP l -> a", "LTRIM l 1 -1 -> OK", "LMPOP 2 absent l LEFT -> [l [c]]")
+		c.expect("HGETALL h -> [b "+long+"]", "SCARD s -> 2", "ZRANGE z 0 -1 -> ["+long+"]", "LRANGE l 0 -1 -> ["+long+"]")
+	})
+}
+
+func TestWorkOfABlockIsBounded(t *testing.T) {
+	withRedis(t, settings{}, func(_ *site, c *redisClient) {
+		c.expect("HSET h f " + strings.Repeat("v", 1<<20) + " -> 1")
+		for command, times := range map[string]int{"HGET h f": 64, "HLEN h": 1024} {
+			c.expect(slices.Concat([]string{"MULTI -> OK", "HSET h new 1 -> QUEUED"}, slices.Repeat([]string{command + " -> QUEUED"}, times),
+				[]string{"EXEC -> ERR invalid request: the transaction is too large", "HEXISTS h new -> 0"})...)
+		}
+	})
+}
