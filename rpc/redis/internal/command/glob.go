@@ -1,6 +1,10 @@
 package command
 
-import "github.com/pairdb/coordinator/coord"
+import (
+	"math"
+
+	"github.com/pairdb/coordinator/coord"
+)
 
 // Glob is a pattern of Redis, which matches bytes. It has one element for each byte of a
 // key, and one for each run of stars.
@@ -82,9 +86,17 @@ func compileClass(pattern []byte) (e element, rest []byte) {
 // star, so its time is at most quadratic in the length of the key (Cox, "Glob Matching Can Be
 // Simple And Fast Too", 2017).
 func (g Glob) Matches(key string) bool {
+	return g.MatchesWithin(key, new(math.MaxInt))
+}
+
+// MatchesWithin is Matches for text that may be longer than a key. It subtracts its comparisons
+// from steps, and gives up if they become negative.
+func (g Glob) MatchesWithin(key string, steps *int) bool {
 	star, resume := -1, 0
 	for e, k := 0, 0; e < len(g) || k < len(key); {
-		switch {
+		switch *steps--; {
+		case *steps < 0:
+			return false
 		case e < len(g) && g[e].star:
 			star, resume = e, k+1
 			e++
@@ -97,17 +109,4 @@ func (g Glob) Matches(key string) bool {
 		}
 	}
 	return true
-}
-
-// StepsPerByte returns how many comparisons Matches needs at most for each byte of a name.
-func (g Glob) StepsPerByte() int {
-	longest, star := 0, -1
-	for i := range g {
-		if g[i].star {
-			star = i
-		} else if star >= 0 {
-			longest = max(longest, i-star)
-		}
-	}
-	return longest + 1
 }

@@ -147,7 +147,8 @@ func TestWorkIsBounded(t *testing.T) {
 		"SRANDMEMBER s -257 -> -ERR the reply would have",
 		"HRANDFIELD h -100001 -> -ERR the count is -100001, want at least -100000",
 		"SUNION"+strings.Repeat(" s", 257)+" -> -ERR the keys of the command hold more than",
-		"SSCAN s 0 MATCH *"+strings.Repeat("x", 600)+" -> -ERR the pattern may need",
+		"SSCAN s 0 MATCH *"+strings.Repeat("m", 20)+"x -> -ERR the pattern needs more than",
+		"SSCAN s 0 MATCH *"+strings.Repeat("x", 600)+" -> *2 $1 0 *0",
 		"SSCAN s 0 MATCH "+strings.Repeat("m", 600)+"* -> *2 $1 0 *1",
 		"SSCAN s 0 MATCH "+strings.Repeat("m", 1025)+"* -> -ERR the pattern matches more than")
 }

@@ -5,15 +5,19 @@ import (
 	"strconv"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 const scanDiffers = "One call returns all matches, whatever the cursor and `COUNT` are. " +
-	"A pattern is refused if it is longer than a key can be, or too costly for very long members."
+	"A pattern is refused if it is longer than a key can be, or if it needs more than 16 comparisons for each stored byte."
 
-// maxMatchSteps limits the comparisons of bytes that a pattern may need for one collection.
-const maxMatchSteps = 1 << 27
+// These limit the comparisons that a pattern may need. Most patterns need one or two for each byte.
+const (
+	baseSteps    = 1 << 16
+	stepsPerByte = 16
+)
 
 // scan returns the parser of HSCAN, SSCAN or ZSCAN, which reply with some parts of each member.
 func scan(which ...part) func(*call) command.Task {
@@ -42,14 +46,11 @@ func scan(which ...part) func(*call) command.Task {
 			if len(v.members) > 0 && rejection != "" {
 				return resp.Error(rejection)
 			}
-			steps, perByte := 0, pattern.StepsPerByte()
-			for i := range v.members {
-				steps += len(v.members[i].Name) * perByte
+			steps := baseSteps + stepsPerByte*collection.Size(v.valueType, v.members)
+			found := slices.DeleteFunc(v.members, func(m member) bool { return !pattern.MatchesWithin(string(m.Name), &steps) })
+			if steps < 0 {
+				return resp.Error("ERR the pattern needs more than " + strconv.Itoa(stepsPerByte) + " comparisons for each byte of the members")
 			}
-			if steps > maxMatchSteps {
-				return resp.Error("ERR the pattern may need " + strconv.Itoa(steps) + " steps for these members, want at most " + strconv.Itoa(maxMatchSteps))
-			}
-			found := slices.DeleteFunc(v.members, func(m member) bool { return !pattern.Matches(string(m.Name)) })
 			return resp.Array(resp.String("0"), resp.Array(parts(found, shown...)...))
 		})
 	}
