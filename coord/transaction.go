@@ -70,10 +70,10 @@ type TransactionStats struct {
 // Draft is the keys of a transaction while its function runs. It reads each key once, and shows later
 // steps the changes of earlier ones.
 type Draft struct {
-	Now    time.Time
-	get    func(string) (State, bool)
-	keys   map[string]*draftKey
-	stored int
+	Now     time.Time
+	get     func(string) (State, bool)
+	keys    map[string]*draftKey
+	handled int
 }
 
 type draftKey struct {
@@ -97,7 +97,11 @@ func (d *Draft) key(name string) *draftKey {
 }
 
 // Get returns a key. After a change, it has no ChangeID.
-func (d *Draft) Get(name string) State { return d.key(name).state }
+func (d *Draft) Get(name string) State {
+	found := d.key(name).state
+	d.handled += len(found.Value)
+	return found
+}
 
 // Apply changes a key.
 func (d *Draft) Apply(name string, m Mutation) {
@@ -106,14 +110,14 @@ func (d *Draft) Apply(name string, m Mutation) {
 	}
 	k := d.key(name)
 	k.state, k.change = State{}, m
-	d.stored += len(m.Value)
+	d.handled += len(m.Value)
 	if m.Expires == 0 || m.Expires > d.Now.UnixNano() {
 		k.state = m.State()
 	}
 }
 
-// Stored returns the bytes of all values that were passed to Apply.
-func (d *Draft) Stored() int { return d.stored }
+// Handled returns the bytes of the values of all calls of Get and Apply, as a measure of work.
+func (d *Draft) Handled() int { return d.handled }
 
 // Discard undoes all changes.
 func (d *Draft) Discard() { clear(d.keys) }

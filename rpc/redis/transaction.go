@@ -17,7 +17,7 @@ import (
 const (
 	// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
 	maxTransactionBytes = 8 << 20
-	// Each small command of a block may copy a large value. These limit the memory and the time of that.
+	// Each small command of a block may decode or copy a large value. These limit the memory and the time of that.
 	maxBlockReplyBytes = 64 << 20
 	maxBlockWorkBytes  = 1 << 30
 )
@@ -185,9 +185,9 @@ func (x *transaction) run(keys *coord.Draft) resp.Reply {
 	replied := 0
 	for i := range x.tasks {
 		replies[i] = x.tasks[i].RunOn(keys)
-		if replied += replies[i].Size(); replied > maxBlockReplyBytes || keys.Stored() > maxBlockWorkBytes {
+		if replied += replies[i].Size(); replied > maxBlockReplyBytes || keys.Handled() > maxBlockWorkBytes {
 			keys.Discard()
-			return resp.Error(fmt.Sprintf("ERR %v: want at most %d bytes of replies, and %d of values that its commands write in turn%s (not_applied)",
+			return resp.Error(fmt.Sprintf("ERR %v: want at most %d bytes of replies, and %d of values that its commands read and write in turn%s (not_applied)",
 				coord.ErrTransactionLimit, maxBlockReplyBytes, maxBlockWorkBytes, pipelineAdvice))
 		}
 	}

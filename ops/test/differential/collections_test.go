@@ -5,6 +5,10 @@ package differential
 import (
 	"slices"
 	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/pairdb/coordinator/rpc/collection"
 	"time"
 )
 
@@ -79,7 +83,7 @@ func (r *random) sampleOf(name, key, option string) command {
 	c := cmd(name, key, r.sampleCount()).with(r.some(1, option)...).with(r.rarely("x")...)
 	if c.args[2] == "100" {
 		return c.comparedBy(func(got, want reply) bool {
-			return unordered(1)(got, want) || len(c.args) == 4 && unordered(2)(got, want)
+			return unordered(1)(got, want) || want.items == nil && sameShape(got, want) // oneOf may cut the count off
 		})
 	}
 	return c.comparedBy(sameShape)
@@ -159,4 +163,28 @@ func listCommand(r *random) command {
 		cmd("LLEN", key), cmd("LINDEX", key, r.index()), cmd("LRANGE", key, r.index(), r.index()), cmd("LRANGE", key, "0", "-1"),
 		cmd("LPOS", key, item()).with(r.some(3, "RANK "+r.index(), "COUNT "+r.index(), "MAXLEN "+r.index())...).with(r.rarely("RANK", "x 1")...),
 	)
+}
+
+// TestFullCollectionsLikeRedis uses the most members that are permitted. Redis stores that many in other structures.
+func TestFullCollectionsLikeRedis(t *testing.T) {
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		r := p.random()
+		var names, pairs []string
+		for _, n := range r.Perm(collection.DefaultMaxMembers) {
+			names, pairs = append(names, strconv.Itoa(n)), append(pairs, strconv.Itoa(r.IntN(500)), strconv.Itoa(n))
+		}
+		commands := []command{
+			cmd("HSET", "h").with(pairs...), cmd("SADD", "s").with(names...), cmd("ZADD", "z").with(pairs...), cmd("LPUSH", "l").with(names...),
+			cmd("HDEL", "h").with(names[:900]...), cmd("SREM", "s").with(names[:900]...), cmd("ZREM", "z").with(names[600:1200]...),
+			cmd("HGETALL", "h").comparedBy(unordered(2)), cmd("SMEMBERS", "s").comparedBy(unordered(1)),
+		}
+		for _, line := range []string{
+			"ZRANGE z (100 300 BYSCORE LIMIT 700 50 WITHSCORES", "ZREVRANGEBYSCORE z 300 (100 LIMIT 700 -1", "ZRANGEBYSCORE z 0 9 LIMIT -1 5", "ZREMRANGEBYRANK z 200 -3000",
+			"ZPOPMAX z 300", "ZUNIONSTORE u 2 z s WEIGHTS 0.5 3", "ZRANGE u 0 -1 WITHSCORES", "ZINTER 2 s z AGGREGATE MAX WITHSCORES", "ZDIFF 2 z s", "ZREVRANK u 77",
+			"RPOP l 300", "LREM l 0 77", "LINSERT l AFTER 78 x", "LPOS l x RANK -1", "LTRIM l 100 -100", "LRANGE l 0 -1",
+		} {
+			commands = append(commands, cmd(strings.Fields(line)...))
+		}
+		p.compare(t, commands)
+	})
 }

@@ -57,12 +57,16 @@ func sample(option string, second part) func(*call) command.Task {
 		n := c.signedCount(2)
 		c.require(!paired || c.is(3, option) && !c.has(4), command.SyntaxError)
 		c.require(!paired || max(n, -n) <= math.MaxInt64/2, "ERR value is out of range")
-		return c.read(func(v *value) resp.Reply {
+		t := c.read(func(v *value) resp.Reply {
 			if n < -maxRepeats && len(v.members) > 0 {
 				return resp.Error(fmt.Sprintf("ERR the count is %d, want at least %d", n, -maxRepeats))
 			}
 			return listing(v.at(choose(seed, len(v.members), n)), paired, second)
 		})
+		if n < 0 && n >= -maxRepeats {
+			t.Memory = int(-n) * memberBytes
+		}
+		return t
 	}
 }
 
