@@ -121,12 +121,22 @@ func TestOtherProtocolsShowCollections(t *testing.T) {
 
 	found, err := c.Read(ctx, client.ReadRequest{Key: key})
 	shown("pipeline", found.Type, found.Value, err)
+	changed := false
 	for u, err := range c.Watch(ctx, client.WatchRequest{Values: true}) {
-		if err != nil || len(u.Changes) != 1 {
+		if err != nil || slices.ContainsFunc(u.Changes, func(k client.Change) bool { return k.Key != key }) {
 			t.Fatalf("watch: %+v, %v", u, err)
 		}
-		shown("watch", u.Changes[0].Type, u.Changes[0].Value, nil)
-		break
+		if len(u.Changes) > 0 {
+			if shown("watch", u.Changes[0].Type, u.Changes[0].Value, nil); u.Changes[0].Version != found.Version {
+				found.Version = u.Changes[0].Version
+				break
+			}
+		}
+		if !u.Resync && !changed {
+			sendRedis(t, dev, "default", 1, []any{"SET", "hidden", "changed"})
+			sendRedis(t, dev, "default", 0, []any{"EXPIRE", "user:\x00", 3600})
+			changed = true
+		}
 	}
 	scan, err := dev.Dial().ScanKeys(ctx, &pb.ScanKeysRequest{TenantId: "default", IncludeValues: true})
 	if err != nil {
