@@ -93,8 +93,9 @@ func (s *script) Update(_ context.Context, r coord.UpdateRequest) (coord.UpdateR
 func (s *script) StartUpdate(r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	go func() { callback(s.update(r)) }()
 }
-func (s *script) Transact(context.Context, coord.TransactionRequest) (coord.TransactionResult, error) {
-	return coord.TransactionResult{}, coord.ErrContention
+func (s *script) Transact(_ context.Context, r coord.TransactionRequest) (coord.TransactionResult, error) {
+	_, response, err := r.Run(func(string) (coord.State, bool) { return coord.State{}, true }, time.Now())
+	return coord.TransactionResult{Response: response}, err
 }
 func (s *script) LockOf(context.Context, string, string) (*coord.LockStatus, error) { return nil, nil }
 func (s *script) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
