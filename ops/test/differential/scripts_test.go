@@ -1,0 +1,61 @@
+//go:build ci || soak
+
+package differential
+
+import (
+	"flag"
+	"os"
+	"strings"
+	"testing"
+)
+
+var scriptCount = flag.Int("redis.scripts", 400, "how many random scripts TestScriptsLikeRedis sends, half of them in each protocol")
+
+// TestProbesLikeRedis compares the corners of Lua in which an interpreter is most likely to differ.
+func TestProbesLikeRedis(t *testing.T) {
+	probes, err := os.ReadFile("testdata/probes.lua")
+	must(t, err)
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		for line := range strings.Lines(string(probes)) {
+			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "--") {
+				p.compare(t, []command{cmd("EVAL", strings.ReplaceAll(line, "⏎", "\n"), "2", "a", "b", "42", "text"), cmd("MGET", "a", "b"), cmd("DEL", "a", "b")})
+			}
+		}
+	})
+}
+
+func TestScriptCommandsLikeRedis(t *testing.T) {
+	const source, sha = "return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+	const incr, get = "return redis.call('incr', KEYS[1])", "return redis.call('mget', unpack(KEYS))"
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		p.compare(t, []command{
+			cmd("EVALSHA", sha, "0"), cmd("SCRIPT", "LOAD", source), cmd("EVALSHA", strings.ToUpper(sha), "0"), cmd("EVALSHA_RO", sha, "0"),
+			cmd("SCRIPT", "EXISTS", sha, "x"), cmd("SCRIPT", "FLUSH", "ASYNC"), cmd("SCRIPT", "EXISTS", sha), cmd("EVAL", source, "0"), cmd("EVALSHA", sha, "0"),
+			cmd("SCRIPT", "FLUSH"), cmd("MULTI"), cmd("EVALSHA", sha, "0"), cmd("SCRIPT", "LOAD", source), cmd("EVALSHA", sha, "0"), cmd("EXEC"),
+			cmd("SCRIPT", "FLUSH", "x"), cmd("SCRIPT", "KILL"), cmd("SCRIPT", "LOAD"), cmd("SCRIPT", "EXISTS"), cmd("SCRIPT", "x"),
+			cmd("EVAL", source, "x"), cmd("EVAL", source, "-1"), cmd("EVAL", source, "1"), cmd("EVALSHA", "short", "x"),
+			cmd("EVAL_RO", incr, "1", "a"), cmd("EVAL_RO", "#!lua\n"+source, "0"), cmd("EVAL", incr, "1", "a"), cmd("EVAL_RO", get, "1", "a"), cmd("EVAL_RO", get, "2", "a", "b"),
+			cmd("SELECT", "2"), cmd("EVAL", incr, "1", "\x00"), cmd("EVAL", "return KEYS", "2", "\x00", strings.Repeat("long", 1000)), cmd("GET", "\x00"),
+			cmd("MULTI"), cmd("SET", "a", "5"), cmd("EVAL", "return redis.call('get', 'a') and redis.call('incr', 'b')", "0"), cmd("GET", "a"), cmd("EXEC"), cmd("GET", "b"),
+		})
+	})
+}
+
+// TestScriptsLikeRedis compares the replies of random scripts. They share their keys, so a wrong change
+// shows in a later reply.
+func TestScriptsLikeRedis(t *testing.T) {
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		r := p.random()
+		for sent, differences := 0, 0; sent < *scriptCount/2 && differences < maxDifferences; sent++ {
+			script := randomScript(r)
+			commands := []command{script}
+			if r.oneIn(5) {
+				commands = []command{cmd("MULTI"), plainCommand(r), script, plainCommand(r), cmd("EXEC")}
+			}
+			if !p.compare(t, commands) {
+				differences++
+				t.Log(script.args[1])
+			}
+		}
+	})
+}
