@@ -121,7 +121,7 @@ return true
 return false
 return
 return {err = 'foo\r\nbar'}
-return {{double = 1.5}, {map = {a = 1}}, {set = {a = true}}, {verbatim_string = {format = 'txt', string = 'hi'}}}
+return {{double = 1.5}, {big_number = '123'}, {map = {a = 1}}, {set = {a = true}}, {verbatim_string = {format = 'txt', string = 'hi'}}}
 return setmetatable({}, {__index = function() return 1 end})
 return {redis.error_reply('foo'), redis.error_reply('foo bar'), redis.error_reply('-foo bar'), redis.error_reply(1), redis.status_reply('a\r\nb'), redis.status_reply()}
 

@@ -28,6 +28,8 @@ const (
 	KindBulk
 	KindVerbatim
 	KindDouble
+	KindTruth
+	KindBigNumber
 	KindArray
 	KindMap
 	KindSet
@@ -59,6 +61,12 @@ func Boolean(condition bool) Reply {
 	}
 	return Integer(0)
 }
+
+// Truth returns a boolean of RESP3. RESP2 sends it like Boolean.
+func Truth(condition bool) Reply { return Reply{kind: KindTruth, n: Boolean(condition).n} }
+
+// BigNumber returns an integer of any size, without line breaks. RESP2 sends it as a bulk string.
+func BigNumber(digits string) Reply { return Reply{kind: KindBigNumber, data: []byte(digits)} }
 
 // Bulk returns a bulk string. It does not copy data.
 func Bulk(data []byte) Reply { return Reply{kind: KindBulk, data: data} }
@@ -137,9 +145,17 @@ func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 		b = append(append(append(b, '+'), r.text...), "\r\n"...)
 	case KindError:
 		b = append(append(append(b, '-'), oneLine.Replace(r.text)...), "\r\n"...)
-	case KindInteger:
+	case KindInteger, KindTruth:
+		if r.kind == KindTruth && resp3 {
+			b = append(b, '#', "ft"[r.n], '\r', '\n')
+			break
+		}
 		header(':', r.n)
-	case KindBulk, KindVerbatim, KindDouble:
+	case KindBulk, KindVerbatim, KindDouble, KindBigNumber:
+		if r.kind == KindBigNumber && resp3 {
+			b = append(append(append(b, '('), r.data...), "\r\n"...)
+			break
+		}
 		if r.kind == KindDouble && resp3 {
 			b = append(append(append(b, ','), r.data...), "\r\n"...)
 			break

@@ -90,8 +90,10 @@ func (r *replier) reply(v lua.Value, depth int) resp.Reply {
 	case float64:
 		return resp.Integer(lua.Truncate(v))
 	case bool:
-		if v || lua.Private[session](r.Machine).resp3 {
-			return resp.Boolean(v)
+		if lua.Private[session](r.Machine).resp3 {
+			return resp.Truth(v)
+		} else if v {
+			return resp.Integer(1)
 		}
 	case *lua.Table:
 		if depth > MaxReplyDepth {
@@ -123,7 +125,7 @@ func (r *replier) table(t *lua.Table, depth int) resp.Reply {
 		return resp.Double(f)
 	}
 	if text, found := r.line(t, "big_number"); found {
-		return resp.String(text)
+		return resp.BigNumber(text)
 	}
 	if verbatim, found := r.Get(t, "verbatim_string").(*lua.Table); found {
 		_, hasFormat := r.Get(verbatim, "format").(string)

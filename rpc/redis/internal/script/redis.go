@@ -73,6 +73,7 @@ func execute(c lua.Call) resp.Reply {
 	if err != nil {
 		lua.Abort(err)
 	}
+	c.CheckTime()
 	return reply
 }
 

@@ -143,7 +143,7 @@ func (r *Runner) find(tenant string, text []byte, bySHA bool) (*script.Script, e
 		}
 		defer release()
 	}
-	s, err := script.Compile(text, lua.Budget{Steps: fullSteps, Bytes: fullBytes})
+	s, err := script.Compile(text, fullBudget())
 	if err == nil {
 		r.cache.put(tenant, s)
 	}

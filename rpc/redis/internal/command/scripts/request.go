@@ -13,16 +13,19 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// Budgets of a run. The scripts of a MULTI block share them.
+// smallBudget is that of a run on a goroutine that others need. Like the full one, it is for all scripts
+// of a request together. Its steps end a run long before its time does, unless the machine is overloaded.
+func smallBudget() lua.Budget {
+	return lua.Budget{Steps: 30_000, Bytes: 1 << 20, Time: 50 * time.Millisecond}
+}
+
+// fullBudget is limited because those who have waited a second for a key abort its transaction.
+func fullBudget() lua.Budget {
+	return lua.Budget{Steps: fullSteps, Bytes: 128 << 20, Time: time.Second}
+}
+
 const (
-	smallSteps = 30_000
-	smallBytes = 1 << 20
-
-	// A transaction is aborted by those who have waited a second for its keys.
 	fullSteps = 20_000_000
-	fullBytes = 128 << 20
-	fullTime  = time.Second
-
 	// totalSteps bounds all runs of a request together.
 	totalSteps = 5 * fullSteps
 )
@@ -53,7 +56,7 @@ func (r *Request) add(runner *Runner, client Client, c *call) *command.Joint {
 	r.runner, r.tenant, r.memory, r.began = runner, client.Tenant(), client.Memory(), client.Now()
 	r.calls = append(r.calls, c)
 	r.names.add(c.db, c.input.Keys)
-	first, err := c.probe(r.began, lua.Budget{Steps: smallSteps, Bytes: smallBytes})
+	first, err := c.probe(r.began, smallBudget())
 	r.long = r.long || err != nil && !errors.Is(err, errFirstKey)
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
 	first.Bytes, first.Run = c.bytes, func(keys *coord.Draft) resp.Reply { return r.run.script(c, keys) }
@@ -110,7 +113,7 @@ func (r *Request) readOnly() bool {
 
 // attempt runs the request with the small budget, and reports whether that and the keys were enough.
 func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, resp.Reply, bool) {
-	changes, reply := r.execute(get, now, lua.Budget{Steps: smallSteps, Bytes: smallBytes})
+	changes, reply := r.execute(get, now, smallBudget())
 	r.long = r.run.cutShort && len(r.run.missing) == 0
 	return changes, reply, !r.run.cutShort && len(r.run.missing) == 0
 }
@@ -171,7 +174,7 @@ func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) 
 		return nil, nil, err
 	}
 	defer release()
-	changes, reply := r.execute(get, now, lua.Budget{Steps: fullSteps, Bytes: fullBytes, Time: fullTime})
+	changes, reply := r.execute(get, now, fullBudget())
 	r.run.guess()
 	return changes, reply, r.hold(reply.Size())
 }

@@ -130,8 +130,7 @@ func (d *jsonDecoder) next() {
 }
 
 func (d *jsonDecoder) number(rest string) {
-	f, length := lua.ScanNumber(rest)
-	d.Spend(4 + length)
+	f, length := d.ScanNumber(rest)
 	digits := strings.TrimPrefix(rest, "-")
 	strict := isDigit(byteAt(digits, 0)) && (digits[0] != '0' || !isDigit(byteAt(digits, 1)) && byteAt(digits, 1)|0x20 != 'x')
 	switch plain := rest[0] == '-' || isDigit(rest[0]); {

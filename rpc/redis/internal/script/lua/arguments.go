@@ -17,6 +17,7 @@ func (c Call) Results(n int, message string) []Value {
 		return c.returned[:n]
 	}
 	c.Allocate(n * valueBytes)
+	c.Spend(2 * n)
 	return make([]Value, n)
 }
 

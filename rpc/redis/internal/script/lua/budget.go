@@ -54,8 +54,8 @@ type Account struct{ Limit, Used Budget }
 // meter is the part of a Machine that counts. Its used steps include the fuel.
 type meter struct {
 	Account
-	fuel  int       // steps until the next check
-	began time.Time // zero during the first ration, so that a short run never reads the clock
+	fuel  int // steps until the next check
+	began time.Time
 }
 
 // Spend pays for steps.
@@ -67,26 +67,24 @@ func (m *meter) Spend(steps int) {
 
 func (m *meter) refuel() {
 	used := m.Used.Steps - m.fuel
-	switch {
-	case used > m.Limit.Steps:
+	if used > m.Limit.Steps {
 		Abort(&BoundError{m.Limit.Steps, "steps"})
-	case used < ration || m.Limit.Time == 0:
-	case m.began.IsZero():
-		m.began = time.Now()
-	case m.total().Time > m.Limit.Time:
-		Abort(&BoundError{int(m.Limit.Time.Milliseconds()), "milliseconds"})
 	}
+	m.CheckTime()
 	m.fuel = min(ration, m.Limit.Steps-used)
 	m.Used.Steps = used + m.fuel
 }
 
+// CheckTime ends the run if its time is up. Steps do that regularly; call it after work without a firm price.
+func (m *meter) CheckTime() {
+	if m.Limit.Time > 0 && m.total().Time > m.Limit.Time {
+		Abort(&BoundError{int(m.Limit.Time.Milliseconds()), "milliseconds"})
+	}
+}
+
 // total returns what has been used so far.
 func (m *meter) total() Budget {
-	used := m.Used
-	if used.Steps = min(used.Steps-m.fuel, m.Limit.Steps); !m.began.IsZero() {
-		used.Time += time.Since(m.began)
-	}
-	return used
+	return Budget{min(m.Used.Steps-m.fuel, m.Limit.Steps), m.Used.Bytes, m.Used.Time + time.Since(m.began)}
 }
 
 // Allocate pays for bytes of memory, and for filling them.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 )
 
 // Environment is what all runs share. Its tables are frozen.
@@ -20,7 +21,7 @@ type Machine struct {
 
 	variables  *Table // global variables of this run
 	allGlobals *Table // _G, once a script has asked for it
-	private    map[any]any
+	private    []any
 	coroutines []*Coroutine
 	results    []Value // of the statement return
 	returned   [4]Value
@@ -67,7 +68,8 @@ func Abort(err error) { panic(abortion{err}) }
 // Run calls f with a new machine, and adds what it uses to the account. The error is an *Error, a
 // *BoundError, one that was passed to Abort, or wraps ErrDefect.
 func Run(env *Environment, account *Account, f func(m *Machine)) (err error) {
-	m := &Machine{env: env, meter: meter{Account: *account}, thread: thread{stack: make([]Value, 0, 24), callers: make([]frame, 0, 3)}}
+	m := &Machine{env: env, meter: meter{Account: *account, began: time.Now()}}
+	m.stack, m.callers = make([]Value, 0, 24), make([]frame, 0, 3)
 	switch cause := try(func() { f(m) }).(type) {
 	case nil:
 	case *Error:
@@ -204,13 +206,12 @@ func (m *Machine) globalTable() *Table {
 // Private returns the state that a library keeps during one run. It is identified by its type, and is
 // zero at first.
 func Private[T any](m *Machine) *T {
-	state, found := m.private[(*T)(nil)].(*T)
-	if !found {
-		if m.private == nil {
-			m.private = map[any]any{}
+	for _, state := range m.private {
+		if state, ok := state.(*T); ok {
+			return state
 		}
-		state = new(T)
-		m.private[(*T)(nil)] = state
 	}
+	state := new(T)
+	m.private = append(m.private, state)
 	return state
 }

@@ -45,9 +45,9 @@ func (m *Machine) ToNumber(v Value) (float64, bool) {
 	case float64:
 		return v, true
 	case string:
-		m.Spend(8 + len(v))
+		m.Spend(len(v) / 4)
 		text := strings.Trim(BeforeNUL(v), Spaces)
-		f, n := ScanNumber(text)
+		f, n := m.ScanNumber(text)
 		return f, n > 0 && n == len(text)
 	}
 	return 0, false
@@ -101,7 +101,17 @@ func FormatNumber(f float64, digits int) string {
 }
 
 // ScanNumber reads the number at the start of s like strtod in C. It returns its length, or 0.
-func ScanNumber(s string) (f float64, length int) {
+func (m *Machine) ScanNumber(s string) (f float64, length int) {
+	const extremeSteps = 1500 // exact rounding is slow with large exponents
+	f, length = scanNumber(s)
+	m.Spend(6 + length)
+	if size := math.Abs(f); size > 1e30 || size < 1e-30 && strings.ContainsAny(s[:length], "123456789") {
+		m.Spend(extremeSteps)
+	}
+	return f, length
+}
+
+func scanNumber(s string) (f float64, length int) {
 	at := 0
 	accept := func(word string) bool {
 		found := len(s)-at >= len(word) && strings.EqualFold(s[at:at+len(word)], word)
