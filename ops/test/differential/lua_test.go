@@ -43,10 +43,10 @@ local n1, n2, s1, s2, t1, t2, f1 = 1, 2.5, 'one', ARGV[1], {3, 1, 2}, {}, id
 `
 
 // grammar has the alternatives of each kind of Lua code. In them, <kind> stands for random code of a kind.
-// Those of the kind with "0" at its end do not recurse. The kinds that begin with "random" are in expand.
+// Those of the kind with "0" at its end do not recurse. randomCommand is in expand.
 //
 // Every loop is finite, and lists have no holes. Calls of id keep Redis from folding constants, which
-// loses the sign of 0.
+// loses the sign of 0. Commands get no arbitrary fractions, because Redis prints a few with another last digit.
 func grammar() map[string][]string {
 	split := func(s string) []string { return regexp.MustCompile(`\s*¦\s*`).Split(s, -1) }
 	return map[string][]string{
@@ -80,6 +80,7 @@ func grammar() map[string][]string {
 		"data0": split(`<num0> ¦ <str0> ¦ true ¦ false ¦ cjson.null ¦ {}`), "data": split(`<num> ¦ <str> ¦ <list> ¦ {<data>, <data>} ¦ {key = <data>} ¦ {[<int>] = <data>}`),
 		"json": split(`1.5e3 ¦ -0.25 ¦ "a\\u00e9\\n" ¦ null ¦ true ¦ [] ¦ {} ¦ [1, "x", [null]] ¦ {"a": {"b": [false]}, "c": 2} ¦ [1, ¦ {"a" ¦ x ¦ 1 2`),
 		"any0": split(`<num0> ¦ <str0> ¦ <bool0>`), "any": split(`<num> ¦ <str> ¦ <bool> ¦ <num> ¦ <str>`),
+		"stored":  split(`<str> ¦ <bool> ¦ <int> ¦ 0.1 ¦ 1e15 ¦ 2^53 ¦ 2^70 ¦ 1e-7 ¦ 1/3 ¦ math.floor(n1 % 1e15)`),
 		"values0": split(`<any0> ¦ ... ¦ <any0>, <any0>`),
 		"values": split(`<any> ¦ <any>, <values> ¦ f1(<values>) ¦ (f1(<values>)) ¦ select(<int>, 1, <values>) ¦ unpack(<list>) ¦ unpack(<list>, <int>, <int>) ¦ (<object>)(<values>) ¦
 			string.find(<str>, <pattern>, <int>) ¦ string.find(<str>, <str0>, 1, true) ¦ string.match(<str>, <pattern>) ¦ string.gsub(<str>, <pattern>, <replacement>, <int>) ¦
@@ -88,7 +89,7 @@ func grammar() map[string][]string {
 		"statement0": split(`out(<values>) ¦ out(<values>) ¦ out(<any>) ¦ n1 = <num> ¦ n1, n2 = n2, n1 ¦ s1 = short(<str>) ¦ s1, s2 = s2, short(<str>) ¦ local n2, s2 = <num>, short(<str>) ¦
 			t2 = list(unpack(<list>)) ¦ table.insert(t1, <num0>) ¦ table.insert(t1, 1, #t1) ¦ out(table.remove(t1)) ¦ out(table.remove(t1, <int>)) ¦ t1[#t1 + 1] = n1 ¦
 			table.sort(t2) ¦ table.sort(t1, function(a, b) return a % 3 > b % 3 end) ¦ object(1).other = <any> ¦ out(redis.pcall(<randomCommand>)) ¦ out(redis.call(<randomCommand>)) ¦
-			out(redis.pcall('incrbyfloat', KEYS[1], <int>)) ¦ out(redis.pcall('set', KEYS[1], <any>, 'get')) ¦ out(redis.pcall('zincrby', KEYS[2], <num0>, <str0>))`),
+			out(redis.pcall('incrbyfloat', KEYS[1], <int>)) ¦ out(redis.pcall('set', KEYS[1], <stored>, 'get')) ¦ out(redis.pcall('zincrby', KEYS[2], <int>, <str0>))`),
 		"statement": split(`if <bool> then <block> elseif <bool> then <block> else <block> end ¦ if <bool> then <block> end ¦ do <block> end ¦
 			for n1 = <int>, 3 do <block> end ¦ for i = 2, <int>, -1.5 do out(i) <block> if <bool> then break end end ¦ for i, n2 in ipairs(list(unpack(t1, 1, 2))) do <block> end ¦
 			for a, b in string.gmatch(<str>, <pattern>) do out(a, b) end ¦ do local i = 0 while i < 2 do i = i + 1; <block> end end ¦
@@ -112,10 +113,11 @@ type writer struct {
 	hole    *regexp.Regexp
 }
 
-// randomScript returns an EVAL.
-func randomScript(r *random) command {
-	w := writer{r, grammar(), regexp.MustCompile(`<[a-zA-Z]+0?>`)}
-	return cmd("EVAL", prelude+w.expand("script", 5), "2", r.keyOf("string"), r.keyOf("zset"), r.value(), r.pick("7", "-1.5", "0042"))
+func newWriter(r *random) *writer { return &writer{r, grammar(), regexp.MustCompile(`<[a-zA-Z]+0?>`)} }
+
+// script returns an EVAL.
+func (w *writer) script() command {
+	return cmd("EVAL", prelude+w.expand("script", 5), "2", w.keyOf("string"), w.keyOf("zset"), w.value(), w.pick("7", "-1.5", "0042"))
 }
 
 // expand returns code of a kind. Depth limits the recursion.

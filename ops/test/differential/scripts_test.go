@@ -45,12 +45,12 @@ func TestScriptCommandsLikeRedis(t *testing.T) {
 // shows in a later reply.
 func TestScriptsLikeRedis(t *testing.T) {
 	inBothProtocols(t, func(t *testing.T, p *pair) {
-		r := p.random()
+		r := newWriter(p.random())
 		for sent, differences := 0, 0; sent < *scriptCount/2 && differences < maxDifferences; sent++ {
-			script := randomScript(r)
+			script := r.script()
 			commands := []command{script}
 			if r.oneIn(5) {
-				commands = []command{cmd("MULTI"), plainCommand(r), script, plainCommand(r), cmd("EXEC")}
+				commands = []command{cmd("MULTI"), plainCommand(r.random), script, plainCommand(r.random), cmd("EXEC")}
 			}
 			if !p.compare(t, commands) {
 				differences++

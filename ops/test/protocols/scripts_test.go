@@ -82,7 +82,7 @@ func (s *site) connectWith(options redis.Options) (*redis.Server, *redisClient) 
 	listener := bufconn.Listen(socketBytes)
 	s.listeners[rejections.Redis] = listener
 	go func() { _ = server.Serve(closable{listener}) }() // it ends when the gate drains
-	return server, dialRedis(s)
+	return server, connectRedis(s, "").(*redisClient)
 }
 
 func TestScriptsCanBeTurnedOff(t *testing.T) {
