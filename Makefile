@@ -17,8 +17,9 @@ SIM     = ./coord/internal/sim
 CLUSTER = ./ops/test/cluster
 TXN     = ./ops/test/transactions
 DOCS    = ./ops/test/docs
+CLIENTS = ./ops/test/clients
 
-.PHONY: build release dev test test-ci test-soak test-docs soak race lint vuln golden proto fuzz sim cluster faults \
+.PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln golden proto fuzz sim cluster faults \
 	planted mutants overload hostile scale bench many image clean
 
 build: ## one static binary, ./coordinator
@@ -47,7 +48,7 @@ dev: build ## a whole cluster in one process, on your machine
 # ops/docs/testing.md describes the tiers. A file belongs to a higher tier if it starts with
 # "//go:build ci || soak" or "//go:build soak". $(call tier,TAG) runs only the tests of
 # such files, one package at a time, because most of them start several processes.
-tier_files = $(filter-out $(DOCS)/%,$(shell grep -rlE --include='*_test.go' '^//go:build $(1)( |$$)' .))
+tier_files = $(filter-out $(DOCS)/% $(CLIENTS)/%,$(shell grep -rlE --include='*_test.go' '^//go:build $(1)( |$$)' .))
 tier_tests = $(shell sed -n 's/^func \(Test[A-Za-z0-9_]*\).t .*/\1/p' $(call tier_files,$(1)) | paste -sd '|' -)
 tier       = $(PROCESS) -tags $(1) -p 1 -parallel $(PARALLEL) -timeout 30m -run '^($(call tier_tests,$(1)))$$' \
 	$(sort $(dir $(call tier_files,$(1))))
@@ -65,9 +66,12 @@ test-ci: build ## the tests that CI adds: the other process tests, outages of st
 test-soak: build ## the process tests that are too slow for CI
 	@$(call tier,soak)
 
+applications: build ## real applications on the Redis port, also the large ones; first run `ops/test/clients/install.sh soak`
+	cd $(CLIENTS) && $(PROCESS) -tags soak -count=1 -v -run 'Applications' .
+
 # Each step that passes leaves a stamp, so an interrupted soak continues with the next one.
 STAMPS = .soak/$(VERSION)
-SOAK   = test-soak sim $(addprefix cluster-,$(shell seq 1 100 2000)) planted fuzz scale hostile \
+SOAK   = test-soak applications sim $(addprefix cluster-,$(shell seq 1 100 2000)) planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) race
 
 soak: ## the slowest tier, for hours; can be resumed

@@ -9,7 +9,7 @@ import (
 // other languages do, and runs a session with it.
 func TestGeneratedClient(t *testing.T) {
 	installNode(t)
-	url := startCoordinator(t, "http")
+	url := startCoordinator(t).address("http")
 	dir := t.TempDir()
 	run(t, "npx", "--no-install", "openapi-ts", "--silent", "--no-log-file", "--input", url+"/openapi.json", "--output", dir)
 	compiled := filepath.Join(dir, "compiled")

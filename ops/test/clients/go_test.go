@@ -13,7 +13,7 @@ import (
 )
 
 // sessions are those of clients and libraries for Go, by name.
-var sessions = map[string]func(t *testing.T, address string){
+var sessions = map[string]job{
 	"go-redis":    goRedis,
 	"redigo":      redigo,
 	"rueidis":     rueidisSession,
@@ -34,10 +34,16 @@ func equal[T any](t *testing.T, want T) func(got T, err error) {
 	}
 }
 
+// connect returns a client that ends with the test.
+func connect(t *testing.T, address string) *driver.Client {
+	c := driver.NewClient(&driver.Options{Addr: address})
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
 func goRedis(t *testing.T, address string) {
 	ctx := t.Context()
-	c := driver.NewClient(&driver.Options{Addr: address})
-	defer c.Close()
+	c := connect(t, address)
 	equal(t, "OK")(c.SetArgs(ctx, "go:text", "hello", driver.SetArgs{Mode: "NX", TTL: time.Minute}).Result())
 	if err := c.SetArgs(ctx, "go:text", "other", driver.SetArgs{Mode: "NX"}).Err(); err != driver.Nil {
 		t.Fatalf("SET NX over a value: %v", err)

@@ -12,7 +12,6 @@ import (
 	"github.com/go-redis/redis_rate/v10"
 	"github.com/go-redsync/redsync/v4"
 	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
-	driver "github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
 )
@@ -46,8 +45,7 @@ func exclusive(t *testing.T, lock func(ctx context.Context) (release func() erro
 }
 
 func redsyncLock(t *testing.T, address string) {
-	c := driver.NewClient(&driver.Options{Addr: address})
-	defer c.Close()
+	c := connect(t, address)
 	locks := redsync.New(goredis.NewPool(c))
 	for _, name := range []string{"redsync", "redsync:renewed"} {
 		options := []redsync.Option{redsync.WithExpiry(time.Minute), redsync.WithTries(5000), redsync.WithRetryDelay(10 * time.Millisecond)}
@@ -77,8 +75,7 @@ func redsyncLock(t *testing.T, address string) {
 }
 
 func redisLock(t *testing.T, address string) {
-	c := driver.NewClient(&driver.Options{Addr: address})
-	defer c.Close()
+	c := connect(t, address)
 	locks := redislock.New(c)
 	exclusive(t, func(ctx context.Context) (func() error, error) {
 		lock, err := locks.Obtain(ctx, "redislock", time.Minute, &redislock.Options{RetryStrategy: redislock.LinearBackoff(10 * time.Millisecond)})
@@ -90,6 +87,20 @@ func redisLock(t *testing.T, address string) {
 		}
 		return func() error { return lock.Release(ctx) }, lock.Refresh(ctx, time.Minute, nil)
 	})
+
+	// A lock on several keys takes all or none.
+	ctx := t.Context()
+	both, err := locks.ObtainMulti(ctx, []string{"redislock:a", "redislock:b"}, time.Minute, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := locks.ObtainMulti(ctx, []string{"redislock:c", "redislock:b"}, time.Minute, nil); !errors.Is(err, redislock.ErrNotObtained) {
+		t.Fatalf("a lock on a key that another one holds: %v", err)
+	}
+	if err := errors.Join(both.Refresh(ctx, time.Minute, nil), both.Release(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	equal(t, int64(0))(c.Exists(ctx, "redislock:a", "redislock:b", "redislock:c").Result())
 }
 
 func rueidisLock(t *testing.T, address string) {
@@ -122,8 +133,7 @@ func rueidisLock(t *testing.T, address string) {
 }
 
 func redisRate(t *testing.T, address string) {
-	c := driver.NewClient(&driver.Options{Addr: address})
-	defer c.Close()
+	c := connect(t, address)
 	limiter, limit := redis_rate.NewLimiter(c), redis_rate.PerHour(5)
 	var all sync.WaitGroup
 	var allowed atomic.Int32

@@ -18,8 +18,6 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
-	"github.com/bsm/redislock"
-	driver "github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -42,7 +40,8 @@ type round struct {
 	faults []fault
 	seen   *harness.History
 
-	watches []*faultWatch
+	watches   []*faultWatch
+	libraries libraries
 
 	mu        sync.Mutex
 	outages   []*outage
@@ -52,7 +51,6 @@ type round struct {
 	counted   int64             // acknowledged increments of sumKey
 	uncertain int64             // those in doubt
 	leader    *client.Lease     // the last one that was acquired
-	locked    time.Time         // until when a client of a Redis library has the lock
 	bank      bank
 }
 
@@ -86,7 +84,7 @@ type failure struct {
 
 func newRound(b *testbed, faults []fault, seed uint64) *round {
 	return &round{testbed: b, seed: seed, faults: faults, once: map[string]string{},
-		seen: harness.NewHistory()}
+		seen: harness.NewHistory(), libraries: libraries{holders: map[string]*holder{}, passed: []int{0}}}
 }
 
 // run disturbs servers under load until ctx ends, and then restores them.
@@ -100,6 +98,9 @@ func (r *round) run(ctx context.Context) {
 	}
 	for i, s := range r.coordinators() {
 		running.Go(func() { r.bankThrough(ctx, s, rand.New(rand.NewPCG(r.seed, uint64(lanes+faultClients+i)))) })
+	}
+	for i := range libraryClients {
+		running.Go(func() { r.useLibraries(ctx, r.coordinators()[i%2], rand.New(rand.NewPCG(^r.seed, uint64(i)))) })
 	}
 	running.Go(func() { r.list(ctx) })
 	running.Wait()
@@ -177,7 +178,7 @@ func (r *round) endOutage(o *outage) {
 func (r *round) short() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.seen.Short() || slices.ContainsFunc(r.faults, func(f fault) bool {
+	return r.seen.Short() || r.libraries.short() || slices.ContainsFunc(r.faults, func(f fault) bool {
 		return !slices.ContainsFunc(r.outages, func(o *outage) bool { return o.fault.name == f.name })
 	})
 }
@@ -190,7 +191,7 @@ func (r *round) use(ctx context.Context, id int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		value := fmt.Sprintf("%d-%d-%d", r.seed, id, n)
 		req := client.WriteRequest{Key: fmt.Sprintf("%d-%d-%d", r.seed, n/operationsPerKey, rng.IntN(faultKeys)), Value: []byte(value)}
-		switch kind := rng.IntN(28); {
+		switch kind := rng.IntN(27); {
 		case kind < 9:
 			r.read(id, req.Key)
 		case kind < 12:
@@ -222,8 +223,6 @@ func (r *round) use(ctx context.Context, id int) {
 			r.increment(value)
 		case kind < 24:
 			r.lead(ctx, rng)
-		case kind < 25:
-			r.lock(ctx, rng)
 		default:
 			req.Key = "once-" + value
 			if _, err := r.write(id, req); err == nil {
@@ -296,35 +295,6 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 	}
 	harness.Pause(ctx, time.Duration(rng.IntN(2000))*time.Millisecond)
 	lease.Release()
-}
-
-// lockTime is how long a client has the lock at most.
-const lockTime = time.Second
-
-// lock takes a lock with a library for Redis, and holds it for a moment, unless another
-// client has it.
-func (r *round) lock(ctx context.Context, rng *rand.Rand) {
-	s := r.coordinators()[rng.IntN(2)]
-	redis := driver.NewClient(&driver.Options{Addr: *s.redis.Load()})
-	defer redis.Close()
-	began := time.Now()
-	lock, err := redislock.Obtain(ctx, redis, "lock", lockTime, nil)
-	if err != nil {
-		return
-	}
-	r.mu.Lock()
-	if time.Until(r.locked) > 0 {
-		r.t.Errorf("two clients of a Redis library hold the lock, one of them for another %v", time.Until(r.locked))
-	}
-	r.locked = began.Add(lockTime)
-	r.mu.Unlock()
-	harness.Pause(ctx, time.Duration(rng.IntN(1500))*time.Millisecond)
-	r.mu.Lock()
-	if time.Until(r.locked) > 0 && r.locked.Equal(began.Add(lockTime)) {
-		r.locked = time.Time{}
-	}
-	r.mu.Unlock()
-	_ = lock.Release(context.WithoutCancel(ctx)) // it may be over
 }
 
 func (r *round) read(id int, key string) error {
@@ -441,6 +411,7 @@ func (r *round) judge() {
 	}
 	r.seen.Check(r.t)
 	r.judgeBank()
+	r.judgeLibraries()
 	if r.counted > 0 {
 		var value []byte
 		harness.Eventually(r.t, harness.StartTimeout, func() (err error) {
