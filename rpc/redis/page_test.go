@@ -19,8 +19,8 @@ const pageIntroduction = `# Redis commands
 <!-- "make golden" generates this page from the table of commands in rpc/redis. -->
 
 These commands work, with the options and replies of Redis 8.8, except for the differences below. All others get ` + "`ERR unknown command`" + `.
-A [differential test](testing.md) compares the replies. [Coming from Redis](redis.md) has the differences that concern all commands,
-the applications that were tested, and those that should not use PairDB.
+A [differential test](testing.md) compares the replies. [Coming from Redis](redis.md) has the differences that concern all commands.
+[Applications](redis-applications.md) names those that were tested, and those that should not use PairDB.
 `
 
 // TestPageOfCommands checks that the documentation says what the table does.

@@ -25,12 +25,13 @@ func keyspaceCommands() []Command {
 	const (
 		listing  = "It is no snapshot. In a `MULTI` block it runs after the other commands."
 		walking  = listing + " It reads all keys, and fails after 2 minutes."
+		scripted = " A script that calls it cannot create keys or be part of a block."
 		flushing = "It deletes the tenant's keys one by one, also with `ASYNC`, and fails after 2 minutes; repeat it then. " +
 			"In a `MULTI` block it runs after the other commands, so no command on keys may follow it."
 	)
 	return []Command{
-		{Name: "scan", Arity: -2, Flags: ReadOnly | NoScript, Parser: parseScan, Differs: listing + " Order and cursors differ, and `COUNT` is at most 1,000."},
-		{Name: "keys", Arity: 2, Flags: ReadOnly | NoScript, Parser: parseKeys, Differs: walking + " The order differs. The reply may take 64 MiB, which is about 500,000 keys."},
+		{Name: "scan", Arity: -2, Flags: ReadOnly, Parser: parseScan, Differs: listing + " Order and cursors differ, and `COUNT` is at most 1,000." + scripted},
+		{Name: "keys", Arity: 2, Flags: ReadOnly, Parser: parseKeys, Differs: walking + " The order differs. The reply may take 64 MiB, which is about 500,000 keys." + scripted},
 		{Name: "dbsize", Arity: 1, Flags: ReadOnly | NoScript, Parser: parseDBSize, Differs: walking},
 		{Name: "randomkey", Arity: 1, Flags: ReadOnly | NoScript, Parser: parseRandomKey, Differs: listing},
 		{Name: "flushdb", Arity: -1, Flags: Write | NoScript, Parser: parseFlush, Differs: flushing},

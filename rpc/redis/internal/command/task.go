@@ -25,7 +25,7 @@ type Task struct {
 	// Join combines the replies of the steps. It is nil if there is only one step.
 	Join func(replies []resp.Reply) resp.Reply
 	// Serial replaces Steps in a command that needs more than the values of keys.
-	// It runs after all earlier commands. Such a command has the flag NoScript.
+	// It runs after all earlier commands. Such a command has the flag NoScript, except for KEYS and SCAN.
 	Serial func(Keyspace) resp.Reply
 	// Guard, unless it is nil, is called when the earlier commands on the same keys have ended. If it
 	// returns a reply, the steps do not run.

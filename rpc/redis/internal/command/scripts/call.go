@@ -22,6 +22,7 @@ type call struct {
 	commands   *command.Table
 	db         int
 	maxMembers int
+	listings   *listings     // nil in a MULTI block
 	outcome    atomic.Uint32 // of the last run, which may outlive an operation that has failed
 }
 
@@ -56,6 +57,7 @@ type host struct {
 	now     time.Time
 	db      int
 	random  rand.PCG
+	listed  bool // the run has called KEYS or SCAN
 }
 
 func (c *call) newHost(now time.Time) *host {
@@ -87,6 +89,9 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 		return resp.Error("ERR Write commands are not allowed from read-only scripts."), nil
 	}
 	task := cmd.Parse(h, args)
+	if task.Serial != nil {
+		return h.list(meter, args)
+	}
 	if len(task.Steps) == 0 {
 		return task.Reply, nil
 	}

@@ -17,6 +17,7 @@ import (
 // Client is what scripts need from the connection that sends them.
 type Client interface {
 	command.Env
+	command.Keyspace
 	Tenant() string
 	Commands() *command.Table
 	Memory() resp.Memory
@@ -109,7 +110,7 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	var t command.Task
 	request := c.Block()
 	if request == nil {
-		request = new(Request)
+		request, call.listings = new(Request), &listings{space: c}
 		t = request.Task(request.add(r, c, call))
 	} else {
 		t = command.OnKey(command.Step{Joint: request.add(r, c, call)})

@@ -11,5 +11,6 @@
 //
 // For example, a rate limiter that calls INCR and EXPIRE ends in stage 2, and costs one round of Paxos.
 // Stage 2 runs on a goroutine of the engine that other tenants need, so only stage 3 has the full budget.
+// A script that calls KEYS or SCAN repeats stage 3 for each of these listings.
 // A MULTI block with scripts takes the same stages as a whole.
 package scripts

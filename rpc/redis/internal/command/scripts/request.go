@@ -43,10 +43,11 @@ type Request struct {
 	joint *command.Joint // all commands, and the keys that they are known to touch
 	// alone is set if the request must not run beside other commands of its connection: it touches
 	// keys that they cannot expect, or takes long.
-	alone bool
-	long  bool // the small budget is not enough
-	spent int  // steps, in all runs
-	held  int  // bytes of a large reply
+	alone  bool
+	long   bool // the small budget is not enough
+	spent  int  // steps, in all runs
+	held   int  // bytes of a large reply
+	listed int  // bytes of listings
 
 	run *run // the current one
 }
@@ -80,8 +81,10 @@ func (r *Request) Task(j *command.Joint) command.Task {
 	return command.OnKey(r.transaction())
 }
 
-// unfinished is the reply of an operation on one key that has given up. No real status has a line break.
+// unfinished is the reply of an operation that has given up. No real status has a line break.
 const unfinished = "\n"
+
+func isUnfinished(reply resp.Reply) bool { return reply.IsStatus() && reply.Text() == unfinished }
 
 // onKey returns the step that runs the request as an operation on one key.
 func (r *Request) onKey(key string) command.Step {
@@ -98,7 +101,7 @@ func (r *Request) onKey(key string) command.Step {
 		return changes[key], reply
 	})
 	s.Script = &command.Script{Keys: r.names.besides(key), Alone: r.alone, Ended: func(reply resp.Reply, failed bool) *command.Step {
-		if !failed && reply.IsStatus() && reply.Text() == unfinished {
+		if !failed && isUnfinished(reply) {
 			return new(r.transaction())
 		}
 		r.end(failed)
@@ -142,12 +145,20 @@ func (r *Request) transaction() command.Step {
 			}
 		}
 	}
+	alone := r.alone || r.long
 	s := command.Step{Joint: j, Script: &command.Script{
-		Keys: r.names.stored, Alone: r.alone || r.long, Transaction: r.transact,
+		Keys: r.names.stored, Alone: alone, Transaction: r.transact,
 		Expected: func(key string) bool { return !r.names.lacks(key) },
-		Ended: func(_ resp.Reply, failed bool) *command.Step {
-			r.end(failed)
-			return nil
+		Ended: func(reply resp.Reply, failed bool) *command.Step {
+			if failed || !isUnfinished(reply) {
+				r.end(failed)
+				return nil
+			}
+			if alone { // else earlier commands may still be waiting, and the listing would miss their keys
+				r.calls[0].listings.err = r.fetchListing()
+			}
+			r.alone = true
+			return new(r.transaction())
 		},
 	}}
 	if keys := j.Keys(); len(keys) > 0 {
@@ -194,6 +205,9 @@ func (r *Request) hold(bytes int) error {
 func (r *Request) end(failed bool) {
 	if r.held > 0 {
 		r.memory.Hold(-r.held)
+	}
+	if r.listed > 0 {
+		r.memory.Hold(-r.listed)
 	}
 	for _, c := range r.calls {
 		outcome := Outcome(c.outcome.Load())

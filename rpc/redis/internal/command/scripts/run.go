@@ -1,6 +1,7 @@
 package scripts
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
@@ -98,7 +99,14 @@ func (r *run) script(c *call, keys *coord.Draft) resp.Reply {
 	h := c.newHost(keys.Now)
 	h.keys = coord.NewDraft(func(key string) (coord.State, bool) { return keys.Get(key), true }, keys.Now)
 	reply, err := c.script.Run(&c.input, h, &r.account)
+	changes := h.keys.Changes()
 	switch {
+	case errors.Is(err, errUnlisted):
+		r.cutShort = true
+		return resp.Status(unfinished)
+	case err == nil && h.listed && creates(changes, keys):
+		c.outcome.Store(uint32(Failed))
+		return failure(errListAndCreate)
 	case err != nil:
 		r.cutShort = true
 		c.outcome.Store(uint32(outcomeOf(err)))
@@ -108,7 +116,7 @@ func (r *run) script(c *call, keys *coord.Draft) resp.Reply {
 	default:
 		c.outcome.Store(uint32(Succeeded))
 	}
-	for key, change := range h.keys.Changes() {
+	for key, change := range changes {
 		keys.Apply(key, change)
 	}
 	return reply

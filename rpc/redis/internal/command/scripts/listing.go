@@ -1,0 +1,149 @@
+package scripts
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script"
+	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
+)
+
+// Bounds of all listings of a script.
+const (
+	maxListings    = 32
+	maxListedBytes = 64 << 20
+	maxListingTime = 2 * time.Minute
+)
+
+// scanMatches is how many keys SCAN gathers for a script, unless the keys end before. Each page costs
+// another run, and a transaction must have room for the keys of a page.
+const scanMatches = coord.MaxTransactionKeys / 4
+
+var (
+	// errUnlisted ends a run that needs another listing.
+	errUnlisted = errors.New("the script has reached a listing")
+	// Two scripts that count keys and then add one would not see each other.
+	errListAndCreate = errors.New("a script that calls KEYS or SCAN cannot create keys, because listings are not atomic (not_applied)")
+)
+
+// listings are the replies to the KEYS and SCAN commands of a script. A transaction cannot list keys,
+// so a run ends without effect at a listing that is not here. The connection fetches it, and starts
+// another transaction.
+type listings struct {
+	space   command.Keyspace
+	fetched []listing
+	wanted  listing // by the last run
+	err     error   // of the last fetch; it ends the script
+}
+
+type listing struct {
+	db     int
+	args   []string
+	keys   []resp.Reply
+	cursor string // of the next page; empty for KEYS
+}
+
+// list replies to KEYS or SCAN. It omits the keys that the run has deleted.
+func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
+	l, wanted := h.listings, listing{db: h.db}
+	if l == nil {
+		return resp.Error(notAllowed + " within MULTI"), nil
+	}
+	for _, argument := range args {
+		wanted.args = append(wanted.args, string(argument))
+	}
+	at := slices.IndexFunc(l.fetched, func(f listing) bool { return f.db == wanted.db && slices.Equal(f.args, wanted.args) })
+	switch {
+	case l.err != nil:
+		return resp.Reply{}, l.err
+	case at < 0:
+		l.wanted = wanted
+		return resp.Reply{}, errUnlisted
+	}
+	found, changes := &l.fetched[at], h.keys.Changes()
+	meter.Spend(keySteps * (len(found.keys) + len(changes)))
+	h.listed = true
+	keys := resp.Array(slices.DeleteFunc(slices.Clone(found.keys), func(key resp.Reply) bool {
+		return changes[keyname.Stored(h.db, key.Text())].Kind == coord.MutationDelete
+	})...)
+	if found.cursor == "" {
+		return keys, nil
+	}
+	return resp.Array(resp.String(found.cursor), keys), nil
+}
+
+// creates reports whether changes add a key.
+func creates(changes map[string]coord.Mutation, before *coord.Draft) bool {
+	for key, change := range changes {
+		if change.Kind == coord.MutationSet && !before.Get(key).Exists {
+			return true
+		}
+	}
+	return false
+}
+
+// fetchListing fetches the listing that the script of a request wants. Its keys count like those in KEYS.
+func (r *Request) fetchListing() error {
+	c := r.calls[0]
+	l, next := c.listings, c.listings.wanted
+	if len(l.fetched) == maxListings {
+		return &lua.BoundError{Limit: maxListings, Unit: "calls of KEYS and SCAN"}
+	}
+	if err := next.fetch(c, r.began.Add(maxListingTime)); err != nil {
+		return err
+	}
+	bytes := new(resp.Array(next.keys...)).Size()
+	for _, argument := range next.args {
+		bytes += len(argument)
+	}
+	switch {
+	case r.listed+bytes > maxListedBytes:
+		return &lua.BoundError{Limit: maxListedBytes, Unit: "bytes of listed keys"}
+	case r.listed+bytes > limit.Large && !r.memory.HasRoom(bytes):
+		return fmt.Errorf("%w (not_applied)", entry.ErrNoMemory)
+	}
+	r.memory.Hold(bytes)
+	l.fetched, r.listed = append(l.fetched, next), r.listed+bytes
+	for _, key := range next.keys[:min(len(next.keys), coord.MaxTransactionKeys)] {
+		r.names.add(next.db, []string{key.Text()})
+	}
+	return nil
+}
+
+// fetch runs the command of a listing, which is valid.
+func (l *listing) fetch(c *call, deadline time.Time) error {
+	h, scans := c.newHost(time.Now()), strings.EqualFold(l.args[0], "scan")
+	h.db = l.db
+	var args [][]byte
+	for _, argument := range l.args {
+		args = append(args, []byte(argument))
+	}
+	if scans {
+		args = append(args, []byte("COUNT"), fmt.Append(nil, scanMatches))
+	}
+	for time.Now().Before(deadline) {
+		reply := c.commands.Lookup(args[0]).Parse(h, args).Serial(c.listings.space)
+		switch {
+		case reply.IsError():
+			return errors.New(strings.TrimPrefix(reply.Text(), "ERR "))
+		case !scans:
+			l.keys = reply.Elements()
+			return nil
+		}
+		l.cursor, l.keys = reply.Elements()[0].Text(), append(l.keys, reply.Elements()[1].Elements()...)
+		if l.cursor == "0" || len(l.keys) >= scanMatches {
+			return nil
+		}
+		args[1] = []byte(l.cursor)
+	}
+	return &lua.BoundError{Limit: int(maxListingTime.Seconds()), Unit: "seconds for listing keys"}
+}
