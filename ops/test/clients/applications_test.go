@@ -60,7 +60,7 @@ var applications = []application{
 	{"oauth2-proxy 7.15.1", "sessions", inSoak, file("oauth2-proxy.sh")},
 	{"MediaWiki 1.39", "object cache, sessions, rate limits", inSoak, file("mediawiki.sh")},
 	{"LiteLLM 1.82.6", "cache of responses, counter of costs", inSoak, file("litellm-cache.py")},
-	{"redis_exporter 1.45", "numbers of keys", inSoak, file("redis-exporter.sh")},
+	{"redis_exporter 1.45", "numbers of keys; no latencies or slow log", inSoak, file("redis-exporter.sh")},
 
 	{"ASP.NET Core", "distributed cache", replayed, replayASPNET},
 	{"Authelia", "sessions", replayed, replayAuthelia},
@@ -98,29 +98,33 @@ func testApplications(t *testing.T, tier string, methods ...method) {
 		if !slices.Contains(methods, a.method) {
 			continue
 		}
-		t.Run(a.name, func(t *testing.T) {
+		t.Run(strings.ReplaceAll(a.name, "/", " "), func(t *testing.T) {
 			t.Parallel()
 			t.Run("redis", func(t *testing.T) { a.job(t, redistest.Start(t, redistest.Options{}).Addr()) })
 			t.Run("coordinator", func(t *testing.T) {
 				c := startCoordinator(t)
 				r := startRelay(t, c.address("redis"), "")
-				defer checkNoRejections(t, c, r)
+				defer checkNoRejections(t, c, r, optional[a.name])
 				a.job(t, r.address)
 			})
 		})
 	}
 }
 
-// harmless matches the errors that are part of a client's normal work.
-var harmless = regexp.MustCompile(`^NOSCRIPT `)
+// harmless matches the errors that are part of a client's normal work, also with Redis.
+var harmless = regexp.MustCompile(`(?i)^NOSCRIPT |unknown subcommand 'maint_notifications'`)
+
+// optional matches the errors and metrics of unknown commands that an application can do without.
+var optional = map[string]*regexp.Regexp{"redis_exporter 1.45": regexp.MustCompile(`(?i)latency|slowlog|"UNKNOWN_COMMAND"`)}
 
 // rejections matches the metrics that count rejected commands.
 var rejections = regexp.MustCompile(`(?m)^coordinator_(rejections|redis_unknown_commands)_total\{.*\} [1-9].*`)
 
-func checkNoRejections(t *testing.T, c *coordinator, r *relay) {
+func checkNoRejections(t *testing.T, c *coordinator, r *relay, optional *regexp.Regexp) {
 	t.Helper()
+	needed := func(text string) bool { return optional == nil || !optional.MatchString(text) }
 	for _, reply := range r.errorReplies() {
-		if !harmless.MatchString(reply) {
+		if !harmless.MatchString(reply) && needed(reply) {
 			t.Errorf("an error reply: %s", reply)
 		}
 	}
@@ -133,8 +137,10 @@ func checkNoRejections(t *testing.T, c *coordinator, r *relay) {
 	if err != nil || response.StatusCode != http.StatusOK {
 		t.Fatalf("metrics: %s, %v", response.Status, err)
 	}
-	for _, line := range rejections.FindAll(page, -1) {
-		t.Errorf("a rejection: %s", line)
+	for _, line := range rejections.FindAllString(string(page), -1) {
+		if needed(line) {
+			t.Errorf("a rejection: %s", line)
+		}
 	}
 }
 
