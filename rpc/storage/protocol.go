@@ -16,8 +16,8 @@ import (
 // versions is a range of versions of the protocol.
 type versions struct{ lowest, highest uint32 }
 
-// spoken returns the versions that this release speaks.
-func spoken() versions { return versions{1, 1} }
+// spoken returns the versions that this release speaks. Version 1 would drop locks and the types of values.
+func spoken() versions { return versions{2, 2} }
 
 func (v versions) String() string {
 	if v.lowest == v.highest {

@@ -40,7 +40,7 @@ func TestANodeRejectsAStreamWithoutACommonVersion(t *testing.T) {
 	}{
 		{nil, codes.InvalidArgument, "no hello"},
 		{&storagepb.CoordinatorHello{LowestVersion: 7, HighestVersion: 9}, codes.FailedPrecondition,
-			"no common version of the storage protocol: the node speaks version 1, the coordinator versions 7 to 9"},
+			"no common version of the storage protocol: the node speaks version 2, the coordinator versions 7 to 9"},
 	} {
 		s, err := storagepb.NewStorageServiceClient(dial(t, node.address)).Exchange(testContext(t))
 		if err != nil {
@@ -81,8 +81,8 @@ func TestAClientReportsWhyItDoesNotUseANode(t *testing.T) {
 		"the node speaks versions 3 to 4":                           {err: status.Error(codes.FailedPrecondition, "the node speaks versions 3 to 4")},
 		"did not say hello":                                         {},
 		"chose version 7 of the storage protocol":                   {hello: &storagepb.NodeHello{Version: 7, Id: "storage-1"}},
-		`the address belongs to node "storage-2", want "storage-1"`: {hello: &storagepb.NodeHello{Version: 1, Id: "storage-2", Uuid: "uuid-1"}},
-		"the data directory there is uuid-2, want uuid-1":           {hello: &storagepb.NodeHello{Version: 1, Id: "storage-1", Uuid: "uuid-2"}},
+		`the address belongs to node "storage-2", want "storage-1"`: {hello: &storagepb.NodeHello{Version: 2, Id: "storage-2", Uuid: "uuid-1"}},
+		"the data directory there is uuid-2, want uuid-1":           {hello: &storagepb.NodeHello{Version: 2, Id: "storage-1", Uuid: "uuid-2"}},
 	} {
 		server := grpc.NewServer()
 		storagepb.RegisterStorageServiceServer(server, node)
