@@ -21,7 +21,7 @@ type method string
 const (
 	inCI   method = "runs in CI"
 	inSoak method = "runs in `make soak`"
-	// replayed means that the application cannot be installed from the sources of these tests.
+	// replayed means that the application has no package in Debian, conda-forge or npm.
 	// Its job sends the commands that its source code sends, and equivalent scripts.
 	replayed method = "replayed"
 )
