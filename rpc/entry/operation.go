@@ -103,7 +103,7 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 	if !o.Method.readOnly {
 		stores = r.stores()
 	}
-	if o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value), stores, deadline); err != nil {
+	if o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, stores, deadline); err != nil {
 		o.end(err)
 		return false
 	}

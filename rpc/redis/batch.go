@@ -171,7 +171,7 @@ func (c *connection) fail(err error, readOnly bool) *entry.Failure {
 }
 
 func (c *connection) request(s *command.Step) entry.KeyRequest {
-	r := entry.KeyRequest{Tenant: c.tenant, Key: s.Key, Value: s.Value, Delete: s.Deletes, Frees: s.Frees, Raw: true}
+	r := entry.KeyRequest{Tenant: c.tenant, Key: s.Key, Value: s.Value, OtherBytes: s.Bytes, Delete: s.Deletes, Frees: s.Frees, Raw: true}
 	if s.Write != nil {
 		r.Value, r.TTL = s.Write.Value, s.Write.TTL
 	}

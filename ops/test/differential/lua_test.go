@@ -46,7 +46,8 @@ local n1, n2, s1, s2, t1, t2, f1 = 1, 2.5, 'one', ARGV[1], {3, 1, 2}, {}, id
 // Those of the kind with "0" at its end do not recurse. randomCommand is in expand.
 //
 // Every loop is finite, and lists have no holes. Calls of id keep Redis from folding constants, which
-// loses the sign of 0. Commands get no arbitrary fractions, because Redis prints a few with another last digit.
+// loses the sign of 0, and from blaming a variable for the result of `or`.
+// Commands get no arbitrary fractions, because Redis prints a few with another last digit.
 func grammar() map[string][]string {
 	split := func(s string) []string { return regexp.MustCompile(`\s*¦\s*`).Split(s, -1) }
 	return map[string][]string{
@@ -55,7 +56,7 @@ func grammar() map[string][]string {
 		"num": split(`(<num> + <num>) ¦ (<num> - <num>) ¦ (id(<num>) * <num>) ¦ (id(<num>) / <num>) ¦ (id(<num>) % <num>) ¦ (- id(<num>)) ¦ n1 + n2 * <num> ¦
 			(id(2) ^ math.floor(<int>)) ¦ math.floor(<num>) ¦ math.ceil(<num>) ¦ math.abs(<num>) ¦ math.sqrt(math.abs(<num>)) ¦ math.max(<num>, <num>) ¦
 			math.min(<num>, <num>, <num>) ¦ math.fmod(<num0>, 7) ¦ (math.modf(<num>)) ¦ #(<str>) ¦ #<list> ¦ (tonumber(<str>) or 4) ¦ (tonumber(<str>, 16) or 5) ¦
-			(<bool> and <num> or <num>) ¦ select('#', <values>) ¦ (string.byte(<str>, <int>) or 0) ¦ (<object>).n ¦ (<list>)[1] ¦
+			id(<bool> and <num> or <num>) ¦ select('#', <values>) ¦ (string.byte(<str>, <int>) or 0) ¦ (<object>).n ¦ (<list>)[1] ¦
 			bit.<bitwise>(<num0>, <num0>) ¦ bit.bnot(<num0>) ¦ bit.bswap(<num0>) ¦ bit.tobit(<num0>) ¦ struct.size(<layout>)`),
 		"bitwise": split(`band ¦ bor ¦ bxor ¦ lshift ¦ rshift ¦ arshift ¦ rol ¦ ror`),
 		"str0":    split(`s1 ¦ s2 ¦ KEYS[1] ¦ '' ¦ 'hello world' ¦ '12' ¦ ' 0x1A ' ¦ '1e2' ¦ 'a,b;;c' ¦ 'f(a(b)c) [x]' ¦ 'Key_1=Val-2' ¦ "q\"\n\0\200/" ¦ 'aaab' ¦ '3.50'`),
@@ -72,8 +73,8 @@ func grammar() map[string][]string {
 		"layout":      split(`'<field><field>' ¦ '><field><field><field>' ¦ '!4<field><field>' ¦ '!<field>x<field>'`),
 		"field":       split(`b ¦ B ¦ h ¦ H ¦ i ¦ I3 ¦ i2 ¦ l ¦ L ¦ d ¦ f ¦ s ¦ c1`),
 		"bool0":       split(`true ¦ false ¦ nil ¦ (n1 < n2)`),
-		"bool": split(`(<num> < <num>) ¦ (<num> >= <num>) ¦ (<str> <= <str>) ¦ (<str> > <str>) ¦ (<any> == <any>) ¦ (<num> ~= <num>) ¦ (not <any>) ¦ (<bool> and <bool>) ¦
-			(<bool> or <bool>) ¦ (<object> <= <object>) ¦ (<object> == <object>) ¦ rawequal(<any>, <any>)`),
+		"bool": split(`(<num> < <num>) ¦ (<num> >= <num>) ¦ (<str> <= <str>) ¦ (<str> > <str>) ¦ (<any> == <any>) ¦ (<num> ~= <num>) ¦ (not <any>) ¦ id(<bool> and <bool>) ¦
+			id(<bool> or <bool>) ¦ (<object> <= <object>) ¦ (<object> == <object>) ¦ rawequal(<any>, <any>)`),
 		"list0":   split(`t1 ¦ t2 ¦ ({}) ¦ ({5, 3, 8, 1, 3})`),
 		"list":    split(`({<num0>, <num0>, <num0>}) ¦ list(string.byte(<str>, 1, -1)) ¦ list(unpack(<list>)) ¦ list(<num0>, unpack(<list>))`),
 		"object0": split(`object(1) ¦ object(n2)`), "object": split(`object(<num0>) ¦ (<object> + <num0>) ¦ (<num0> * <object>) ¦ (- <object>)`),

@@ -118,6 +118,15 @@ func TestFoundKeysCountInTheTenantsRate(t *testing.T) {
 	})
 }
 
+func TestArgumentsOfScriptsCountInTheTenantsRate(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(1000))})
+		set := append(eval("return redis.call('set', KEYS[1], ARGV[1])", "a"), strings.Repeat("v", 5000))
+		c.expectReply(set, "OK")
+		c.expectReply(set, "RATE_LIMIT_EXCEEDED")
+	})
+}
+
 func TestScriptsInAPipeline(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		const add = "redis.call('append',KEYS[1],'s')return(redis.call('append',KEYS[2],'s'))"

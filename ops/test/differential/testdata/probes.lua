@@ -87,7 +87,7 @@ return select('#', unpack({}, 1, 7997))
 return {tostring(1/3), 2^53 .. '', 1e14 .. '', 123456789012345 .. '', 1e100 .. '', 0.1 + 0.2 .. '', 1e-5 .. '', 10^-3 .. ''}
 return {tostring(1/0), tostring(-1/0), tostring(0/0), tostring(cjson.null)}
 local t = {} for _, s in ipairs{'1e+07', '1e-7', 'inf', '0042', '0x1F', '0x1p4', ' 5 ', '5.', '.5', '', '.', '1e', '0x', '1 2', '1_0', '+1', '--1', '1e999', '1\0'} do t[#t + 1] = tostring(tonumber(s)) end return t
-return {tostring(tonumber('ff', 16)), tostring(tonumber('-ff', 16)), tostring(tonumber('8', 8)), tostring(tonumber('Z', 36)), tostring(tonumber(11, 2))}
+return {tostring(tonumber('ff', 16)), tostring(tonumber('-ff', 16)), tostring(tonumber('8', 8)), tostring(tonumber('Z', 36)), tostring(tonumber(11, 2)), tostring(tonumber(('f'):rep(20), 16)), tostring(tonumber(('f'):rep(20) .. 'x', 16))}
 return {'0042' + 0, '0x10' * 1, 5 % -3, -5 % 3, tostring(5.5 % 2), 2^3^2, -2^2}
 return {2.9, -2.9, 1e19, 0/0, 1/0, 2^53}
 return {math.floor(math.log10(1000)), math.floor(math.log10(1e15)), math.fmod(-7, 3), math.max(1, '5', 3), tostring(math.sqrt(2)), math.modf(-3.5)}

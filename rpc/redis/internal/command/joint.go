@@ -34,11 +34,17 @@ func (j *Joint) Task() Task {
 	case slices.ContainsFunc(all, func(key string) bool { return key != all[0] }):
 		return OnKey(Step{Key: all[0], Joint: j})
 	}
-	return OnKey(Whole(all[0], len(j.Writes) == 0, func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(j.Whole(all[0], len(j.Writes) == 0, func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		keys := coord.NewDraft(func(string) (coord.State, bool) { return *found, true }, now)
 		reply := j.Run(keys)
 		return keys.Changes()[all[0]], reply
 	}))
+}
+
+// Whole returns the step of a Joint with one key. Its function gets values of any type, and chooses the
+// type of what it stores.
+func (j *Joint) Whole(key string, readOnly bool, run Func) Step {
+	return Step{Key: key, Bytes: j.Bytes, ReadOnly: readOnly, Other: ReplaceOther, whole: true, Run: run}
 }
 
 // Declare adds the keys of a task.
@@ -52,7 +58,7 @@ func (j *Joint) Declare(t *Task) {
 		case s.Write != nil:
 			j.Writes, j.Bytes = append(j.Writes, s.Key), j.Bytes+len(s.Write.Value)
 		default:
-			j.Writes, j.Bytes = append(j.Writes, s.Key), j.Bytes+len(s.Value)
+			j.Writes, j.Bytes = append(j.Writes, s.Key), j.Bytes+len(s.Value)+s.Bytes
 		}
 	}
 }

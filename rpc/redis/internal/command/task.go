@@ -43,6 +43,7 @@ type Step struct {
 	Deletes  bool            // Run does not need the value
 	Frees    bool            // Run stores no more than the key has, so a full quota permits it
 	Value    []byte          // that Run may store, if the client has sent one
+	Bytes    int             // of other values that the client has sent
 	Joint    *Joint          // replaces all of the above if the step needs several keys at once; Key is one of them
 	Script   *Script         // nil unless the step runs scripts
 	whole    bool            // Run is a Joint on one key, which chooses the type itself
@@ -59,11 +60,6 @@ type Script struct {
 	Expected    func(key string) bool
 	// Ended gets the reply, and whether the operation has failed. If it returns a step, that runs instead.
 	Ended func(reply resp.Reply, failed bool) *Step
-}
-
-// Whole returns a step whose function gets values of any type, and chooses the type of what it stores.
-func Whole(key string, readOnly bool, run Func) Step {
-	return Step{Key: key, ReadOnly: readOnly, Other: ReplaceOther, whole: true, Run: run}
 }
 
 // OtherType is what a step does with a value that does not have its type.

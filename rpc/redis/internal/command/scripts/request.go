@@ -88,7 +88,7 @@ func isUnfinished(reply resp.Reply) bool { return reply.IsStatus() && reply.Text
 
 // onKey returns the step that runs the request as an operation on one key.
 func (r *Request) onKey(key string) command.Step {
-	s := command.Whole(key, len(r.joint.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	s := r.joint.Whole(key, len(r.joint.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
 			if name != key {
 				return coord.State{}, false

@@ -2,7 +2,6 @@ package library
 
 import (
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 
@@ -142,18 +141,20 @@ func toNumber(c lua.Call) []lua.Value {
 	text := c.String(1)
 	c.Check(base >= 2 && base <= 36, 2, "base out of range")
 	c.Spend(8 + len(text))
-	text, negative := strings.CutPrefix(strings.ToLower(strings.Trim(lua.BeforeNUL(text), lua.Spaces)), "-")
+	text, negative := strings.CutPrefix(strings.Trim(lua.BeforeNUL(text), lua.Spaces), "-")
 	if !negative {
 		text = strings.TrimPrefix(text, "+")
 	}
-	if base == 16 {
-		text = strings.TrimPrefix(text, "0x")
+	if base == 16 && byteAt(text, 0) == '0' && byteAt(text, 1)|0x20 == 'x' {
+		text = text[2:]
 	}
-	n, err := strconv.ParseUint(text, base, 64)
-	switch {
-	case err != nil && n != math.MaxUint64:
+	const lower, upper = "0123456789abcdefghijklmnopqrstuvwxyz", "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	if text == "" || strings.TrimLeft(text, lower[:base]+upper[:base]) != "" {
 		return c.Return(nil)
-	case err == nil && negative: // as strtoul does
+	}
+	// As with strtoul, an overflow gives the highest number, and a negative number wraps around.
+	n, overflow := strconv.ParseUint(text, base, 64)
+	if overflow == nil && negative {
 		n = -n
 	}
 	return c.Return(float64(n))
