@@ -46,8 +46,9 @@ func stringCommand(r *random) command {
 	case 23:
 		return cmd(r.pick("MSET", "MSETNX")).with([]string{key, r.value(), r.keyOf("string"), r.value()}[:2+r.IntN(3)]...)
 	case 24:
+		// With a moment in the past, Redis stores expired keys, and its DBSIZE counts them for a while.
 		return cmd("MSETEX", r.pick("2", "2", "2", "2", "1", "0", "9", "x"), key, r.value(), r.keyOf("string"), r.value()).
-			with(r.some(2, "NX", "XX", "KEEPTTL", r.lifetime(), r.pick("GET", "XX"))...)
+			with(r.some(2, "NX", "XX", "KEEPTTL", r.pick("EX "+r.seconds(), "PX "+r.milliseconds(), "EXAT 4102444800", "PXAT 0"), r.pick("GET", "XX"))...)
 	case 25:
 		return cmd("DELEX", key).with(r.some(2, "IFEQ 1", "IFEQ word", "IFEQ ", "IFNE 1", "IFNE word")...)
 	}
