@@ -73,6 +73,7 @@ func TestValidate(t *testing.T) {
 	}{
 		"at the limit":    {coord.TypeList, "\x01\x02\x00\x00", nil},
 		"above the limit": {coord.TypeList, "\x01\x03\x00\x00\x00", collection.ErrTooManyMembers},
+		"count is enough": {coord.TypeList, "\x01\x03\xff\xff", collection.ErrTooManyMembers},
 		"later format":    {coord.TypeList, "\x02\x01\x00", collection.ErrInvalid},
 		"empty":           {coord.TypeList, "\x01\x00", collection.ErrInvalid},
 		"trailing bytes":  {coord.TypeList, "\x01\x01\x00\x00", collection.ErrInvalid},

@@ -93,6 +93,11 @@ func Build(t coord.ValueType, members []Member) ([]byte, error) {
 // data, so they must not be changed. The slice has room for one more member. Decode checks only
 // the structure; Validate checks everything.
 func Decode(t coord.ValueType, data []byte) ([]Member, error) {
+	return decode(t, data, 0)
+}
+
+// decode applies the limit of Validate before it allocates, because a Member is much larger than its stored form.
+func decode(t coord.ValueType, data []byte, maxMembers int) ([]Member, error) {
 	if err := checkType(t); err != nil {
 		return nil, err
 	}
@@ -102,6 +107,9 @@ func Decode(t coord.ValueType, data []byte) ([]Member, error) {
 	count, n := binary.Uvarint(data[1:])
 	if n <= 0 || count == 0 || count > uint64(len(data)) {
 		return nil, fmt.Errorf("%w: the %s has an impossible number of members", ErrInvalid, t)
+	}
+	if maxMembers > 0 && count > uint64(maxMembers) {
+		return nil, fmt.Errorf("%w: the %s has %d, and redis.max_members is %d", ErrTooManyMembers, t, count, maxMembers)
 	}
 	members, rest := make([]Member, count, count+1), data[1+n:]
 	for i := range members {
@@ -134,12 +142,9 @@ func (m *Member) decode(t coord.ValueType, data []byte) (rest []byte, ok bool) {
 // Validate returns ErrInvalid unless Build could have made data, and ErrTooManyMembers if it has
 // more than maxMembers members. A limit of 0 permits any number.
 func Validate(t coord.ValueType, data []byte, maxMembers int) error {
-	members, err := Decode(t, data)
+	members, err := decode(t, data, maxMembers)
 	if err != nil {
 		return err
-	}
-	if maxMembers > 0 && len(members) > maxMembers {
-		return fmt.Errorf("%w: the %s has %d, and redis.max_members is %d", ErrTooManyMembers, t, len(members), maxMembers)
 	}
 	if err := checkMembers(t, members); err != nil {
 		return err
