@@ -126,6 +126,7 @@ func hashCommand(r *random) command {
 		cmd("HINCRBY", key, r.member(), r.integer()),
 		cmd("HINCRBYFLOAT", key, r.member(), r.pick("0.1", "0.2", "-1.5", "1000.1", "3", "1e3", "0x10", "inf", "nan", "", "x", " 1")),
 		cmd("HDEL", key).with(r.members(3)...), cmd("HMGET", key).with(r.members(3)...),
+		cmd("HGETDEL", key, r.pick("FIELDS", "fields", "FIELDS", "x"), r.pick("2", "2", "2", "1", "0"), r.member(), r.member()),
 		cmd(r.pick("HGET", "HEXISTS", "HSTRLEN"), key, r.member()),
 		cmd(r.pick("HLEN", "HKEYS", "HVALS", "HGETALL"), key), cmd("HGETALL", key),
 		r.sampleOf("HRANDFIELD", key, "WITHVALUES"), r.scanOf("HSCAN", key),

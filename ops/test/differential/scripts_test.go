@@ -59,3 +59,22 @@ func TestScriptsLikeRedis(t *testing.T) {
 		}
 	})
 }
+
+// TestCommandsInScriptsLikeRedis compares how a script sees the replies of commands, in both protocols.
+func TestCommandsInScriptsLikeRedis(t *testing.T) {
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		r, wrapper := p.random(), "redis.setresp("+p.protocol+") return redis.pcall(unpack(ARGV))"
+		for sent, differences := 0, 0; sent < *commandCount/10 && differences < maxDifferences; sent += pipelineLength {
+			var commands []command
+			for len(commands) < pipelineLength {
+				// A map or a set becomes a table, whose order Redis does not keep.
+				commands = append(commands, cmd("EVAL", wrapper, "0").with(plainCommand(r).args...).comparedBy(func(got, want reply) bool {
+					return got.kind == '%' && unordered(2)(got, want) || got.kind == '~' && unordered(1)(got, want)
+				}))
+			}
+			if !p.compare(t, commands) {
+				differences++
+			}
+		}
+	})
+}

@@ -125,7 +125,7 @@ var redisExamples = map[string]string{
 		"srem sismember smismember sscan zrem zscore zmscore zrank zrevrank zscan lindex lpos lpushx rpushx",
 	"KEY 0 1": "getrange substr hincrby hincrbyfloat zincrby zremrangebyrank zremrangebyscore zcount zrange zrevrange zrangebyscore zrevrangebyscore " +
 		"lset lrem ltrim lrange",
-	"KEY - +": "zremrangebylex zlexcount zrangebylex zrevrangebylex", "KEY EX 100": "getex", "KEY BEFORE a b": "linsert",
+	"KEY - +": "zremrangebylex zlexcount zrangebylex zrevrangebylex", "KEY EX 100": "getex", "KEY BEFORE a b": "linsert", "KEY FIELDS 1 a": "hgetdel",
 	"1 KEY": "sintercard zunion zinter zdiff zintercard", "1 KEY MIN": "zmpop", "1 KEY LEFT": "lmpop",
 	"KEY KEY-new": "rename renamenx copy lcs sunionstore sinterstore sdiffstore rpoplpush", "KEY KEY-new a": "smove", "KEY KEY-new LEFT LEFT": "lmove",
 	"KEY-new 1 KEY": "zunionstore zinterstore zdiffstore", "KEY-new KEY 0 1": "zrangestore",

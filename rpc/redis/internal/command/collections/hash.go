@@ -1,6 +1,8 @@
 package collections
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/pairdb/coordinator/coord"
@@ -18,6 +20,7 @@ func hashCommands() []command.Command {
 		{Name: "hincrby", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHIncrBy)},
 		{Name: "hincrbyfloat", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHIncrByFloat)},
 		{Name: "hdel", Arity: -3, Keys: one, Flags: writes, Parser: hash(parseRemove)},
+		{Name: "hgetdel", Arity: -5, Keys: one, Flags: writes, Parser: hash(parseHGetDel)},
 
 		{Name: "hget", Arity: 3, Keys: one, Flags: reads, Parser: hash(lookUp(valueOf))},
 		{Name: "hmget", Arity: -3, Keys: one, Flags: reads, Parser: hash(lookUpEach(valueOf))},
@@ -61,6 +64,26 @@ func parseHSetNX(c *call) command.Task {
 			v.add(member{Name: pair[0], Value: pair[1]})
 		}
 		return resp.Boolean(v.changed)
+	})
+}
+
+func parseHGetDel(c *call) command.Task {
+	c.require(c.is(2, "fields"), "ERR Mandatory argument FIELDS is missing or not at the right position")
+	n := c.atLeast(3, 1, "ERR Number of fields must be a positive integer")
+	c.require(n == int64(len(c.args)-4), "ERR The `numfields` parameter must match the number of arguments")
+	fields, rejection := c.own(4), c.postpone()
+	return c.shrink(func(v *value) resp.Reply {
+		if rejection != "" {
+			return resp.Error(rejection)
+		}
+		values, taken := make([]resp.Reply, len(fields)), map[int]bool{}
+		for i, field := range fields {
+			if at := v.position(field); at >= 0 && !taken[at] {
+				values[i], taken[at] = valueOf(&v.members[at]), true
+			}
+		}
+		v.remove(slices.Collect(maps.Keys(taken))...)
+		return resp.Array(values...)
 	})
 }
 
