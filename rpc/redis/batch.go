@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
@@ -207,11 +208,19 @@ func (c *connection) start(j *job) {
 
 // finishWave takes the results of a wave that has ended.
 func (c *connection) finishWave() {
-	w, bytes := &c.wave, 0
+	w, bytes, built := &c.wave, 0, 0
 	for _, s := range w.steps {
 		s.finish()
-		s.continueScript()
 		size := s.Reply.Size()
+		// A read has made room only for its value, and the reply for a collection can be much larger.
+		if more := size - len(s.operation.Read.Value); more > limit.Large && s.ReadOnly && s.Script == nil {
+			if c.memory.HasRoom(built + more) {
+				built += more
+			} else {
+				s.Reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
+			}
+		}
+		s.continueScript()
 		s.job.held += size
 		bytes += size
 	}
@@ -265,7 +274,7 @@ func (j *job) end() {
 func (s startedStep) finish() {
 	o := s.operation
 	switch {
-	case o.Failure != nil && errors.Is(o.Err, coord.ErrTransactionLimit) && s.Script == nil:
+	case o.Failure != nil && errors.Is(o.Err, coord.ErrTransactionLimit) && (s.Script == nil || s.Script.Divisible):
 		advised := *o.Failure
 		advised.Message += pipelineAdvice
 		s.Reply = rejection(&advised)
@@ -302,8 +311,12 @@ func (c *connection) hold(j *job, bytes int) {
 func (c *connection) drop(jobs []job) {
 	bytes := 0
 	for i := range jobs {
-		jobs[i].end()
-		bytes += jobs[i].held
+		j := &jobs[i]
+		if !j.done && len(j.Steps) > 0 && j.Steps[0].Script != nil { // it may hold memory between two stages
+			j.Steps[0].Script.Ended(resp.Reply{}, true)
+		}
+		j.end()
+		bytes += j.held
 	}
 	c.memory.Hold(-bytes)
 	clear(jobs)

@@ -30,9 +30,9 @@ func (c *connection) Block() *scripts.Request {
 	x := &c.transaction
 	switch {
 	case x.open && x.broken: // nothing is queued any more, so nothing would bound it
-		return new(scripts.Request)
-	case x.open && x.scripts == nil:
-		x.scripts = new(scripts.Request)
+		return c.server.scripts.NewRequest(c)
+	case x.open && x.request == nil:
+		x.request = c.server.scripts.NewRequest(c)
 	}
-	return x.scripts
+	return x.request
 }

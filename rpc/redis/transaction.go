@@ -38,7 +38,7 @@ type transaction struct {
 	before  selection // at MULTI. A queued SELECT applies at once to the commands that are queued after it.
 	bytes   int       // that count as memory of the client
 	tasks   []command.Task
-	scripts *scripts.Request              // nil if no task is a script
+	request *scripts.Request              // nil until a task is a script, or EXEC finds keys
 	watched map[string]*coord.Observation // by key; nil until the key was read
 }
 
@@ -144,22 +144,25 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 	if x.broken {
 		return command.Replied(resp.Error(abortion))
 	}
-	t := x.task()
+	t := c.blockTask(&x)
 	if after == c.selection && !slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil }) {
 		return t
 	}
 	return command.Task{Serial: func(command.Keyspace) resp.Reply { return c.execSerially(t, x.tasks, after) }}
 }
 
-// task returns the transaction as one atomic task.
-func (x *transaction) task() command.Task {
+// blockTask returns a transaction as one atomic task.
+func (c *connection) blockTask(x *transaction) command.Task {
 	j := command.Joint{Reads: slices.Collect(maps.Keys(x.watched)), Run: x.run}
 	for i := range x.tasks {
 		j.Declare(&x.tasks[i])
 	}
+	if x.request == nil && len(j.Reads)+len(j.Writes) > 0 {
+		x.request = c.server.scripts.NewRequest(c)
+	}
 	var t command.Task
-	if x.scripts != nil {
-		t = x.scripts.Task(&j)
+	if x.request != nil {
+		t = x.request.Task(&j)
 	} else {
 		t = j.Task()
 	}
@@ -184,6 +187,9 @@ func (x *transaction) run(keys *coord.Draft) resp.Reply {
 	replies := make([]resp.Reply, len(x.tasks))
 	replied := 0
 	for i := range x.tasks {
+		if x.request != nil && !x.request.Affords(x.bytes+replied+keys.Handled()) {
+			return resp.Reply{}
+		}
 		replies[i] = x.tasks[i].RunOn(keys)
 		if replied += replies[i].Size(); replied > maxBlockReplyBytes || keys.Handled() > maxBlockWorkBytes {
 			keys.Discard()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // block runs commands between MULTI and EXEC, and returns the reply to EXEC as text.
@@ -81,5 +82,49 @@ func TestBlockBeyondALimitChangesNothing(t *testing.T) {
 			}
 			c.expect("DBSIZE -> 0")
 		}
+	})
+}
+
+// A conditional operation runs on a goroutine that other tenants need.
+func TestMuchWorkOnOneKeyIsATransaction(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		c.expect("SADD s "+strings.Repeat("v", 100<<10)+" -> 1", "SET n 0 -> OK")
+		count, add := []string{"SCARD", "s"}, func(member string) [][]string { return [][]string{{"SADD", "s", member}} }
+		for _, example := range []struct {
+			commands     [][]string
+			want         string
+			transactions uint64
+		}{
+			{append(add("a"), count, count), "[1 2 2]", 0},
+			{append(add("b"), slices.Repeat([][]string{count}, 50)...), "[1 3 3 ", 1},
+			{append(slices.Repeat([][]string{count}, 50), eval("return redis.call('sadd', KEYS[1], 'c')", "s")), " 3 3 1]", 1},
+			{slices.Repeat([][]string{{"INCR", "n"}}, 4000), " 3999 4000]", 1},
+		} {
+			before := s.transactions()
+			if got, n := c.block(example.commands...), s.transactions()-before; !strings.Contains(got, example.want) || n != example.transactions {
+				s.t.Errorf("%.80q: got %.100s with %d transactions", example.commands[0], got, n)
+			}
+		}
+		before := s.transactions()
+		if c.expect("SUNIONSTORE s s s -> 4"); s.transactions() != before+1 {
+			s.t.Error("a command that repeats its key is no transaction")
+		}
+	})
+}
+
+func TestLargeRepliesNeedMemory(t *testing.T) {
+	withRedis(t, settings{Options: entry.Options{MaxHeldBytes: 1 << 20}}, func(s *site, c *redisClient) {
+		for _, part := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
+			c.do(append([]string{"HSET", "h"}, numbered(part, 600)...)...)
+		}
+		c.expect("HGETALL h -> [a1 a2 ")
+		if got := c.block([]string{"HSET", "h", "new", "v"}, []string{"HGETALL", "h"}, []string{"HGETALL", "h"}); !strings.HasPrefix(got, "ERR OVERLOADED") {
+			s.t.Errorf("got %.100s", got)
+		}
+		c.expect("HEXISTS h new -> 0")
+		others := s.gate.Limiter().Account(cluster.Tenant)
+		others.Hold(100 << 10)
+		c.expect("HGETALL h -> ERR OVERLOADED", "HLEN h -> 2400")
+		others.Hold(-100 << 10)
 	})
 }

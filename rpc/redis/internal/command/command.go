@@ -47,7 +47,9 @@ func (c *Command) Parse(env Env, args [][]byte) Task {
 		return Refused(ArityError(c.Name))
 	}
 	if refusal := c.Keys.store(env.Database(), args); refusal != "" {
-		return Refused(refusal)
+		t := Refused(refusal)
+		t.LongKey = true
+		return t
 	}
 	return c.Parser(env, args)
 }

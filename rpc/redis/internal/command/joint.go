@@ -25,13 +25,14 @@ func (j *Joint) Transaction(get func(string) (coord.State, bool), now time.Time)
 	return keys.Changes(), reply, nil
 }
 
-// Task returns the cheapest task that is atomic: with a single key, it needs no transaction.
+// Task returns the cheapest task that is atomic: with a single key, it needs no transaction. A command
+// that names its key more than twice gets one all the same, because its work grows with each repeat.
 func (j *Joint) Task() Task {
 	all := j.Keys()
 	switch {
 	case len(all) == 0:
 		return Replied(j.Run(coord.NewDraft(func(string) (coord.State, bool) { return coord.State{}, false }, time.Now())))
-	case slices.ContainsFunc(all, func(key string) bool { return key != all[0] }):
+	case len(all) > 2 || all[0] != all[len(all)-1]:
 		return OnKey(Step{Key: all[0], Joint: j})
 	}
 	return OnKey(j.Whole(all[0], len(j.Writes) == 0, func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {

@@ -18,6 +18,8 @@ type Task struct {
 	Invalid bool
 	// Refused is set if they are so wrong that a MULTI block with the command must not run.
 	Refused bool
+	// LongKey is set if the task is refused because a key exceeds coord.MaxKeyBytes.
+	LongKey bool
 	// Memory is how many bytes the task may allocate beyond its arguments and the values of its keys.
 	Memory int
 	// Retains is how many bytes the task keeps in memory apart from its arguments.
@@ -45,16 +47,18 @@ type Step struct {
 	Value    []byte          // that Run may store, if the client has sent one
 	Bytes    int             // of other values that the client has sent
 	Joint    *Joint          // replaces all of the above if the step needs several keys at once; Key is one of them
-	Script   *Script         // nil unless the step runs scripts
+	Script   *Script         // nil unless the step runs a script or a MULTI block
 	whole    bool            // Run is a Joint on one key, which chooses the type itself
 
 	Reply resp.Reply // valid when the step has run
 }
 
-// Script is the part of a step whose keys are known only when it runs.
+// Script is the part of a step whose keys and cost are known only when it runs.
 type Script struct {
 	Keys  []string // that it may touch, so it runs in order with other commands on them
 	Alone bool     // it runs in order with all other commands
+	// Divisible is set for a block without scripts, whose commands a client could send as a pipeline.
+	Divisible bool
 	// Transaction replaces the function of the step's Joint. Expected is as in coord.TransactionRequest.
 	Transaction coord.TransactionFunc
 	Expected    func(key string) bool

@@ -89,16 +89,19 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 		return resp.Error("ERR Write commands are not allowed from read-only scripts."), nil
 	}
 	task := cmd.Parse(h, args)
-	if task.Serial != nil {
+	switch {
+	case task.LongKey: // its reply says not_applied, which must be true of the whole script
+		return resp.Reply{}, &lua.BoundError{Limit: coord.MaxKeyBytes, Unit: "bytes in a key"}
+	case task.Serial != nil:
 		return h.list(meter, args)
-	}
-	if len(task.Steps) == 0 {
+	case len(task.Steps) == 0:
 		return task.Reply, nil
 	}
 	h.touched = command.Joint{Reads: h.touched.Reads[:0], Writes: h.touched.Writes[:0]}
 	if h.touched.Declare(&task); h.keys == nil {
 		return resp.Reply{}, errFirstKey
 	}
+	meter.Allocate(task.Memory)
 	before := h.payForValues(meter)
 	reply := task.RunOn(h.keys)
 	// A value that a command has replaced is garbage, so only growth counts as memory.

@@ -110,10 +110,10 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	var t command.Task
 	request := c.Block()
 	if request == nil {
-		request, call.listings = new(Request), &listings{space: c}
-		t = request.Task(request.add(r, c, call))
+		request, call.listings = r.NewRequest(c), &listings{space: c}
+		t = request.Task(request.add(call, c.Now()))
 	} else {
-		t = command.OnKey(command.Step{Joint: request.add(r, c, call)})
+		t = command.OnKey(command.Step{Joint: request.add(call, c.Now())})
 	}
 	if slices.IndexFunc(request.calls, call.hasSameScript) == len(request.calls)-1 {
 		t.Retains = s.Size // even if the cache drops it

@@ -12,5 +12,5 @@
 // For example, a rate limiter that calls INCR and EXPIRE ends in stage 2, and costs one round of Paxos.
 // Stage 2 runs on a goroutine of the engine that other tenants need, so only stage 3 has the full budget.
 // A script that calls KEYS or SCAN repeats stage 3 for each of these listings.
-// A MULTI block with scripts takes the same stages as a whole.
+// A MULTI block takes the same stages as a whole, also if it has no scripts.
 package scripts

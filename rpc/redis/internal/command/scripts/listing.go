@@ -39,10 +39,11 @@ var (
 // so a run ends without effect at a listing that is not here. The connection fetches it, and starts
 // another transaction.
 type listings struct {
-	space   command.Keyspace
-	fetched []listing
-	wanted  listing // by the last run
-	err     error   // of the last fetch; it ends the script
+	space    command.Keyspace
+	deadline time.Time // of all fetches
+	fetched  []listing
+	wanted   listing // by the last run
+	err      error   // of the last fetch; it ends the script
 }
 
 type listing struct {
@@ -95,10 +96,13 @@ func creates(changes map[string]coord.Mutation, before *coord.Draft) bool {
 func (r *Request) fetchListing() error {
 	c := r.calls[0]
 	l, next := c.listings, c.listings.wanted
-	if len(l.fetched) == maxListings {
+	switch len(l.fetched) {
+	case 0:
+		l.deadline = time.Now().Add(maxListingTime)
+	case maxListings:
 		return &lua.BoundError{Limit: maxListings, Unit: "calls of KEYS and SCAN"}
 	}
-	if err := next.fetch(c, r.began.Add(maxListingTime)); err != nil {
+	if err := next.fetch(c, l.deadline); err != nil {
 		return err
 	}
 	bytes := new(resp.Array(next.keys...)).Size()

@@ -28,15 +28,17 @@ const (
 	fullSteps = 20_000_000
 	// totalSteps bounds all runs of a request together.
 	totalSteps = 5 * fullSteps
+	// smallBlockBytes is the small budget of a MULTI block; see Request.Affords.
+	smallBlockBytes = 2 << 20
 )
 
-// Request is the scripts of one atomic operation: a single one, or those of a MULTI block. The zero
-// Request has none. Its runs follow each other, so it needs no lock.
+// Request is one atomic operation whose cost is known only when it runs: a script, or a MULTI block with
+// any number of scripts. Its runs follow each other, so it needs no lock.
 type Request struct {
 	runner *Runner
 	tenant string
 	memory resp.Memory
-	began  time.Time
+	now    time.Time // for runs without keys
 	calls  []*call
 	names  names
 
@@ -52,12 +54,16 @@ type Request struct {
 	run *run // the current one
 }
 
+// NewRequest returns a request without scripts.
+func (r *Runner) NewRequest(client Client) *Request {
+	return &Request{runner: r, tenant: client.Tenant(), memory: client.Memory()}
+}
+
 // add adds a script. The result runs it, and has its first keys.
-func (r *Request) add(runner *Runner, client Client, c *call) *command.Joint {
-	r.runner, r.tenant, r.memory, r.began = runner, client.Tenant(), client.Memory(), client.Now()
-	r.calls = append(r.calls, c)
+func (r *Request) add(c *call, now time.Time) *command.Joint {
+	r.calls, r.now = append(r.calls, c), now
 	r.names.add(c.db, c.input.Keys)
-	first, err := c.probe(r.began, smallBudget())
+	first, err := c.probe(now, smallBudget())
 	r.long = r.long || err != nil && !errors.Is(err, errFirstKey)
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
 	first.Bytes, first.Run = c.bytes, func(keys *coord.Draft) resp.Reply { return r.run.script(c, keys) }
@@ -73,12 +79,22 @@ func (r *Request) Task(j *command.Joint) command.Task {
 	case len(keys) > 0:
 		return command.OnKey(r.onKey(keys[0]))
 	default:
-		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.began); finished {
+		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now); finished {
 			r.end(false)
 			return command.Replied(reply)
 		}
 	}
 	return command.OnKey(r.transaction())
+}
+
+// Affords reports whether the current run may go on after the commands of its block have handled so many
+// bytes. If not, the run does not count, and another one with the full budget follows.
+func (r *Request) Affords(bytes int) bool {
+	if r.run.small && bytes > smallBlockBytes {
+		r.run.cutShort = true
+		return false
+	}
+	return true
 }
 
 // unfinished is the reply of an operation that has given up. No real status has a line break.
@@ -95,7 +111,7 @@ func (r *Request) onKey(key string) command.Step {
 			}
 			return *found, true
 		}, now)
-		if !finished {
+		if !finished || !r.hasRoom(reply.Size()) {
 			return command.Keep(resp.Status(unfinished))
 		}
 		return changes[key], reply
@@ -122,7 +138,7 @@ func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (
 }
 
 func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
-	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}}
+	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget == smallBudget()}
 	keys := coord.NewDraft(r.run.fetch, now)
 	reply := r.joint.Run(keys)
 	r.spent += r.run.account.Used.Steps
@@ -147,7 +163,7 @@ func (r *Request) transaction() command.Step {
 	}
 	alone := r.alone || r.long
 	s := command.Step{Joint: j, Script: &command.Script{
-		Keys: r.names.stored, Alone: alone, Transaction: r.transact,
+		Keys: r.names.stored, Alone: alone, Divisible: len(r.calls) == 0, Transaction: r.transact,
 		Expected: func(key string) bool { return !r.names.lacks(key) },
 		Ended: func(reply resp.Reply, failed bool) *command.Step {
 			if failed || !isUnfinished(reply) {
@@ -172,7 +188,7 @@ func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) 
 	if !r.long {
 		if changes, reply, _ := r.attempt(get, now); !r.long {
 			r.run.guess()
-			return changes, reply, nil
+			return changes, reply, r.hold(reply.Size())
 		}
 	}
 	if r.spent > totalSteps-fullSteps {
@@ -190,16 +206,18 @@ func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) 
 	return changes, reply, r.hold(reply.Size())
 }
 
-// hold counts a large reply as memory of the client until its transaction has ended.
+// hold counts a reply as memory of the client until its transaction has ended.
 func (r *Request) hold(bytes int) error {
 	r.memory.Hold(-r.held)
-	if r.held = 0; bytes > limit.Large && !r.memory.HasRoom(bytes) {
+	if r.held = 0; !r.hasRoom(bytes) {
 		return entry.ErrNoMemory
 	}
 	r.held = bytes
 	r.memory.Hold(bytes)
 	return nil
 }
+
+func (r *Request) hasRoom(bytes int) bool { return bytes <= limit.Large || r.memory.HasRoom(bytes) }
 
 // end counts the outcomes. Failed is set if the operation has failed.
 func (r *Request) end(failed bool) {

@@ -55,10 +55,11 @@ type run struct {
 	names   *names
 	get     func(string) (coord.State, bool)
 	account lua.Account
+	small   bool // it has the small budget
 
 	asked    int      // for how many keys
 	missing  []string // keys that get did not have; if there are any, the run does not count
-	cutShort bool     // a script was
+	cutShort bool     // a script or the block was
 	changes  map[string]coord.Mutation
 }
 
