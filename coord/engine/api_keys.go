@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -44,6 +45,9 @@ func (c *Coordinator) StartUpdate(req coord.UpdateRequest, callback func(coord.U
 func (c *Coordinator) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
 	return c.txns.Transact(ctx, req)
 }
+
+// Now returns the time by which keys expire: the wall clock, corrected if the storage nodes disagree with it.
+func (c *Coordinator) Now() time.Time { return c.cluster.Wall() }
 
 // LockOf returns the lock of a key, or nil. It changes and repairs nothing.
 func (c *Coordinator) LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error) {

@@ -120,6 +120,8 @@ func (s *script) DeleteTenant(_ context.Context, id string) error { return s.dro
 func (s *script) AddNode(_ context.Context, n coord.StorageNode) (coord.Migration, error) {
 	return s.addNode(n)
 }
+func (s *script) Now() time.Time { return time.Now() }
+
 func (s *script) Coordinators(context.Context) ([]coord.RunningCoordinator, error) {
 	return []coord.RunningCoordinator{{
 		Writer: coord.Writer{ID: "c1", Incarnation: 4}, Version: "v1.2.3", StartedAt: time.Unix(1_700_000_000, 0), GRPCAddress: "a:1", OpsAddress: "a:2",

@@ -2,6 +2,7 @@ package entry
 
 import (
 	"context"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -82,6 +83,8 @@ type Engine interface {
 	// Import writes versions to a quorum of their replicas. A replica keeps the
 	// version that it has if that one is greater.
 	Import(ctx context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error)
+	// Now returns the time by which keys expire. It never waits.
+	Now() time.Time
 	Status(context.Context) coord.Status
 	// Coordinators returns the running coordinators, ordered by node id.
 	Coordinators(context.Context) ([]coord.RunningCoordinator, error)

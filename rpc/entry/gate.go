@@ -145,6 +145,14 @@ func (g *Gate) IsOpen() bool { return g.opened.Load() != nil }
 
 func (g *Gate) engine() Engine { return *g.opened.Load() }
 
+// Now returns the time by which keys expire, or that of the process while there is no engine.
+func (g *Gate) Now() time.Time {
+	if !g.IsOpen() {
+		return time.Now()
+	}
+	return g.engine().Now()
+}
+
 // Limiter returns the limiter that admits operations.
 func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
 

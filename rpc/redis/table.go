@@ -66,7 +66,7 @@ func (c *connection) Select(db int) { c.selection = selection{db: db} }
 func (c *connection) MaxMembers() int { return c.server.opts.MaxMembers }
 
 // Now implements command.Env.
-func (c *connection) Now() time.Time { return time.Now() }
+func (c *connection) Now() time.Time { return c.server.opts.Gate.Now() }
 
 // Seed implements command.Env.
 func (c *connection) Seed() uint64 { return rand.Uint64() }

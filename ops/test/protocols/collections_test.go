@@ -1,11 +1,15 @@
 package protocols
 
 import (
+	"bufio"
+	"encoding/base64"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // The members are longer than coord.ShortValueBytes, so each command has to fetch the value.
@@ -26,5 +30,19 @@ func TestReadsCountAsWorkOfABlock(t *testing.T) {
 		c.expect("HSET h f " + strings.Repeat("v", 1<<20) + " -> 1")
 		c.expect(slices.Concat([]string{"MULTI -> OK", "HSET h new 1 -> QUEUED"}, slices.Repeat([]string{"HLEN h -> QUEUED"}, 1024),
 			[]string{"EXEC -> ERR invalid request: the transaction is too large", "HEXISTS h new -> 0"})...)
+	})
+}
+
+func TestEventsShowCollections(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		c.expect("HSET h f v -> 1")
+		response, err := connectHTTP(s, "").(*httpClient).open(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/watch?include_values=true", "")
+		must(s.t, err)
+		defer response.Body.Close()
+		event, err := bufio.NewReader(response.Body).ReadString(']')
+		must(s.t, err)
+		if !strings.Contains(event, `"type":"hash"`) || !strings.Contains(event, base64.StdEncoding.EncodeToString([]byte(`{"f":"v"}`))) {
+			s.t.Errorf("got %s", event)
+		}
 	})
 }

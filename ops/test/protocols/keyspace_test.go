@@ -101,3 +101,34 @@ func TestKeysAreCounted(t *testing.T) {
 		c.expect("CONFIG GET maxmemory-* DATABASES -> [databases 16 maxmemory-policy noeviction]", "INFO memory -> # Memory")
 	})
 }
+
+func TestTimeIsThatOfExpiry(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		s.SetSkew(time.Hour)
+		s.Get("warm")
+		time.Sleep(time.Minute)
+		want := fmt.Sprint(" -> [", time.Now().Add(time.Hour).Unix(), " ")
+		c.expect("TIME"+want, "EVAL return(redis.call('time')) 0"+want, "EVAL redis.call('get','k')return(redis.call('time')) 0"+want)
+	})
+}
+
+func TestQuotaAndDeletionCoverAllDatabases(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		value := strings.Repeat("v", 1000)
+		c.expect("SELECT 15 -> OK", "HSET h f "+value+value+" -> 1")
+		s.limit(coord.LimitsChange{StoredBytes: new(int64(2500))})
+		c.expect("SET measures v -> OK")
+		time.Sleep(time.Second)
+		c.expect("SELECT 0 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED", "SELECT 1 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED")
+
+		_, err := s.Engine().CreateTenant(s.Context(), "other", 3)
+		must(s.t, err)
+		c.expect("AUTH other p -> OK", "SELECT 15 -> OK", "HSET h f v -> 1")
+		must(s.t, s.Engine().DeleteTenant(s.Context(), "other"))
+		s.Eventually("the name is free", func() error {
+			_, err := s.Engine().CreateTenant(s.Context(), "other", 3)
+			return err
+		})
+		c.expect("HGETALL h -> []", "DBSIZE -> 0")
+	})
+}
