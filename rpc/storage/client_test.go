@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
@@ -332,7 +333,7 @@ func TestMalformedOperationsAreRejected(t *testing.T) {
 	spoils := []func(*storagepb.Operation){
 		func(o *storagepb.Operation) { o.Kind = 9 },
 		func(o *storagepb.Operation) { o.TimeoutMs = 0 },
-		func(o *storagepb.Operation) { o.Key = strings.Repeat("k", 1025) },
+		func(o *storagepb.Operation) { o.Key = strings.Repeat("k", keyname.MaxBytes+1) },
 		func(o *storagepb.Operation) { o.Intent = 0 },
 		func(o *storagepb.Operation) { o.Version = nil },
 		func(o *storagepb.Operation) { o.Version.Timestamp = 0 },
