@@ -60,11 +60,11 @@ var applications = []application{
 	{"oauth2-proxy 7.15.1", "sessions", inSoak, file("oauth2-proxy.sh")},
 	{"MediaWiki 1.39", "object cache, sessions, rate limits", inSoak, file("mediawiki.sh")},
 	{"LiteLLM 1.82.6", "cache of responses, counter of costs", inSoak, file("litellm-cache.py")},
+	{"Envoy ratelimit, January 2026", "rate limits", inSoak, file("envoy-ratelimit.sh")},
 	{"redis_exporter 1.45", "numbers of keys; no latencies or slow log", inSoak, file("redis-exporter.sh")},
 
 	{"ASP.NET Core", "distributed cache", replayed, replayASPNET},
 	{"Authelia", "sessions", replayed, replayAuthelia},
-	{"Envoy ratelimit", "rate limits", replayed, replayEnvoy},
 	{"Grafana", "remote cache", replayed, replayGrafana},
 	{"Kong", "rate limits", replayed, replayKong},
 	{"Nextcloud", "file locks, cache", replayed, replayNextcloud},

@@ -28,3 +28,6 @@ for tier in "${tiers[@]}"; do
 		cp "applications/$tier.yml" "$prefix/installed.yml"
 	fi
 done
+if [ "${1:-}" = soak ]; then
+	GOBIN="$prefix/bin" go install github.com/envoyproxy/ratelimit/src/service_cmd@v1.4.1-0.20260122083618-3fb702589d36
+fi

@@ -70,23 +70,6 @@ func replayAuthelia(t *testing.T, address string) {
 	r.expect(null, "GET", after)
 }
 
-// replayEnvoy counts a request for each of its descriptors in one pipeline.
-func replayEnvoy(t *testing.T, address string) {
-	r, ctx := newReplay(t, address, 0), t.Context()
-	limitsToThree(t, func() (bool, error) {
-		p := r.Pipeline()
-		var count *driver.IntCmd
-		for _, key := range []string{"edge_path_/_1800000000", "edge_user_anne_1800000000"} {
-			count = p.IncrBy(ctx, key, 1)
-			p.Expire(ctx, key, time.Hour)
-		}
-		_, err := p.Exec(ctx)
-		return count.Val() <= 3, err
-	})
-	r.expect("20", "GET", "edge_path_/_1800000000")
-	expiresIn(t, address, "edge_user_anne_1800000000", time.Hour)
-}
-
 func replayGrafana(t *testing.T, address string) {
 	r := newReplay(t, address, 0)
 	r.expect(null, "GET", "render-key")
