@@ -129,7 +129,7 @@ metadata "postgres" {
 # except with -dev. A request takes effect at most once only while this store keeps
 # its records. A failover or restart of Redis may lose the latest ones, and so may a
 # failover of Postgres to an asynchronous standby. The coordinator then logs "lost
-# idempotency records". ops/docs/operations.md lists the arrangements that lose none.
+# idempotency records". ops/docs/operations/stores.md lists the arrangements that lose none.
 idempotency "redis" {
   # HOST:PORT, or host and port separately. Environment: REDIS_HOST, REDIS_PORT.
   address = "localhost:6379"

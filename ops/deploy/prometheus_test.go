@@ -184,23 +184,23 @@ func TestDashboardShowsMetricsThatExist(t *testing.T) {
 func TestEveryAlertHasARunbook(t *testing.T) {
 	links := regexp.MustCompile(`(?m)^          runbook_url: (\S+)$`).FindAllStringSubmatch(read(t, "helm/prometheus/alerts.yml"), -1)
 	for i, name := range alertNames(t) {
-		if want := "https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#" + strings.ToLower(name); i >= len(links) || links[i][1] != want {
+		if want := "https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#" + strings.ToLower(name); i >= len(links) || links[i][1] != want {
 			t.Errorf("%s has no runbook_url %s", name, want)
 		}
 	}
-	page := read(t, "../docs/operations.md")
+	page := read(t, "../docs/operations/alerts.md")
 	for _, name := range alertNames(t) {
-		if !strings.Contains(page, "\n### "+name+"\n") {
-			t.Errorf("operations.md has no section %s", name)
+		if !strings.Contains(page, "\n## "+name+"\n") {
+			t.Errorf("alerts.md has no section %s", name)
 		}
 	}
 }
 
 func TestEveryMetricIsDocumented(t *testing.T) {
-	page := read(t, "../docs/operations.md")
+	page := read(t, "../docs/operations/metrics.md")
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) `).FindAllStringSubmatch(pages(), -1) {
 		if !strings.HasPrefix(m[1], "go_") && !strings.HasPrefix(m[1], "process_") && !strings.Contains(page, "`"+m[1]+"`") {
-			t.Errorf("operations.md does not mention %s", m[1])
+			t.Errorf("metrics.md does not mention %s", m[1])
 		}
 	}
 }

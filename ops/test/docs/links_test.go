@@ -11,13 +11,15 @@ import (
 // TestLinks checks the links between the pages of the documentation, with their headings.
 func TestLinks(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
-	pages, err := filepath.Glob(filepath.Join(root, "*.md"))
-	must(t, err)
-	more, err := filepath.Glob(filepath.Join(root, "ops", "docs", "*.md"))
-	must(t, err)
+	var pages []string
+	for _, dir := range []string{".", "ops/docs", "ops/docs/operations"} {
+		found, err := filepath.Glob(filepath.Join(root, dir, "*.md"))
+		must(t, err)
+		pages = append(pages, found...)
+	}
 	link, heading := regexp.MustCompile(`\]\(([^)\s]*)\)`), regexp.MustCompile(`(?m)^#+ (.*)$`)
 	notInAnchor := regexp.MustCompile(`[^a-z0-9 _-]`)
-	for _, page := range append(pages, more...) {
+	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		must(t, err)
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {

@@ -19,11 +19,11 @@ import (
 // The commands in the documentation start a cluster with TLS and tokens.
 func TestDocumentedCluster(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/operations/deploy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(page), "### A cluster with TLS and tokens\n")
+	_, section, _ := strings.Cut(string(page), "## A cluster with TLS and tokens\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	var commands strings.Builder
 	for line := range strings.Lines(section) {

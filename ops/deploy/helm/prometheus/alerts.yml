@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "Coordinator {{ $labels.instance }} does not respond"
           description: "Prometheus could not reach its ops port for a minute."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatordown
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatordown
       - alert: CoordinatorNotReady
         expr: coordinator_ready == 0
         for: 2m
@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "Coordinator {{ $labels.instance }} is not ready"
           description: "GET /health/ready on its ops port gives the reason."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatornotready
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatornotready
       - alert: CoordinatorRestarting
         expr: changes(process_start_time_seconds{job=~"coordinator|storage"}[15m]) > 2
         labels:
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} {{ $labels.instance }} restarts repeatedly"
           description: "It restarted {{ $value }} times in 15 minutes."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorrestarting
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorrestarting
       - alert: CoordinatorErrorRateHigh
         expr: |
           sum by (job) (rate(coordinator_requests_total{code=~"UNAVAILABLE|INTERNAL|UNKNOWN|DEADLINE_EXCEEDED|DATA_LOSS"}[5m]))
@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of requests fail"
           description: "Failures that the clients did not cause, on all coordinators."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorerrorratehigh
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorerrorratehigh
       - alert: CoordinatorLatencyHigh
         expr: |
           histogram_quantile(0.95,
@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: "p95 of {{ $labels.method }} is {{ $value | humanizeDuration }}"
           description: "It is above 100 ms on all coordinators together."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorlatencyhigh
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorlatencyhigh
       - alert: CoordinatorQuorumFailures
         expr: |
           sum(rate(coordinator_quorum_failures_total[5m]))
@@ -61,7 +61,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of operations fail without a quorum"
           description: "Too few replicas of their keys respond."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorquorumfailures
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorquorumfailures
       - alert: CoordinatorProcessorBusy
         expr: rate(process_cpu_seconds_total{job="coordinator"}[5m]) / on (instance, job) go_available_processors > 0.8
         for: 10m
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: "Coordinator {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its CPUs"
           description: "It will soon reject requests (OVERLOADED)."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorprocessorbusy
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorprocessorbusy
       - alert: CoordinatorCacheHitRateLow
         expr: |
           sum by (instance, cache) (rate(coordinator_cache_hits_total[10m]))
@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: "Hit rate of cache {{ $labels.cache }} on {{ $labels.instance }} is {{ $value | humanizePercentage }}"
           description: "Each miss is a query to the metadata store."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorcachehitratelow
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorcachehitratelow
       - alert: CoordinatorConnectionsRejected
         expr: increase(coordinator_connections_rejected_total[10m]) > 0
         labels:
@@ -89,7 +89,7 @@ groups:
         annotations:
           summary: "Coordinator {{ $labels.instance }} rejects connections"
           description: "The limit server.max_connections is reached."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorconnectionsrejected
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorconnectionsrejected
       - alert: CoordinatorRejectsLoad
         expr: |
           sum by (instance) (rate(coordinator_requests_total{code="RESOURCE_EXHAUSTED"}[5m]))
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "Coordinator {{ $labels.instance }} rejects {{ $value | humanizePercentage }} of its requests"
           description: "They exceed a limit of their tenant, or of the coordinator."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorrejectsload
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorrejectsload
       - alert: CoordinatorBackgroundErrors
         expr: sum by (instance, work) (increase(coordinator_background_errors_total[10m])) > 10
         labels:
@@ -108,7 +108,7 @@ groups:
         annotations:
           summary: "{{ $labels.work }} fails on {{ $labels.instance }}"
           description: "This is background work. The log has the error."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#coordinatorbackgrounderrors
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorbackgrounderrors
       - alert: TenantFailing
         expr: |
           sum by (tenant) (rate(coordinator_tenant_failures_total[5m]))
@@ -119,7 +119,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of tenant {{ $labels.tenant }}'s requests fail"
           description: "Other tenants may not be affected. Check for keys whose nodes are down."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#tenantfailing
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#tenantfailing
   - name: pairdb-dependencies
     rules:
       - alert: DependencyDown
@@ -130,7 +130,7 @@ groups:
         annotations:
           summary: "The {{ $labels.dependency }} store does not respond to {{ $labels.instance }}"
           description: "It is the Redis or Postgres of that name in the configuration. Requests that do not need it are still served."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#dependencydown
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#dependencydown
       - alert: DependencySlow
         expr: coordinator_dependency_latency_seconds > 0.25
         for: 5m
@@ -139,7 +139,7 @@ groups:
         annotations:
           summary: "{{ $labels.dependency }} takes {{ $value | humanizeDuration }} to respond to {{ $labels.instance }}"
           description: "Measured once per scrape."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#dependencyslow
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#dependencyslow
       - alert: IdempotencyRecordsLost
         # A coordinator may find a loss before its first scrape.
         expr: increase(coordinator_idempotency_losses_total[1h]) > 0 or (coordinator_idempotency_losses_total > 0 unless coordinator_idempotency_losses_total offset 1h)
@@ -148,7 +148,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found that the idempotency store has lost records"
           description: "A retry of a request whose record is lost takes effect again."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#idempotencyrecordslost
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#idempotencyrecordslost
       - alert: MetadataPoolExhausted
         expr: coordinator_metadata_pool_acquired / coordinator_metadata_pool_max > 0.9
         for: 5m
@@ -157,7 +157,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses almost all of its connections to the metadata store"
           description: "Calls wait for a connection. The limit is metadata.max_connections."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#metadatapoolexhausted
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#metadatapoolexhausted
   - name: pairdb-replicas
     rules:
       - alert: StorageNodeUnavailable
@@ -168,7 +168,7 @@ groups:
         annotations:
           summary: "Storage node {{ $labels.node }} is unavailable to all coordinators"
           description: "Writes that it misses are kept as hints."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagenodeunavailable
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagenodeunavailable
       - alert: StorageNodePartlyUnavailable
         expr: min by (node) (coordinator_replica_up) == 0 and max by (node) (coordinator_replica_up) == 1
         for: 5m
@@ -177,7 +177,7 @@ groups:
         annotations:
           summary: "Storage node {{ $labels.node }} is unavailable to some coordinators"
           description: "The cause is probably the network, not the node."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagenodepartlyunavailable
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagenodepartlyunavailable
       - alert: ClocksDisagree
         expr: |
           max by (node) (abs(coordinator_replica_clock_offset_seconds)) > 1
@@ -188,7 +188,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.node }}{{ $labels.instance }} differs from most others by {{ $value | humanizeDuration }}"
           description: "Coordinators correct their clocks. A storage node that is a minute behind rejects new writes."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#clocksdisagree
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#clocksdisagree
       - alert: ReplicaErrorsHigh
         expr: |
           sum by (node) (rate(coordinator_replica_errors_total[5m]))
@@ -199,7 +199,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of calls to {{ $labels.node }} fail"
           description: "The node is reachable, but rejects calls or responds too late."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#replicaerrorshigh
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#replicaerrorshigh
       - alert: ReplicaSlow
         expr: histogram_quantile(0.95, sum by (node, le) (rate(coordinator_replica_call_duration_seconds_bucket{kind!="apply"}[5m]))) > 0.05
         for: 10m
@@ -208,7 +208,7 @@ groups:
         annotations:
           summary: "p95 of reads on {{ $labels.node }} is {{ $value | humanizeDuration }}"
           description: "Reads use other replicas if possible."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#replicaslow
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#replicaslow
       - alert: HintsPending
         expr: max by (node) (coordinator_hints_oldest_seconds) > 600 and max by (node) (coordinator_replica_up) == 1
         for: 5m
@@ -217,7 +217,7 @@ groups:
         annotations:
           summary: "Storage node {{ $labels.node }} is available, but has had pending hints for {{ $value | humanizeDuration }}"
           description: "They are not delivered, or not fast enough."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#hintspending
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#hintspending
       - alert: HintsAboutToExpire
         expr: max by (node) (coordinator_hints_oldest_seconds) > 64800
         labels:
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: "Hints for {{ $labels.node }} expire within 6 hours"
           description: "After that, replicas must be compared to bring the node up to date."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#hintsabouttoexpire
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#hintsabouttoexpire
       - alert: HintsGivenUp
         expr: sum by (instance) (increase(coordinator_hints_given_up_total[10m])) > 0
         labels:
@@ -233,7 +233,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no space for hints"
           description: "Hints are dropped. Their ranges must be compared later."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#hintsgivenup
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#hintsgivenup
       - alert: RangesDirty
         expr: max by (node) (coordinator_dirty_ranges) > 0
         for: 30m
@@ -242,7 +242,7 @@ groups:
         annotations:
           summary: "Storage node {{ $labels.node }} has {{ $value }} ranges that must be compared"
           description: "It missed writes whose hints were dropped."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#rangesdirty
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#rangesdirty
       - alert: ConflictsHigh
         expr: |
           sum(rate(coordinator_conflicts_detected_total[10m]))
@@ -253,7 +253,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of writes conflict"
           description: "Clients write the same keys at the same time."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#conflictshigh
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#conflictshigh
       - alert: RingDiffers
         expr: max(coordinator_ring_epoch) != min(coordinator_ring_epoch)
         for: 5m
@@ -262,7 +262,7 @@ groups:
         annotations:
           summary: "Coordinators do not agree on the ring"
           description: "One of them has not received a change for five minutes."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#ringdiffers
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#ringdiffers
       - alert: MetadataWentBack
         expr: coordinator_metadata_restorations_total > 0 unless coordinator_metadata_restorations_total offset 1h == coordinator_metadata_restorations_total
         labels:
@@ -270,7 +270,7 @@ groups:
         annotations:
           summary: "The metadata store went back in time"
           description: "Coordinator {{ $labels.instance }} has restored it from the storage nodes."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#metadatawentback
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#metadatawentback
       - alert: MetadataDiverged
         expr: coordinator_metadata_diverged == 1
         for: 2m
@@ -279,7 +279,7 @@ groups:
         annotations:
           summary: "The metadata store contradicts the storage nodes"
           description: "Tenants and nodes cannot be changed."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#metadatadiverged
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#metadatadiverged
       - alert: MigrationStuck
         expr: changes(coordinator_migration_keys_moved[30m]) == 0 and coordinator_migration_keys_moved offset 30m >= 0
         labels:
@@ -287,7 +287,7 @@ groups:
         annotations:
           summary: "Migration {{ $labels.migration }} has made no progress for 30 minutes"
           description: "It needs the old and the new replicas."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#migrationstuck
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#migrationstuck
   - name: pairdb-storage
     rules:
       - alert: StorageDown
@@ -301,7 +301,7 @@ groups:
         annotations:
           summary: "Storage node {{ with $labels.node }}{{ . }} at {{ end }}{{ $labels.instance }} does not respond"
           description: "Prometheus could not reach its ops port for a minute."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagedown
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagedown
       - alert: StorageNotReady
         expr: storage_ready == 0
         for: 15m
@@ -310,7 +310,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready"
           description: "It is being rebuilt, has not joined, or its disk does not work. GET /health/ready on its ops port gives the reason."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagenotready
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagenotready
       - alert: StorageDiskFrozen
         expr: storage_disk_stalled_seconds > 0
         for: 1m
@@ -319,7 +319,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is frozen"
           description: "A commit does not end. The other replicas take the writes."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagediskfrozen
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagediskfrozen
       - alert: StorageTablesDamaged
         expr: storage_damaged_tables > 0
         for: 10m
@@ -328,7 +328,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has corrupt tables that are not being healed"
           description: "The other replicas cannot supply these keys, or another migration is in progress."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagetablesdamaged
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagetablesdamaged
       - alert: StorageDiskFull
         expr: storage_disk_full == 1
         for: 1m
@@ -337,7 +337,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects writes: its disk is full"
           description: "Less than 1 GiB is free."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagediskfull
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagediskfull
       - alert: StorageDiskFilling
         expr: storage_disk_used_ratio > 0.85 or max by (node) (coordinator_replica_disk_used_ratio) > 0.85
         for: 10m
@@ -346,7 +346,7 @@ groups:
         annotations:
           summary: "A storage node's disk is {{ $value | humanizePercentage }} full"
           description: "{{ $labels.instance }}{{ $labels.node }}"
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagediskfilling
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagediskfilling
       - alert: StorageDiskFullInADay
         expr: predict_linear(storage_disk_free_bytes[6h], 86400) < 0
         for: 1h
@@ -355,7 +355,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
           description: "Based on its growth in the last six hours."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagediskfullinaday
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagediskfullinaday
       - alert: StorageQueueLong
         expr: sum by (instance) (storage_queued_calls) > 8192
         for: 2m
@@ -364,7 +364,7 @@ groups:
         annotations:
           summary: "{{ $value }} calls wait on {{ $labels.instance }}"
           description: "Its disk is too slow for the load."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagequeuelong
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagequeuelong
       - alert: StorageCompactionBehind
         expr: storage_read_amplification > 25
         for: 10m
@@ -373,4 +373,4 @@ groups:
         annotations:
           summary: "Compaction falls behind on {{ $labels.instance }}"
           description: "Reads have to search up to {{ $value }} sorted runs, and become slower."
-          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagecompactionbehind
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagecompactionbehind

@@ -667,12 +667,12 @@ tests:
             exp_annotations:
               summary: "Storage node storage-1 at s1:9090 does not respond"
               description: "Prometheus could not reach its ops port for a minute."
-              runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagedown
+              runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagedown
           - exp_labels: {severity: critical, job: storage, instance: "s2:9090"}
             exp_annotations:
               summary: "Storage node s2:9090 does not respond"
               description: "Prometheus could not reach its ops port for a minute."
-              runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations.md#storagedown
+              runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagedown
   - name: StorageDown is quiet
     interval: 1m
     input_series:
