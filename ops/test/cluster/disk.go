@@ -145,23 +145,31 @@ func (n *Node) Pad(count int) map[string]string {
 	return values
 }
 
-// Damage restarts the node with a corrupt block of records in its newest table: the one with a
+// Damage restarts the node with a corrupt block of records in its newest large table: the one with a
 // token, or else the nearest. It needs Pad. The node's own state stays intact, so it can start.
 // Damage returns when the node has noticed.
 func (n *Node) Damage(token ring.Token) {
 	n.Restart()                        // writes the log to a table
 	time.Sleep(150 * time.Millisecond) // compactions take no virtual time, but wait for a timer
 	n.Crash()
-	name := slices.Max(n.filesEndingIn(".sst"))
-	content := n.readFile(name)
-	at, err := table.Corrupt(content, token)
-	if err != nil {
-		n.cluster.Fatalf("invalid run: table %s of %s: %v", name, n.ID, err)
-	}
-	n.cluster.Logf("%s gets a corrupt block at byte %d of %s", n.ID, at, name)
-	n.writeFile(name, content)
+	n.corruptTable(token)
 	n.Start()
 	n.cluster.Until(n.ID+" notices the damage", func() bool { return n.Store().Stats().DamagedTables > 0 })
+}
+
+func (n *Node) corruptTable(token ring.Token) {
+	var unsuitable error
+	for _, name := range slices.Backward(slices.Sorted(slices.Values(n.filesEndingIn(".sst")))) {
+		content := n.readFile(name)
+		at, err := table.Corrupt(content, token)
+		if err == nil {
+			n.cluster.Logf("%s gets a corrupt block at byte %d of %s", n.ID, at, name)
+			n.writeFile(name, content)
+			return
+		}
+		unsuitable = errors.Join(unsuitable, fmt.Errorf("%s: %w", name, err))
+	}
+	n.cluster.Fatalf("invalid run: no table of %s can be damaged: %v", n.ID, unsuitable)
 }
 
 // AwaitHealthy waits until no member has damage, and no migration is left.
