@@ -253,6 +253,10 @@ type NodeDescription struct {
 	// Calls that need the damaged blocks fail with ErrCorrupt.
 	Damaged []ring.Span
 	Stalled time.Duration // how long a commit has been waiting for a frozen disk, or 0
+	// Forfeited is the generation that the disk had when the node learnt that it lacks
+	// acknowledged writes (see Witness), or 0. It counts as known until the disk is cleared
+	// or accepted, because coordinators and the metadata store can forget theirs.
+	Forfeited uint64
 }
 
 // Position is a place in a replica's key order, which is by token, then

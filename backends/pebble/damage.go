@@ -224,6 +224,7 @@ func (n *Node) saveState(b *batch) {
 	b.setNumber(epochKey, n.epoch.current.Load())
 	b.setNumber(promiseKey, uint64(n.promises.Stored()))
 	b.setNumber(generationKey, n.generation.disk.Load())
+	b.setNumber(forfeitedKey, n.generation.forfeited.Load())
 	b.setNumber(syncedKey, n.synced.position.Load())
 	if n.unindexed.Load() {
 		b.setNumber(unindexedKey, 1)

@@ -15,18 +15,26 @@ import (
 // directory (see coord.Replica.Advance). Only coordinators raise it, after they have
 // compared it. If the node raised it, an older copy could catch up.
 type generation struct {
-	disk    atomic.Uint64 // durable
-	changed atomic.Bool   // the database has changed, or may have, since it was raised
+	disk      atomic.Uint64 // durable
+	forfeited atomic.Uint64 // durable; see coord.NodeDescription
+	changed   atomic.Bool   // the database has changed, or may have, since it was raised
 }
 
 func (g *generation) load(n *Node) error {
 	disk, err := n.number(generationKey)
+	if err != nil {
+		return err
+	}
+	forfeited, err := n.number(forfeitedKey)
 	g.disk.Store(disk)
+	g.forfeited.Store(forfeited)
 	g.changed.Store(true)
 	return err
 }
 
-func (g *generation) check(known uint64) error { return coord.CheckGeneration(g.disk.Load(), known) }
+func (g *generation) check(known uint64) error {
+	return coord.CheckGeneration(g.disk.Load(), max(known, g.forfeited.Load()))
+}
 
 // syncedCommits numbers the synced commits, so that coordinators can tell the node of commits
 // that it has lost with the end of its log (see coord.Witness).
@@ -75,18 +83,21 @@ func (n *Node) Witness(uuid string, synced uint64) {
 		return
 	}
 	n.synced.missed.Store(max(synced, n.synced.missed.Load()))
-	if n.generation.disk.Swap(0) != 0 {
+	former := n.generation.disk.Swap(0)
+	if former != 0 {
 		n.opts.Warn("the disk lacks writes that this node has acknowledged: it is an older copy, or has lost the end of its log; the node has no vote until it is rebuilt")
 	}
 	n.post(func() error {
 		if n.uuid != uuid || !n.synced.lost(synced) {
 			return nil // it was cleared or accepted meanwhile
 		}
-		n.generation.disk.Store(0) // it may have been raised meanwhile
+		g := &n.generation
+		g.forfeited.Store(max(g.forfeited.Load(), former, g.disk.Swap(0))) // it may have been raised meanwhile
 		b := n.newBatch()
 		defer b.Close()
 		b.sync = true
 		b.setNumber(generationKey, 0)
+		b.setNumber(forfeitedKey, g.forfeited.Load())
 		return b.commit()
 	})
 }
@@ -102,7 +113,10 @@ func (n *Node) Advance(ctx context.Context, known, least uint64) (uint64, error)
 
 func (n *Node) advance(known, least uint64) error {
 	g := &n.generation
-	if err := g.check(known); err != nil {
+	if least == 0 {
+		known = max(known, g.forfeited.Load())
+	}
+	if err := coord.CheckGeneration(g.disk.Load(), known); err != nil {
 		return err
 	}
 	if g.disk.Load() >= max(least, 1) && !g.changed.Load() {
@@ -117,6 +131,7 @@ func (n *Node) advance(known, least uint64) error {
 	if least > 0 { // the disk is accepted, whatever it has lost
 		position = max(position, n.synced.first, n.synced.missed.Load())
 		b.setNumber(syncedKey, position)
+		b.setNumber(forfeitedKey, 0)
 	}
 	if err := b.commit(); err != nil {
 		return err
@@ -124,6 +139,7 @@ func (n *Node) advance(known, least uint64) error {
 	if least > 0 {
 		n.synced.position.Store(position)
 		n.synced.resumed.Store(position)
+		g.forfeited.Store(0)
 	}
 	g.disk.Store(next)
 	g.changed.Store(false)
@@ -163,11 +179,13 @@ func (n *Node) clear(below uint64, uuid string) (bool, error) {
 	b.setIdentity(identity{Format: dataFormat, ID: n.opts.ID, UUID: uuid})
 	b.setNumber(keyCountKey, 0)
 	b.setNumber(generationKey, 0)
+	b.setNumber(forfeitedKey, 0)
 	if err := b.commit(); err != nil {
 		return false, err
 	}
 	n.uuid = uuid
 	n.generation.disk.Store(0)
+	n.generation.forfeited.Store(0)
 	n.keys.Store(0)
 	for at := range n.lowWaterMarks {
 		n.lowWaterMarks[at].Store(0)

@@ -328,7 +328,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{
 		ID: n.opts.ID, UUID: n.uuid, Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
 		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.cluster(),
-		Damaged: n.damagedSpans(), Stalled: n.stalled(),
+		Damaged: n.damagedSpans(), Stalled: n.stalled(), Forfeited: n.generation.forfeited.Load(),
 	}, nil
 }
 

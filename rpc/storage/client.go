@@ -205,6 +205,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Cluster:          strings.Clone(resp.Cluster),
 		Damaged:          ring.Union(readSpans(resp.Damaged), coord.MaxDamagedSpans),
 		Stalled:          time.Duration(resp.Stalled),
+		Forfeited:        resp.Forfeited,
 	}, nil
 }
 

@@ -27,7 +27,7 @@ import (
 //
 // A node that has lost only the end of its log has the right generation. Each connection
 // therefore tells it the last synced commit that it has reported (coord.Witness). If the node
-// lacks that one, it gives up its generation.
+// lacks that one, it forfeits its generation, and remembers that.
 //
 // The node is then treated like one with an empty disk: its disk is cleared and
 // rebuilt from the other replicas. If these are not enough, nothing is cleared,
@@ -73,7 +73,7 @@ func (d *Disk) rise(generation uint64) bool {
 // compare processes a generation that the node has reported. Known is what was
 // known of it before the node was asked.
 func (d *Disk) compare(generation, known uint64) {
-	d.rise(generation)
+	d.rise(max(generation, known))
 	if generation < known {
 		d.Older.Store(&coord.OlderDiskError{Generation: generation, Known: known})
 	} else {

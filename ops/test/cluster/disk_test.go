@@ -431,3 +431,34 @@ func TestFrozenDiskIsReported(t *testing.T) {
 		c.Until("the node is back", func() bool { return n1.Store().Probe() == nil && nodeState(c, n1).Unavailable == nil })
 	}}.run(t)
 }
+
+// Only the node still knows that its disk is an older copy.
+func TestOlderDiskOutlivesAllWitnesses(t *testing.T) {
+	cluster.Run(t, cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		c.Fill("k", 3, "old")
+		snapshot := n1.Snapshot()
+		keys := missWrites(c, n3, 3, "new")
+		n2.SetReach(cluster.Rejected)
+		n3.SetReach(cluster.Up)
+		before := c.Topology().Nodes[0]
+		n1.Revert(snapshot)
+		expectNoStaleRead(c, keys)
+
+		n1.Restart()
+		restartOn(c, func() { // as in a metadata store from before the first generations were recorded
+			stored := c.Topology()
+			stored.Version++
+			for i := range stored.Nodes {
+				stored.Nodes[i].Generation = 0
+			}
+			c.Must(c.Metadata.SetTopology(c.Context(), coord.TopologyStep{Next: stored}))
+		})
+		expectNoStaleRead(c, keys)
+		c.Heal()
+		c.AwaitRebuild(before)
+		c.Refresh()
+		n2.Crash()
+		expectValues(c, keys, "new")
+	})
+}

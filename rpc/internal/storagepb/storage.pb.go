@@ -1078,6 +1078,7 @@ type DescribeResponse struct {
 	Cluster          string                 `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`        // whose catalog the node holds
 	Damaged          []*Span                `protobuf:"bytes,10,rep,name=damaged,proto3" json:"damaged,omitempty"`       // tokens of which the node cannot read everything; at most 64
 	Stalled          int64                  `protobuf:"varint,11,opt,name=stalled,proto3" json:"stalled,omitempty"`      // nanoseconds for which a commit has been waiting for a frozen disk
+	Forfeited        uint64                 `protobuf:"varint,20,opt,name=forfeited,proto3" json:"forfeited,omitempty"`  // the generation that the disk had when it was found to lack writes
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1178,6 +1179,13 @@ func (x *DescribeResponse) GetDamaged() []*Span {
 func (x *DescribeResponse) GetStalled() int64 {
 	if x != nil {
 		return x.Stalled
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetForfeited() uint64 {
+	if x != nil {
+		return x.Forfeited
 	}
 	return 0
 }
@@ -3202,7 +3210,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xb1\x02\n" +
+	"\x0fDescribeRequest\"\xcf\x02\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -3216,7 +3224,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\acluster\x18\t \x01(\tR\acluster\x121\n" +
 	"\adamaged\x18\n" +
 	" \x03(\v2\x17.pairdb.storage.v1.SpanR\adamaged\x12\x18\n" +
-	"\astalled\x18\v \x01(\x03R\astalledJ\x04\b\a\x10\b\",\n" +
+	"\astalled\x18\v \x01(\x03R\astalled\x12\x1c\n" +
+	"\tforfeited\x18\x14 \x01(\x04R\tforfeitedJ\x04\b\a\x10\b\",\n" +
 	"\fSizesRequest\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"%\n" +
 	"\rSizesResponse\x12\x14\n" +

@@ -809,6 +809,13 @@ func (m *DescribeResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Forfeited != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Forfeited))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa0
+	}
 	if m.Stalled != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Stalled))
 		i--
@@ -3152,6 +3159,9 @@ func (m *DescribeResponse) SizeVT() (n int) {
 	}
 	if m.Stalled != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Stalled))
+	}
+	if m.Forfeited != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.Forfeited))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -5978,6 +5988,25 @@ func (m *DescribeResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Stalled |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 20:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Forfeited", wireType)
+			}
+			m.Forfeited = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Forfeited |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
