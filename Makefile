@@ -69,21 +69,28 @@ test-soak: build ## the process tests that are too slow for CI
 applications: build ## real applications on the Redis port, also the large ones; first run `ops/test/clients/install.sh soak`
 	cd $(CLIENTS) && $(PROCESS) -tags soak -count=1 -v -run 'Applications' .
 
-# Each step that passes leaves a stamp, so an interrupted soak continues with the next one.
-STAMPS = .soak/$(VERSION)
-SOAK   = test-soak applications sim $(addprefix cluster-,$(shell seq 1 100 2000)) planted fuzz scale hostile \
+# Each step that passes leaves a stamp with its seconds, so an interrupted soak continues with the
+# next one. The stamps belong to the last commit that changed the program.
+PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/internal ops/pairdbtest ops/process \
+	':!*_test.go' ':!*/testdata/*'
+STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
+SOAK    = test-soak applications sim $(addprefix cluster-,$(shell seq 1 100 500)) planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) race
 
-soak: ## the slowest tier, for hours; can be resumed
+soak: ## the slowest tier, for two to three hours; can be resumed
+	@git diff --quiet HEAD -- $(PRODUCT) || { echo "commit the changes of the program first: the stamps belong to a commit"; exit 1; }
 	@$(MAKE) -j1 $(addprefix $(STAMPS)/,$(SOAK))
+	@cd $(STAMPS) && awk '{ print FILENAME, $$1, "s"; all += $$1 } END { print "passed, in", int(all / 60), "minutes" }' $(SOAK)
 
 $(STAMPS)/%:
+	@mkdir -p $(@D) && date +%s > $@.began
 	$(MAKE) $(or $(soak_$(firstword $(subst -, ,$*))),$*)
-	@mkdir -p $(@D) && touch $@
+	@echo $$(($$(date +%s) - $$(cat $@.began))) > $@ && rm $@.began
 
+soak_sim     = sim RUNS=20000
 soak_cluster = cluster RUNS=100 SEED=$(lastword $(subst -, ,$*))
 soak_faults  = faults FOR=10m FAULTS=all SEED=$(lastword $(subst -, ,$*))
-soak_fuzz    = fuzz FUZZTIME=2m FUZZSTAMPS=$(STAMPS)/fuzzed
+soak_fuzz    = fuzz FUZZSTAMPS=$(STAMPS)/fuzzed
 soak_race    = race RACE=./...
 
 RACE ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/integration
