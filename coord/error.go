@@ -33,6 +33,8 @@ var (
 	// ErrDiverged means that the metadata store contradicts the storage nodes. It wraps
 	// ErrMetadataUnavailable.
 	ErrDiverged = fmt.Errorf("%w: it has diverged from the storage nodes", ErrMetadataUnavailable)
+	// ErrClusterVersion means that a build does not support the version of the cluster.
+	ErrClusterVersion = errors.New("unsupported cluster version")
 	// ErrNodeIDTaken means that another running process holds the node id.
 	ErrNodeIDTaken = errors.New("node id is in use")
 

@@ -243,8 +243,10 @@ const MessageLifetime = time.Minute
 type NodeDescription struct {
 	ID               string
 	UUID             string // created with the data directory, so a replaced disk has another one
-	Keys             int64  // estimated, including tombstones
-	Bytes            int64  // estimated size of the keys and their values
+	Version          string // of its software
+	Supports         ClusterVersions
+	Keys             int64 // estimated, including tombstones
+	Bytes            int64 // estimated size of the keys and their values
 	DiskUsedFraction float64
 	Generation       uint64 // of its disk, see Replica.Advance
 	Epoch            uint64 // the highest that the node knows

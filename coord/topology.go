@@ -21,7 +21,7 @@ type Topology struct {
 	// Version counts the changes of the document. It is 0 before the first.
 	Version uint64 `json:"version"`
 	// Epoch counts the steps that change the replicas of any key, or accept older
-	// disks of replicas. Every call on a replica carries it.
+	// disks of replicas. Every call on a replica carries it. It includes the ClusterVersion.
 	Epoch uint64 `json:"epoch"`
 	// TenantsEpoch is the last epoch that changed a tenant's replication
 	// factor.
@@ -34,31 +34,33 @@ type Topology struct {
 	Migrations []Migration `json:"migrations,omitempty"`
 }
 
-// topologyFormat is the format version of an encoded topology.
-const topologyFormat = 1
-
+// encodedTopology states the cluster version, which is its format.
 type encodedTopology struct {
-	Format int `json:"format"`
+	Format ClusterVersion `json:"format"`
 	Topology
 }
 
 // Encode returns the form in which metadata and storage nodes keep t.
 func (t Topology) Encode() ([]byte, error) {
-	b, err := json.Marshal(encodedTopology{topologyFormat, t})
+	b, err := json.Marshal(encodedTopology{t.ClusterVersion(), t})
 	if err != nil {
 		return nil, fmt.Errorf("encode topology: %w", err)
 	}
 	return b, nil
 }
 
-// DecodeTopology decodes a topology. Its errors wrap ErrCorrupt.
+// DecodeTopology decodes a topology. It drops the fields of newer cluster versions, so callers
+// must check the epoch. Its errors wrap ErrClusterVersion or ErrCorrupt.
 func DecodeTopology(b []byte) (Topology, error) {
 	var e encodedTopology
-	if err := json.Unmarshal(b, &e); err != nil {
+	err := json.Unmarshal(b, &e) // it skips fields of other types
+	switch stated := e.Format == e.ClusterVersion(); {
+	case err != nil && stated && e.Format > NewestClusterVersion:
+		return Topology{}, fmt.Errorf("decode topology: %w", SupportedVersions().CheckEpoch(e.Epoch))
+	case err != nil:
 		return Topology{}, fmt.Errorf("decode topology: %w: %w", ErrCorrupt, err)
-	}
-	if e.Format != topologyFormat {
-		return Topology{}, fmt.Errorf("decode topology: %w: format %d; this release knows format %d", ErrCorrupt, e.Format, topologyFormat)
+	case !stated:
+		return Topology{}, fmt.Errorf("decode topology: %w: format %d at epoch %d", ErrCorrupt, e.Format, e.Epoch)
 	}
 	return e.Topology, nil
 }

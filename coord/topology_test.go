@@ -28,6 +28,9 @@ func TestTopologyEncoding(t *testing.T) {
 			t.Errorf("decode %q: %v", bad, err)
 		}
 	}
+	if _, err := DecodeTopology([]byte(`{"format":100,"nodes":{},"epoch":99000000000}`)); !errors.Is(err, ErrClusterVersion) {
+		t.Errorf("a document of a later release: %v", err)
+	}
 }
 
 func FuzzDecodeTopology(f *testing.F) {

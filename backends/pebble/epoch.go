@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -18,7 +19,7 @@ type epochState struct {
 func (s *epochState) load(n *Node) error {
 	epoch, err := n.number(epochKey)
 	s.current.Store(epoch)
-	return err
+	return cmp.Or(err, n.opts.Supports.CheckEpoch(epoch))
 }
 
 // behind reports whether an epoch is higher than the node's.
@@ -33,10 +34,14 @@ func (s *epochState) check(epoch uint64) error {
 }
 
 // adopt makes an epoch durable, unless the node knows a higher one, together with a batch.
-// Only the committer calls it.
+// It rejects an epoch of a cluster version that this build does not support. Only the
+// committer calls it.
 func (n *Node) adopt(epoch uint64, b *batch) error {
 	if !n.epoch.behind(epoch) {
 		return b.commit()
+	}
+	if err := n.opts.Supports.CheckEpoch(epoch); err != nil {
+		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
 	b.setNumber(epochKey, epoch)
 	if err := b.commit(); err != nil {

@@ -147,6 +147,9 @@ func openNode(opts NodeOptions) (*Node, error) {
 
 // loadState reads the state that the node keeps in memory, and begins an incarnation.
 func (n *Node) loadState() error {
+	if err := n.epoch.load(n); err != nil { // first, because it decides the format of the rest
+		return err
+	}
 	who, err := n.identify()
 	if err != nil {
 		return err
@@ -161,9 +164,6 @@ func (n *Node) loadState() error {
 		if err := n.buildIndexes(who); err != nil {
 			return fmt.Errorf("build the indexes: %w", err)
 		}
-	}
-	if err := n.epoch.load(n); err != nil {
-		return err
 	}
 	if err := n.catalog.load(n); err != nil {
 		return err
@@ -326,7 +326,8 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	n.content.RLock()
 	defer n.content.RUnlock()
 	return coord.NodeDescription{
-		ID: n.opts.ID, UUID: n.uuid, Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
+		ID: n.opts.ID, UUID: n.uuid, Version: n.opts.Version, Supports: n.opts.Supports,
+		Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
 		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.cluster(),
 		Damaged: n.damagedSpans(), Stalled: n.stalled(), Forfeited: n.generation.forfeited.Load(),
 	}, nil

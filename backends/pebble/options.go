@@ -17,6 +17,10 @@ import (
 type NodeOptions struct {
 	ID  string // of the node; must stay the same for a directory
 	Dir string // created if it does not exist
+	// Version is that of the software, and Supports are its cluster versions; default
+	// coord.SupportedVersions.
+	Version  string
+	Supports coord.ClusterVersions
 	// Sync makes each commit wait for the disk. Without it, an acknowledged write
 	// survives a crash of the process, but not a crash of the machine.
 	Sync bool
@@ -65,6 +69,9 @@ const (
 )
 
 func (o NodeOptions) withDefaults() NodeOptions {
+	if o.Supports == (coord.ClusterVersions{}) {
+		o.Supports = coord.SupportedVersions()
+	}
 	if o.MemoryBytes == 0 {
 		o.MemoryBytes = DefaultMemoryBytes
 	}

@@ -74,6 +74,8 @@ CREATE TABLE coordinators (
     started_at   BIGINT NOT NULL, -- Unix seconds
     grpc_address TEXT NOT NULL,
     ops_address  TEXT NOT NULL,
+    oldest_cluster_version BIGINT NOT NULL, -- that its build supports
+    newest_cluster_version BIGINT NOT NULL,
     ends         BIGINT NOT NULL -- Unix nanoseconds; the coordinator has died if it has passed
 );
 

@@ -57,6 +57,8 @@ CREATE TABLE coordinators (
     started_at   INTEGER NOT NULL, -- Unix seconds
     grpc_address TEXT NOT NULL,
     ops_address  TEXT NOT NULL,
+    oldest_cluster_version INTEGER NOT NULL, -- that its build supports
+    newest_cluster_version INTEGER NOT NULL,
     ends         INTEGER NOT NULL -- Unix nanoseconds; the coordinator has died if it has passed
 ) STRICT, WITHOUT ROWID;
 

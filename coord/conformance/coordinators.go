@@ -12,7 +12,7 @@ import (
 func running(id string, incarnation uint64) coord.RunningCoordinator {
 	return coord.RunningCoordinator{
 		Writer: coord.Writer{ID: id, Incarnation: incarnation}, Version: "v1.2.3", StartedAt: time.Unix(1_700_000_000, 0).UTC(),
-		GRPCAddress: id + ":50051", OpsAddress: id + ":9090",
+		GRPCAddress: id + ":50051", OpsAddress: id + ":9090", Supports: coord.ClusterVersions{Oldest: 1, Newest: 2},
 	}
 }
 
@@ -39,7 +39,7 @@ func announceCoordinators(t *testing.T, m *metadataTest) {
 	wantCoordinators(t, m, "of two handles", a, first, second)
 
 	restarted := running("c1", 2)
-	restarted.Version = "v1.3.0"
+	restarted.Version, restarted.Supports = "v1.3.0", coord.ClusterVersions{Oldest: 2, Newest: 3}
 	announce(m.ctx, t, b, restarted, time.Hour)
 	announce(m.ctx, t, a, first, time.Hour)
 	announce(m.ctx, t, a, first, 0)

@@ -22,8 +22,8 @@ func (c *Coordinator) Coordinators(ctx context.Context) ([]coord.RunningCoordina
 	return c.cluster.Coordinators(ctx)
 }
 
-// Failed returns a channel that receives at most one error. After it, the process must
-// exit, because another one has taken its node id.
+// Failed returns a channel that receives an error if the process must exit: another one has
+// taken its node id, or the cluster was upgraded beyond this build.
 func (c *Coordinator) Failed() <-chan error {
 	return c.cluster.Failed()
 }

@@ -44,7 +44,7 @@ func (m *memory) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPa
 }
 
 func (m *memory) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{ID: m.id, UUID: m.id, Generation: 1}, nil
+	return coord.NodeDescription{ID: m.id, UUID: m.id, Generation: 1, Supports: coord.SupportedVersions()}, nil
 }
 func (*memory) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
 	return coord.ScanPage{}, nil

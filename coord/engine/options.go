@@ -34,6 +34,8 @@ type Options struct {
 	Version     string
 	GRPCAddress string
 	OpsAddress  string
+	// Supports are the cluster versions of this process. Default coord.SupportedVersions.
+	Supports coord.ClusterVersions
 
 	DefaultLevel coord.Level   // default Quorum
 	WriteTimeout time.Duration // for the replica phase of a write; default 5 s
@@ -90,6 +92,7 @@ func (o *Options) complete() error {
 	if o.Connect == nil {
 		missing = append(missing, errors.New("no Connect"))
 	}
+	o.Supports = cmp.Or(o.Supports, coord.SupportedVersions())
 	o.DefaultLevel = cmp.Or(o.DefaultLevel, coord.Quorum)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 5*time.Second)
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, 3*time.Second)

@@ -103,7 +103,7 @@ func (c *capped) Checksums(_ context.Context, r coord.ChecksumRequest) ([]coord.
 	return make([]coord.SpanChecksums, len(r.Spans)), nil
 }
 func (c *capped) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{ID: c.id, UUID: "uuid-" + c.id, Generation: 1}, nil
+	return coord.NodeDescription{ID: c.id, UUID: "uuid-" + c.id, Generation: 1, Supports: coord.SupportedVersions()}, nil
 }
 func (c *capped) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
 	return coord.ChangesPage{}, coord.ErrReplicaUnavailable

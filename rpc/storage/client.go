@@ -197,6 +197,8 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{
 		ID:               resp.Id,
 		UUID:             resp.Uuid,
+		Version:          strings.Clone(resp.Version),
+		Supports:         coord.ClusterVersions{Oldest: coord.ClusterVersion(resp.OldestClusterVersion), Newest: coord.ClusterVersion(resp.NewestClusterVersion)},
 		Keys:             resp.Keys,
 		Bytes:            resp.Bytes,
 		DiskUsedFraction: resp.DiskUsedFraction,

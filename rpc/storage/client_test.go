@@ -312,7 +312,7 @@ func greet(t *testing.T, address string) operations {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{LowestVersion: 2, HighestVersion: 2}}); err != nil {
+	if err := s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{}}); err != nil {
 		t.Fatal(err)
 	}
 	if m, err := s.Recv(); err != nil || m.Hello.GetId() != "storage-1" {

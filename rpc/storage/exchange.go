@@ -56,15 +56,10 @@ func (s *service) Exchange(coordinator grpc.BidiStreamingServer[storagepb.Exchan
 	return newExchange(s.server, coordinator).run()
 }
 
-// respondToHello chooses the version of the protocol and identifies the node.
+// respondToHello identifies the node.
 func (s *Server) respondToHello(ctx context.Context, hello *storagepb.CoordinatorHello) (*storagepb.ExchangeResponse, error) {
 	if hello == nil {
 		return nil, status.Error(codes.InvalidArgument, "the first message contains no hello")
-	}
-	speaks := spoken()
-	version, err := speaks.choose(versions{hello.LowestVersion, hello.HighestVersion})
-	if err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -77,9 +72,7 @@ func (s *Server) respondToHello(ctx context.Context, hello *storagepb.Coordinato
 	}
 	now := s.opts.Replica.Heartbeat()
 	return &storagepb.ExchangeResponse{
-		Hello: &storagepb.NodeHello{
-			LowestVersion: speaks.lowest, HighestVersion: speaks.highest, Version: version, Id: d.ID, Uuid: d.UUID,
-		},
+		Hello:       &storagepb.NodeHello{Id: d.ID, Uuid: d.UUID},
 		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(), Synced: now.Synced, Ailing: now.Ailing,
 	}, nil
 }

@@ -89,11 +89,8 @@ func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 
 // greet exchanges the hellos and checks that the expected node responds.
 func (l *link) greet(s operations) error {
-	speaks := spoken()
 	// If Send fails, Recv returns the reason.
-	_ = s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{
-		LowestVersion: speaks.lowest, HighestVersion: speaks.highest, Uuid: l.opts.UUID, Synced: l.clock.synced.Load(),
-	}})
+	_ = s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load()}})
 	m, err := s.Recv()
 	if err != nil {
 		return errors.New(status.Convert(err).Message())
@@ -102,8 +99,6 @@ func (l *link) greet(s operations) error {
 	switch {
 	case hello == nil:
 		return errors.New("the node did not say hello")
-	case hello.Version < speaks.lowest || hello.Version > speaks.highest:
-		return fmt.Errorf("the node chose version %d of the storage protocol, the coordinator speaks %v", hello.Version, speaks)
 	case l.opts.NodeID != "" && hello.Id != l.opts.NodeID:
 		return fmt.Errorf("the address belongs to node %q, want %q", hello.Id, l.opts.NodeID)
 	case l.opts.UUID != "" && hello.Uuid != l.opts.UUID:

@@ -7,34 +7,10 @@
 package storage
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
-
-// versions is a range of versions of the protocol.
-type versions struct{ lowest, highest uint32 }
-
-// spoken returns the versions that this release speaks. Version 1 would drop locks and the types of values.
-func spoken() versions { return versions{2, 2} }
-
-func (v versions) String() string {
-	if v.lowest == v.highest {
-		return fmt.Sprintf("version %d", v.lowest)
-	}
-	return fmt.Sprintf("versions %d to %d", v.lowest, v.highest)
-}
-
-// choose returns the highest version that a node that speaks v and a
-// coordinator have in common.
-func (v versions) choose(coordinator versions) (uint32, error) {
-	version := min(v.highest, coordinator.highest)
-	if version < max(v.lowest, coordinator.lowest) {
-		return 0, fmt.Errorf("no common version of the storage protocol: the node speaks %v, the coordinator %v", v, coordinator)
-	}
-	return version, nil
-}
 
 // Sizes in bytes.
 const (

@@ -11,12 +11,15 @@ import (
 // Announce implements coord.Metadata. It also removes the records that have ended.
 func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl time.Duration) error {
 	return s.update(ctx, fmt.Sprintf("announce coordinator %q", self.Writer.ID), func(tx Tx) error {
-		if err := tx.Exec(`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends)
-			SELECT $1, $2, $3, $4, $5, $6, now + $7 FROM (SELECT `+s.dialect.Now+` AS now) AS clock WHERE true
+		if err := tx.Exec(`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends,
+			oldest_cluster_version, newest_cluster_version)
+			SELECT $1, $2, $3, $4, $5, $6, now + $7, $8, $9 FROM (SELECT `+s.dialect.Now+` AS now) AS clock WHERE true
 			ON CONFLICT (node_id) DO UPDATE SET incarnation = excluded.incarnation, version = excluded.version, started_at = excluded.started_at,
-			grpc_address = excluded.grpc_address, ops_address = excluded.ops_address, ends = excluded.ends
+			grpc_address = excluded.grpc_address, ops_address = excluded.ops_address, ends = excluded.ends,
+			oldest_cluster_version = excluded.oldest_cluster_version, newest_cluster_version = excluded.newest_cluster_version
 			WHERE coordinators.incarnation <= excluded.incarnation`,
-			self.Writer.ID, int64(self.Writer.Incarnation), self.Version, self.StartedAt.Unix(), self.GRPCAddress, self.OpsAddress, int64(ttl)); err != nil {
+			self.Writer.ID, int64(self.Writer.Incarnation), self.Version, self.StartedAt.Unix(), self.GRPCAddress, self.OpsAddress, int64(ttl),
+			int64(self.Supports.Oldest), int64(self.Supports.Newest)); err != nil {
 			return err
 		}
 		return tx.Exec("DELETE FROM coordinators WHERE ends <= " + s.dialect.Now)
@@ -26,8 +29,8 @@ func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl
 // Coordinators implements coord.Metadata.
 func (s *Store) Coordinators(ctx context.Context) (running []coord.RunningCoordinator, err error) {
 	err = s.read(ctx, "list coordinators", func(tx Tx) (err error) {
-		running, err = list(tx, scanCoordinator, `SELECT node_id, incarnation, version, started_at, grpc_address, ops_address
-			FROM coordinators WHERE ends > `+s.dialect.Now+` ORDER BY node_id`)
+		running, err = list(tx, scanCoordinator, `SELECT node_id, incarnation, version, started_at, grpc_address, ops_address,
+			oldest_cluster_version, newest_cluster_version FROM coordinators WHERE ends > `+s.dialect.Now+` ORDER BY node_id`)
 		return err
 	})
 	return running, err
@@ -36,7 +39,7 @@ func (s *Store) Coordinators(ctx context.Context) (running []coord.RunningCoordi
 func scanCoordinator(r Row) (coord.RunningCoordinator, error) {
 	var c coord.RunningCoordinator
 	var started int64
-	err := r.Scan(&c.Writer.ID, &c.Writer.Incarnation, &c.Version, &started, &c.GRPCAddress, &c.OpsAddress)
+	err := r.Scan(&c.Writer.ID, &c.Writer.Incarnation, &c.Version, &started, &c.GRPCAddress, &c.OpsAddress, &c.Supports.Oldest, &c.Supports.Newest)
 	c.StartedAt = time.Unix(started, 0).UTC()
 	return c, err
 }

@@ -19,6 +19,10 @@ type Options struct {
 	Interval time.Duration
 	// Restored is called after the store was brought up to date.
 	Restored func(coord.Recovery)
+	// Supports are the cluster versions of this build. Outdated is called once if the cluster
+	// turns out to have a newer one.
+	Supports coord.ClusterVersions
+	Outdated func(error)
 	// Report receives the errors of background work.
 	Report func(ctx context.Context, what string, err error)
 }
@@ -27,6 +31,7 @@ type Options struct {
 // nodes. Everything else passes through. It is safe for concurrent use.
 type Catalog struct {
 	coord.Metadata
+	guard   *versionGuard // the same store
 	options Options
 	memory  memory
 
@@ -38,7 +43,8 @@ type Catalog struct {
 
 // New returns a Catalog. Loaded is the topology that was just read from the store.
 func New(loaded coord.Topology, options Options) *Catalog {
-	c := &Catalog{Metadata: options.Store, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
+	guard := &versionGuard{Metadata: options.Store, supports: options.Supports, outdated: options.Outdated}
+	c := &Catalog{Metadata: guard, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
 	c.memory.seen = state{topology: loaded, tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
 	return c

@@ -80,7 +80,7 @@ func (c *Catalog) readNode(ctx context.Context, n coord.StorageNode, s scope) (r
 	ctx, cancel := context.WithTimeout(ctx, decisive.majority)
 	defer cancel()
 	r, o := reply{node: n}, offer{scope: s, state: new(state)}
-	err := o.read(ctx, &r, c.options.Call)
+	err := o.read(ctx, &r, c.call)
 	return r, err
 }
 

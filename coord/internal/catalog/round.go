@@ -53,7 +53,7 @@ func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p patienc
 	for _, n := range nodes {
 		go func() {
 			r := reply{node: n}
-			r.err = o.make(ctx, &r, c.options.Call)
+			r.err = o.make(ctx, &r, c.call)
 			replies <- r
 		}()
 	}
@@ -66,7 +66,7 @@ func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p patienc
 			defer cutoff.Stop()
 		}
 	}
-	return r, nil
+	return r, c.guard.note(nil)
 }
 
 func succeeded(r *reply) bool { return r.err == nil }

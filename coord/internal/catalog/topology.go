@@ -103,7 +103,7 @@ func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch
 	for _, n := range nodes {
 		go func() {
 			r := reply{node: n}
-			r.err = o.read(ctx, &r, c.options.Call)
+			r.err = o.read(ctx, &r, c.call)
 			replies <- r
 		}()
 	}

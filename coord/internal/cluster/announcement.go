@@ -42,7 +42,7 @@ func (c *Cluster) record(ctx context.Context, ttl time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, announcementTimeout)
 	defer cancel()
 	return c.catalog.Announce(bounded, coord.RunningCoordinator{
-		Writer: c.identity.writer(), Version: c.options.Version, StartedAt: c.startedAt,
+		Writer: c.identity.writer(), Version: c.options.Version, Supports: c.options.Supports, StartedAt: c.startedAt,
 		GRPCAddress: c.options.GRPCAddress, OpsAddress: c.options.OpsAddress,
 	}, ttl)
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -23,6 +24,7 @@ type Options struct {
 
 	Zone        string
 	Version     string
+	Supports    coord.ClusterVersions
 	GRPCAddress string
 	OpsAddress  string
 
@@ -47,6 +49,7 @@ type Cluster struct {
 	events   coord.Events
 	catalog  *catalog.Catalog
 	restored chan struct{} // capacity 1: the metadata store was restored
+	failed   chan error    // capacity 1
 	tenants  tenantCache
 	identity identityKeeper
 	clocks   nodeClocks
@@ -69,20 +72,21 @@ type Cluster struct {
 // fails if the metadata store does not respond.
 func New(ctx context.Context, options Options) (*Cluster, error) {
 	c := &Cluster{
-		options: options, events: options.Events, restored: make(chan struct{}, 1),
+		options: options, events: options.Events, restored: make(chan struct{}, 1), failed: make(chan error, 1),
 		origin: time.Now(), startedAt: options.Wall(),
 		idle: make(chan struct{}, 1), retired: make(chan struct{}),
 	}
-	c.identity = identityKeeper{c: c, held: options.Identity, failed: make(chan error, 1)}
+	c.identity = identityKeeper{c: c, held: options.Identity}
 	c.clocks.init()
 	c.HLC = protocol.NewHLC(versionWriter(options.Identity.Writer), c.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	t, err := options.Metadata.Topology(ctx)
-	if err != nil {
+	if err = cmp.Or(err, options.Supports.CheckEpoch(t.Epoch)); err != nil {
 		return nil, fmt.Errorf("load topology: %w", err)
 	}
 	c.catalog = catalog.New(t, catalog.Options{
 		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
+		Supports: options.Supports, Outdated: c.fail,
 	})
 	c.tenants.open(c.catalog.UsableTenant, options.TenantTTL, options.TenantCacheSize, c.Now, options.Events.TenantCache)
 	if err := c.applyTopology(t); err != nil {
@@ -109,6 +113,17 @@ func (c *Cluster) Disconnect() error {
 	close(c.retired)
 	c.background.Wait()
 	return c.view.Load().close()
+}
+
+// Failed returns a channel that receives an error if the process must exit: another one has
+// taken its node id, or the cluster was upgraded beyond this build.
+func (c *Cluster) Failed() <-chan error { return c.failed }
+
+func (c *Cluster) fail(err error) {
+	select {
+	case c.failed <- err:
+	default:
+	}
 }
 
 // ReleaseIdentity gives the node id back.

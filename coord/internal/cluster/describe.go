@@ -44,7 +44,7 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 			}
 			responded()
 			s.Unavailable = nil
-			addDescription(s, &who)
+			addDescription(s, &who, v.Topology.Epoch)
 		})
 	}
 	all.Wait()
@@ -119,7 +119,7 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: backlogs[n.ID]}
 		s.ClockOffset, s.ClockKnown = c.clockOffset(p)
 		if who := p.described.Load(); who != nil {
-			addDescription(&s, who)
+			addDescription(&s, who, v.Topology.Epoch)
 		}
 		s.Rebuilding = v.Topology.Rebuilding(n.ID)
 		if s.Unavailable == nil {
@@ -130,7 +130,11 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 	return states
 }
 
-func addDescription(s *coord.NodeState, who *coord.NodeDescription) {
+func addDescription(s *coord.NodeState, who *coord.NodeDescription, epoch uint64) {
+	s.Version, s.Supports = who.Version, who.Supports
+	if s.Unavailable == nil {
+		s.Unavailable = who.Supports.CheckEpoch(epoch)
+	}
 	s.Keys, s.DiskUsedFraction, s.DamagedShare = who.Keys, who.DiskUsedFraction, ring.Share(who.Damaged)
 	if s.Unavailable == nil && who.Stalled > 0 {
 		s.Unavailable = coord.StalledError(who.Stalled)

@@ -22,10 +22,9 @@ import (
 //     of the process clock, which never goes back. With a new incarnation, the process
 //     clock can start again from the wall clock.
 type identityKeeper struct {
-	c      *Cluster
-	mu     sync.Mutex
-	held   coord.Identity
-	failed chan error // capacity 1: another process has taken the id
+	c    *Cluster
+	mu   sync.Mutex
+	held coord.Identity
 }
 
 // versionWriter returns the writer that the versions of an identity carry. The metadata store
@@ -78,7 +77,7 @@ func (k *identityKeeper) run(ctx context.Context) {
 		k.c.Report(ctx, "keep node id", fmt.Errorf("%s: acquiring a new incarnation", why))
 		if err := k.renew(ctx); err != nil {
 			if ctx.Err() == nil {
-				k.failed <- err
+				k.c.fail(err)
 			}
 			return
 		}
@@ -120,7 +119,3 @@ func (k *identityKeeper) renew(ctx context.Context) error {
 		}
 	}
 }
-
-// Failed returns a channel that receives at most one error. After it, the
-// process must exit, because another one has taken its node id.
-func (c *Cluster) Failed() <-chan error { return c.identity.failed }

@@ -89,7 +89,7 @@ func (s *groupStore) ExpireHints(context.Context, time.Time, int) (int, error) {
 
 func newTestHandoff(t testing.TB) (*Handoff, *groupStore) {
 	store := &groupStore{dirty: map[string][]uint16{}}
-	c, err := cluster.New(t.Context(), cluster.Options{Metadata: emptyMetadata{}, Wall: time.Now, TenantCacheSize: 1})
+	c, err := cluster.New(t.Context(), cluster.Options{Metadata: emptyMetadata{}, Wall: time.Now, TenantCacheSize: 1, Supports: coord.SupportedVersions()})
 	if err != nil {
 		t.Fatal(err)
 	}

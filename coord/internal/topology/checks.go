@@ -28,6 +28,14 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 	if who.Cluster != "" && who.Cluster != t.Cluster {
 		return ForeignNodeError(n, who.Cluster)
 	}
+	if err := who.Supports.CheckEpoch(t.Epoch); err != nil {
+		return fmt.Errorf("%w: node %q: %w", coord.ErrMigrationConflict, n.ID, err)
+	}
+	// The cluster would adopt the node's epoch, and with it a version that nobody has checked.
+	if v := coord.ClusterVersionOf(who.Epoch); v > t.ClusterVersion() && !t.Known(n.ID) {
+		return fmt.Errorf("%w: the data directory of node %q has cluster version %d, and the cluster has version %d; use an empty directory",
+			coord.ErrNodeInUse, n.ID, v, t.ClusterVersion())
+	}
 	for _, m := range t.Nodes {
 		if m.ID != n.ID && m.UUID == who.UUID {
 			return fmt.Errorf("%w: data directory %s belongs to node %q", coord.ErrNodeInUse, who.UUID, m.ID)

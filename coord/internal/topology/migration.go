@@ -24,7 +24,9 @@ func NextVersion(t *coord.Topology) coord.Topology {
 	n := *t
 	n.Version++
 	if n.Cluster == "" {
-		n.Cluster = uuid.NewString()
+		// A new cluster has the oldest version. The store may be empty because it was lost, and
+		// an epoch of a newer version would upgrade the old cluster's nodes without any check.
+		n.Cluster, n.Epoch = uuid.NewString(), max(n.Epoch, coord.OldestClusterVersion.FirstEpoch())
 	}
 	n.Nodes = slices.Clone(t.Nodes)
 	n.Gone = slices.Clone(t.Gone)

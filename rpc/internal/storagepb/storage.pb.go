@@ -349,11 +349,9 @@ func (x *ExchangeResponse) GetAiling() bool {
 	return false
 }
 
-// CoordinatorHello states the versions of this protocol that the coordinator speaks.
+// CoordinatorHello states what the coordinator knows about the node.
 type CoordinatorHello struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	LowestVersion  uint32                 `protobuf:"varint,1,opt,name=lowest_version,json=lowestVersion,proto3" json:"lowest_version,omitempty"`
-	HighestVersion uint32                 `protobuf:"varint,2,opt,name=highest_version,json=highestVersion,proto3" json:"highest_version,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
 	// The highest synced that the coordinator has received from the data directory with this
 	// uuid. If the node has lost that commit, its disk is an older copy.
 	Uuid          string `protobuf:"bytes,3,opt,name=uuid,proto3" json:"uuid,omitempty"`
@@ -392,20 +390,6 @@ func (*CoordinatorHello) Descriptor() ([]byte, []int) {
 	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *CoordinatorHello) GetLowestVersion() uint32 {
-	if x != nil {
-		return x.LowestVersion
-	}
-	return 0
-}
-
-func (x *CoordinatorHello) GetHighestVersion() uint32 {
-	if x != nil {
-		return x.HighestVersion
-	}
-	return 0
-}
-
 func (x *CoordinatorHello) GetUuid() string {
 	if x != nil {
 		return x.Uuid
@@ -420,18 +404,13 @@ func (x *CoordinatorHello) GetSynced() uint64 {
 	return 0
 }
 
-// NodeHello states the identity of the node and the versions that it speaks. If
-// coordinator and node have no version in common, the node ends the stream with
-// FAILED_PRECONDITION instead.
+// NodeHello states the identity of the node.
 type NodeHello struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	LowestVersion  uint32                 `protobuf:"varint,1,opt,name=lowest_version,json=lowestVersion,proto3" json:"lowest_version,omitempty"`
-	HighestVersion uint32                 `protobuf:"varint,2,opt,name=highest_version,json=highestVersion,proto3" json:"highest_version,omitempty"`
-	Version        uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"` // the highest one that both speak; it is used on this stream
-	Id             string                 `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
-	Uuid           string                 `protobuf:"bytes,5,opt,name=uuid,proto3" json:"uuid,omitempty"` // created together with the data directory
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
+	Uuid          string                 `protobuf:"bytes,5,opt,name=uuid,proto3" json:"uuid,omitempty"` // created together with the data directory
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeHello) Reset() {
@@ -462,27 +441,6 @@ func (x *NodeHello) ProtoReflect() protoreflect.Message {
 // Deprecated: Use NodeHello.ProtoReflect.Descriptor instead.
 func (*NodeHello) Descriptor() ([]byte, []int) {
 	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *NodeHello) GetLowestVersion() uint32 {
-	if x != nil {
-		return x.LowestVersion
-	}
-	return 0
-}
-
-func (x *NodeHello) GetHighestVersion() uint32 {
-	if x != nil {
-		return x.HighestVersion
-	}
-	return 0
-}
-
-func (x *NodeHello) GetVersion() uint32 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
 }
 
 func (x *NodeHello) GetId() string {
@@ -1067,20 +1025,23 @@ func (*DescribeRequest) Descriptor() ([]byte, []int) {
 }
 
 type DescribeResponse struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Uuid             string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`  // created together with the data directory
-	Keys             int64                  `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"` // estimate, including tombstones
-	DiskUsedFraction float64                `protobuf:"fixed64,4,opt,name=disk_used_fraction,json=diskUsedFraction,proto3" json:"disk_used_fraction,omitempty"`
-	Bytes            int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`           // estimate
-	Epoch            uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`           // the highest that the node knows
-	Generation       uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"` // of the disk
-	Cluster          string                 `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`        // whose catalog the node holds
-	Damaged          []*Span                `protobuf:"bytes,10,rep,name=damaged,proto3" json:"damaged,omitempty"`       // tokens of which the node cannot read everything; at most 64
-	Stalled          int64                  `protobuf:"varint,11,opt,name=stalled,proto3" json:"stalled,omitempty"`      // nanoseconds for which a commit has been waiting for a frozen disk
-	Forfeited        uint64                 `protobuf:"varint,20,opt,name=forfeited,proto3" json:"forfeited,omitempty"`  // the generation that the disk had when it was found to lack writes
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	Id                   string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Uuid                 string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`  // created together with the data directory
+	Keys                 int64                  `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"` // estimate, including tombstones
+	DiskUsedFraction     float64                `protobuf:"fixed64,4,opt,name=disk_used_fraction,json=diskUsedFraction,proto3" json:"disk_used_fraction,omitempty"`
+	Bytes                int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`                                                              // estimate
+	Epoch                uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                              // the highest that the node knows
+	Generation           uint64                 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`                                                    // of the disk
+	Cluster              string                 `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`                                                           // whose catalog the node holds
+	Damaged              []*Span                `protobuf:"bytes,10,rep,name=damaged,proto3" json:"damaged,omitempty"`                                                          // tokens of which the node cannot read everything; at most 64
+	Stalled              int64                  `protobuf:"varint,11,opt,name=stalled,proto3" json:"stalled,omitempty"`                                                         // nanoseconds for which a commit has been waiting for a frozen disk
+	Forfeited            uint64                 `protobuf:"varint,20,opt,name=forfeited,proto3" json:"forfeited,omitempty"`                                                     // the generation that the disk had when it was found to lack writes
+	Version              string                 `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`                                                          // of its software
+	OldestClusterVersion uint32                 `protobuf:"varint,13,opt,name=oldest_cluster_version,json=oldestClusterVersion,proto3" json:"oldest_cluster_version,omitempty"` // that it supports
+	NewestClusterVersion uint32                 `protobuf:"varint,14,opt,name=newest_cluster_version,json=newestClusterVersion,proto3" json:"newest_cluster_version,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *DescribeResponse) Reset() {
@@ -1186,6 +1147,27 @@ func (x *DescribeResponse) GetStalled() int64 {
 func (x *DescribeResponse) GetForfeited() uint64 {
 	if x != nil {
 		return x.Forfeited
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *DescribeResponse) GetOldestClusterVersion() uint32 {
+	if x != nil {
+		return x.OldestClusterVersion
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetNewestClusterVersion() uint32 {
+	if x != nil {
+		return x.NewestClusterVersion
 	}
 	return 0
 }
@@ -3137,18 +3119,13 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04wall\x18\x05 \x01(\x10R\x04wall\x12\x16\n" +
 	"\x06synced\x18\x06 \x01(\x06R\x06synced\x12\x16\n" +
-	"\x06ailing\x18\a \x01(\bR\x06ailing\"\x8e\x01\n" +
-	"\x10CoordinatorHello\x12%\n" +
-	"\x0elowest_version\x18\x01 \x01(\rR\rlowestVersion\x12'\n" +
-	"\x0fhighest_version\x18\x02 \x01(\rR\x0ehighestVersion\x12\x12\n" +
+	"\x06ailing\x18\a \x01(\bR\x06ailing\"J\n" +
+	"\x10CoordinatorHello\x12\x12\n" +
 	"\x04uuid\x18\x03 \x01(\tR\x04uuid\x12\x16\n" +
-	"\x06synced\x18\x04 \x01(\x06R\x06synced\"\x99\x01\n" +
-	"\tNodeHello\x12%\n" +
-	"\x0elowest_version\x18\x01 \x01(\rR\rlowestVersion\x12'\n" +
-	"\x0fhighest_version\x18\x02 \x01(\rR\x0ehighestVersion\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\rR\aversion\x12\x0e\n" +
+	"\x06synced\x18\x04 \x01(\x06R\x06syncedJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03\"5\n" +
+	"\tNodeHello\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
-	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xf9\x04\n" +
+	"\x04uuid\x18\x05 \x01(\tR\x04uuidJ\x04\b\x01\x10\x04\"\xf9\x04\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -3210,7 +3187,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xcf\x02\n" +
+	"\x0fDescribeRequest\"\xd5\x03\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -3225,7 +3202,10 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\adamaged\x18\n" +
 	" \x03(\v2\x17.pairdb.storage.v1.SpanR\adamaged\x12\x18\n" +
 	"\astalled\x18\v \x01(\x03R\astalled\x12\x1c\n" +
-	"\tforfeited\x18\x14 \x01(\x04R\tforfeitedJ\x04\b\a\x10\b\",\n" +
+	"\tforfeited\x18\x14 \x01(\x04R\tforfeited\x12\x18\n" +
+	"\aversion\x18\f \x01(\tR\aversion\x124\n" +
+	"\x16oldest_cluster_version\x18\r \x01(\rR\x14oldestClusterVersion\x124\n" +
+	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersionJ\x04\b\a\x10\b\",\n" +
 	"\fSizesRequest\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"%\n" +
 	"\rSizesResponse\x12\x14\n" +

@@ -44,6 +44,9 @@ const (
 // A coordinator has three connections to a node: one for an Exchange of small
 // operations, one for an Exchange of operations with large values, and one for
 // all other calls. So large messages do not delay small operations.
+//
+// The protocol has no version of its own. An epoch includes the cluster version, and
+// a node rejects the calls of a version that it does not support.
 type StorageServiceClient interface {
 	// Exchange carries operations on single keys. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of
@@ -213,6 +216,9 @@ func (c *storageServiceClient) Discard(ctx context.Context, in *DiscardRequest, 
 // A coordinator has three connections to a node: one for an Exchange of small
 // operations, one for an Exchange of operations with large values, and one for
 // all other calls. So large messages do not delay small operations.
+//
+// The protocol has no version of its own. An epoch includes the cluster version, and
+// a node rejects the calls of a version that it does not support.
 type StorageServiceServer interface {
 	// Exchange carries operations on single keys. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of

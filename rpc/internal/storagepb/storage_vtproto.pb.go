@@ -208,16 +208,6 @@ func (m *CoordinatorHello) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x1a
 	}
-	if m.HighestVersion != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.HighestVersion))
-		i--
-		dAtA[i] = 0x10
-	}
-	if m.LowestVersion != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LowestVersion))
-		i--
-		dAtA[i] = 0x8
-	}
 	return len(dAtA) - i, nil
 }
 
@@ -264,21 +254,6 @@ func (m *NodeHello) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Id)))
 		i--
 		dAtA[i] = 0x22
-	}
-	if m.Version != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Version))
-		i--
-		dAtA[i] = 0x18
-	}
-	if m.HighestVersion != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.HighestVersion))
-		i--
-		dAtA[i] = 0x10
-	}
-	if m.LowestVersion != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LowestVersion))
-		i--
-		dAtA[i] = 0x8
 	}
 	return len(dAtA) - i, nil
 }
@@ -815,6 +790,23 @@ func (m *DescribeResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		dAtA[i] = 0x1
 		i--
 		dAtA[i] = 0xa0
+	}
+	if m.NewestClusterVersion != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.NewestClusterVersion))
+		i--
+		dAtA[i] = 0x70
+	}
+	if m.OldestClusterVersion != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.OldestClusterVersion))
+		i--
+		dAtA[i] = 0x68
+	}
+	if len(m.Version) > 0 {
+		i -= len(m.Version)
+		copy(dAtA[i:], m.Version)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Version)))
+		i--
+		dAtA[i] = 0x62
 	}
 	if m.Stalled != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Stalled))
@@ -2870,12 +2862,6 @@ func (m *CoordinatorHello) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.LowestVersion != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.LowestVersion))
-	}
-	if m.HighestVersion != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.HighestVersion))
-	}
 	l = len(m.Uuid)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
@@ -2893,15 +2879,6 @@ func (m *NodeHello) SizeVT() (n int) {
 	}
 	var l int
 	_ = l
-	if m.LowestVersion != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.LowestVersion))
-	}
-	if m.HighestVersion != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.HighestVersion))
-	}
-	if m.Version != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Version))
-	}
 	l = len(m.Id)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
@@ -3159,6 +3136,16 @@ func (m *DescribeResponse) SizeVT() (n int) {
 	}
 	if m.Stalled != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Stalled))
+	}
+	l = len(m.Version)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.OldestClusterVersion != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.OldestClusterVersion))
+	}
+	if m.NewestClusterVersion != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.NewestClusterVersion))
 	}
 	if m.Forfeited != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.Forfeited))
@@ -4213,44 +4200,6 @@ func (m *CoordinatorHello) UnmarshalVTUnsafe(dAtA []byte) error {
 			return fmt.Errorf("proto: CoordinatorHello: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
-		case 1:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field LowestVersion", wireType)
-			}
-			m.LowestVersion = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.LowestVersion |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 2:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field HighestVersion", wireType)
-			}
-			m.HighestVersion = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.HighestVersion |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 3:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Uuid", wireType)
@@ -4348,63 +4297,6 @@ func (m *NodeHello) UnmarshalVTUnsafe(dAtA []byte) error {
 			return fmt.Errorf("proto: NodeHello: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
-		case 1:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field LowestVersion", wireType)
-			}
-			m.LowestVersion = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.LowestVersion |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 2:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field HighestVersion", wireType)
-			}
-			m.HighestVersion = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.HighestVersion |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 3:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Version", wireType)
-			}
-			m.Version = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.Version |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 4:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Id", wireType)
@@ -5988,6 +5880,80 @@ func (m *DescribeResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Stalled |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 12:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Version", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			var stringValue string
+			if intStringLen > 0 {
+				stringValue = unsafe.String(&dAtA[iNdEx], intStringLen)
+			}
+			m.Version = stringValue
+			iNdEx = postIndex
+		case 13:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OldestClusterVersion", wireType)
+			}
+			m.OldestClusterVersion = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.OldestClusterVersion |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field NewestClusterVersion", wireType)
+			}
+			m.NewestClusterVersion = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.NewestClusterVersion |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

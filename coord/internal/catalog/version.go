@@ -1,0 +1,71 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// versionGuard is a metadata store that keeps topologies of a newer cluster version away from
+// this build, which would drop the fields that it does not know. Once the store or a node has
+// shown such a version, every read of the topology fails, and with it every change.
+type versionGuard struct {
+	coord.Metadata
+	supports coord.ClusterVersions
+	outdated func(error)
+	failure  atomic.Pointer[error]
+}
+
+// tooNew returns an error if an epoch has a newer cluster version than this build supports.
+// An older one is no error, because a store that went back in time must be restored.
+func (g *versionGuard) tooNew(epoch uint64) error {
+	if coord.ClusterVersionOf(epoch) <= g.supports.Newest {
+		return nil
+	}
+	return g.supports.CheckEpoch(epoch)
+}
+
+// note remembers the first coord.ErrClusterVersion. It returns that, or else err.
+func (g *versionGuard) note(err error) error {
+	if errors.Is(err, coord.ErrClusterVersion) && g.failure.CompareAndSwap(nil, &err) {
+		g.outdated(err)
+	}
+	if first := g.failure.Load(); first != nil {
+		return *first
+	}
+	return err
+}
+
+// Topology implements coord.Metadata.
+func (g *versionGuard) Topology(ctx context.Context) (coord.Topology, error) {
+	t, err := g.Metadata.Topology(ctx)
+	if err = g.note(cmp.Or(err, g.tooNew(t.Epoch))); err != nil {
+		return coord.Topology{}, err
+	}
+	return t, nil
+}
+
+// NewerTopology implements coord.Metadata.
+func (g *versionGuard) NewerTopology(ctx context.Context, version uint64) (coord.Topology, bool, error) {
+	t, newer, err := g.Metadata.NewerTopology(ctx, version)
+	if err = g.note(cmp.Or(err, g.tooNew(t.Epoch))); err != nil {
+		return coord.Topology{}, false, err
+	}
+	return t, newer, nil
+}
+
+// call passes a request to a storage node. The epoch of a node that holds this cluster's
+// topology counts like that of the store. Any other node that is too new only fails the call.
+func (c *Catalog) call(ctx context.Context, n coord.StorageNode, req coord.CatalogRequest) (coord.CatalogResponse, error) {
+	resp, err := c.options.Call(ctx, n, req)
+	if err != nil || resp.Stamp.Foreign(req.Stamp) {
+		return resp, err
+	}
+	if err = c.guard.tooNew(resp.Epoch); err != nil && req.Stamp.Cluster != "" && resp.Stamp.Cluster != "" {
+		err = c.guard.note(err)
+	}
+	return resp, err
+}
