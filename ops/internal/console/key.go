@@ -9,6 +9,7 @@ import (
 	"mime"
 	"net/http"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -58,6 +59,8 @@ type shownCopy struct {
 	Size       int     `json:"size"`
 	Timestamp  int64   `json:"timestamp,string"` // nanoseconds, as a string because JavaScript would round it
 	UpdatedAt  string  `json:"updated_at"`       // the same, readable
+	ExpiresAt  string  `json:"expires_at,omitempty"`
+	Locked     bool    `json:"locked,omitempty"` // by a transaction
 	Writer     string  `json:"writer"`
 	Clock      string  `json:"clock"`
 	Relation   string  `json:"relation"` // to the highest version: highest, outdated or concurrent
@@ -151,6 +154,10 @@ func showCopy(held *coord.Copy) shownCopy {
 		shown.Value = err.Error()
 	}
 	shown.Timestamp, shown.UpdatedAt = v.Timestamp, v.UpdatedAt().UTC().Format("2006-01-02T15:04:05.000000000Z")
+	if v.Expires != 0 {
+		shown.ExpiresAt = time.Unix(0, v.Expires).UTC().Format(time.RFC3339)
+	}
+	shown.Locked = v.Lock != nil
 	shown.Writer = fmt.Sprintf("%s/%d", v.Writer.ID, v.Writer.Incarnation)
 	shown.Clock = v.Clock.String()
 	switch {

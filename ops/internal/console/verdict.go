@@ -142,7 +142,7 @@ func (f *facts) judgeNodes(add func(s severity, what, means, do string)) {
 	nodes := f.Status.Nodes
 	if len(nodes) == 0 {
 		add(warning, "There are no storage nodes yet.", "Nothing can be stored.",
-			"Start one: `coordinator storage -id storage-1 -data DIRECTORY -join ADDRESS`, where ADDRESS is that of this coordinator.")
+			"Start one: `coordinator storage -id storage-1 -listen HOST:PORT -data DIRECTORY -join ADDRESS`, where ADDRESS is that of this coordinator.")
 		return
 	}
 	var dead, older, full []string
@@ -177,7 +177,7 @@ func (f *facts) judgeNodes(add func(s severity, what, means, do string)) {
 			means += fmt.Sprintf(" %s for %s.", count(waiting, "write waits", "writes wait"), choose(len(dead), "it", "them"))
 		}
 		add(how, fmt.Sprintf("%d of %s %s down: %s.", len(dead), count(len(nodes), "storage node", "storage nodes"), choose(len(dead), "is", "are"), strings.Join(dead, ", "))+f.lostZones(),
-			means, fmt.Sprintf("Start %s again: a node catches up by itself. If its disk is lost: `coordinator node remove -force %s`", choose(len(dead), "it", "them"), dead[0]))
+			means, fmt.Sprintf("Start %s again: a node catches up by itself. If it is gone for good: `coordinator node remove -force %s`", choose(len(dead), "it", "them"), dead[0]))
 	}
 	if len(older) > 0 {
 		add(how, fmt.Sprintf("The disk of %s is an older copy, so it has no vote.", strings.Join(older, ", ")), means,

@@ -2,6 +2,8 @@ package console
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -86,6 +88,34 @@ func TestShownKeyIsUpdated(t *testing.T) {
 		for _, value := range []string{"second", "third"} {
 			client(t, "put", "-addr", grpc, key, value)
 			shows(value)
+		}
+	}
+}
+
+// Every listed key can be read and chosen, whatever its name and its type.
+func TestUnusualKeys(t *testing.T) {
+	grpc, ops := freeAddress(t), freeAddress(t)
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops)
+	file := filepath.Join(t.TempDir(), "keys.jsonl")
+	if err := os.WriteFile(file, []byte(`{"key_base64":"/w==","value":"not text"}
+{"key":"a\nb","value":"line break"}
+{"key":"a\\x0ab","value":"backslash"}
+{"key":"user","type":"hash","members":{"name":"Ada"},"expires_at_ms":4102444800000}
+`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	client(t, "load", "-addr", grpc, file)
+	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
+	for label, want := range map[string][]string{
+		`\x01%\x02%FF`: {"not text"},
+		`a\x0ab`:       {"line break"},
+		`a\x5cx0ab`:    {"backslash"},
+		`user`:         {"hash", `{"name":"Ada"}`, "2100-01-01 00:00:00Z"},
+	} {
+		button := fmt.Sprintf(`[...document.querySelectorAll('#keys button')].find((b) => b.textContent === %q)`, label)
+		waitFor(t, ctx, button+`?.dispatchEvent(new Event('click')) === true`)
+		for _, text := range want {
+			waitFor(t, ctx, fmt.Sprintf(`document.getElementById('copies').textContent.includes(%q)`, text))
 		}
 	}
 }

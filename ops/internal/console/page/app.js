@@ -1,5 +1,5 @@
 // The console reads a stream of states and shows them.
-import { $, bytes, clock, duration, element, line, number, row } from '/console/dom.js';
+import { $, bytes, clock, duration, element, line, number, row, visible } from '/console/dom.js';
 import { addPoints } from '/console/chart.js';
 import { showFaults } from '/console/faults.js';
 import { showTenantNames } from '/console/key.js';
@@ -133,7 +133,7 @@ function showRequests() {
   filter.value = chosen;
   const shown = requests.filter((r) => !chosen || r.tenant === chosen);
   table.tBodies[0].replaceChildren(...shown.map((r) => row(table, [clock(r.last), r.operation, r.tenant, [r.outcome, r.failed ? 'bad' : ''], number(r.count),
-    duration(r.took_ms / 1000), r.key, r.error])));
+    duration(r.took_ms / 1000), visible(r.key || ''), r.error])));
   if (!shown.length) table.tBodies[0].append(line(table, 'none', 'dim'));
 }
 

@@ -23,6 +23,12 @@ export function row(table, cells, attributes) {
 export const line = (table, text, style) =>
   element('tr', { class: 'line' }, element('td', { colspan: table.tHead.rows[0].cells.length, class: style }, text));
 
+// visible writes the control characters of a key as \xNN, and fromVisible is its inverse. Escaped
+// names have such characters. A browser cannot show them, and a text field drops line breaks.
+export const visible = (key) =>
+  key.replace(/[\x00-\x1f\x7f]|\\(?=x[0-7][0-9a-f])/g, (c) => `\\x${c.charCodeAt().toString(16).padStart(2, '0')}`);
+export const fromVisible = (text) => text.replace(/\\x([0-7][0-9a-f])/g, (_, code) => String.fromCharCode(parseInt(code, 16)));
+
 export function number(n) {
   const a = Math.abs(n);
   for (const [size, unit] of [[1e9, ' G'], [1e6, ' M'], [1e4, ' k']]) if (a >= size) return (n / (size === 1e4 ? 1e3 : size)).toFixed(1) + unit;

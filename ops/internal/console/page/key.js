@@ -1,5 +1,5 @@
 // "Look at a key": keys to choose from, what each replica holds, and the steps of a read.
-import { $, duration, element } from '/console/dom.js';
+import { $, duration, element, fromVisible, visible } from '/console/dom.js';
 import { headers } from '/console/login.js';
 import { drawRing, nodeColor } from '/console/ring.js';
 import { drawTrace } from '/console/trace.js';
@@ -8,7 +8,7 @@ const post = (path, question, signal) =>
   fetch(path, { method: 'POST', headers: headers({ 'Content-Type': 'application/json' }), body: JSON.stringify(question), signal });
 
 // inForm returns the tenant and the key in the form.
-const inForm = () => ({ tenant: $('key-tenant').value, key: $('key-key').value });
+const inForm = () => ({ tenant: $('key-tenant').value, key: fromVisible($('key-key').value) });
 
 async function ask(path, question = inForm()) {
   $('key-error').textContent = '';
@@ -37,7 +37,7 @@ async function listKeys() {
   const prefix = $('key-key').value;
   const { keys, more } = await ask('/console/keys').catch((error) => ({ keys: [], more: error.message }));
   if (prefix !== $('key-key').value) return; // a later response follows
-  $('keys').replaceChildren(...keys.map((key) => {
+  $('keys').replaceChildren(...keys.map(visible).map((key) => {
     const button = element('button', { type: 'button', class: 'second' }, key);
     button.addEventListener('click', () => {
       $('key-key').value = key;
@@ -126,12 +126,14 @@ function showKey(a) {
     add('holds', c.error ? 'no response' : c.held, c.error ? 'bad' : '');
     add('error', c.error, 'bad');
     add('is', ...(relations[c.relation] || []));
-    add('written', c.updated_at);
+    add('locked', c.locked && 'by a transaction', 'warn');
+    add('written', c.updated_at.replace('T', ' '));
+    add('expiry', c.expires_at?.replace('T', ' '));
     add('by', c.writer);
     add('clock', c.clock);
     add('responded in', duration(c.took_ms / 1000));
     if (c.type) add('type', c.type);
-    if (c.held === 'value') add('size', `${c.size} bytes${c.binary ? ', in hexadecimal' : ''}`);
+    if (c.held === 'value') add('size', `${c.size} ${c.size === 1 ? 'byte' : 'bytes'}${c.binary ? ', in hexadecimal' : ''}`);
     const card = element('div', { class: 'copy', 'data-copy': c.node, 'data-relation': c.relation }, element('h3', {}, c.node), list);
     card.style.borderLeftColor = nodeColor(i);
     if (c.held === 'value') card.append(element('pre', { tabindex: 0 }, c.value));
