@@ -6,10 +6,11 @@
 #
 # Flags override environment variables, and these override this file. Durations
 # are strings with a unit: "250ms", "2s", "5m", "24h". An empty environment
-# variable counts as unset.
+# variable of this file counts as unset.
 
 # The name of this coordinator in vector clocks. Each running coordinator needs
-# its own name. Starting a second one with the same name fails.
+# its own name. Starting a second one with the same name fails. "auto" takes the
+# lowest free name of the form coordinator-N.
 # Environment: COORDINATOR_NODE_ID. Flag: -node-id.
 node_id = "coordinator-1"
 
@@ -29,7 +30,8 @@ insecure = false
 # Health and metrics at a non-loopback address accept any name. Flag: -allowed-hosts.
 # allowed_hosts = ["pairdb", "*.shop.svc", "*.shop.svc.cluster.local"]
 
-# The directory for SQLite, Badger and embedded storage nodes.
+# The directory for SQLite, Badger and embedded storage nodes. Default with -dev: a
+# temporary one. Flag: -data.
 data_dir = "/var/lib/pairdb"
 
 # The gRPC API.
@@ -39,8 +41,9 @@ server {
   listen = "127.0.0.1:50051"
 
   # Maximum number of client connections of each protocol, 1 to 1000000. Others are
-  # rejected, or take the place of one of the tenant that has the most. At most
-  # half of the files that the process may open (ulimit -n) are used for them.
+  # rejected, or take the place of one of the tenant that has the most. It is lowered
+  # to half of the files that the process may open (ulimit -n). With several
+  # protocols, allow twice as many files as all of them have connections.
   max_connections = 1000
 
   # Timeout of a read, and of a write or delete, 1ms to 1h. A shorter
@@ -173,7 +176,8 @@ idempotency "redis" {
 }
 
 # idempotency "postgres" {
-#   # Default: the database of metadata "postgres".
+#   # Default: the database of metadata "postgres", and its connections. The
+#   # setting max_connections counts only with url.
 #   url             = "postgres://coordinator@localhost:5432/pairdb_idempotency"
 #   max_connections = 20
 #   ttl             = "24h"
@@ -204,7 +208,7 @@ idempotency "redis" {
 # Connections to storage nodes.
 storage {
   # Number of storage nodes inside this process, 0 to 64. They are named storage-1,
-  # storage-2 and so on. Default with -dev: 3.
+  # storage-2 and so on. Default with -dev: 3, which then do not sync their writes.
   embedded = 0
 
   # TLS for connections to storage nodes. The files are PEM. A storage node's
@@ -220,18 +224,20 @@ storage {
 
 # The distribution of keys over storage nodes.
 hash_ring {
-  # Default number of virtual nodes of a storage node, 1 to 4096.
+  # Default number of virtual nodes of embedded nodes and storage_node blocks, 1 to
+  # 4096. Nodes that come by -join or node add have 150, or their -virtual-nodes.
   virtual_nodes = 150
 
   # How often to poll the metadata store for changes of the ring, 100ms to 1h.
-  # Normally changes arrive at once. Polling is the fallback.
+  # Normally changes arrive at once. Polling is the fallback. The numbers of keys and
+  # the disk usage of storage nodes are refreshed as often.
   update_interval = "30s"
 }
 
 # Maintenance tasks. The holder of the maintenance lease runs them for the whole cluster.
 maintenance {
-  # Limit for streaming to new replicas and for anti-entropy, in bytes per second.
-  # At least 1024.
+  # Limit for streaming to new replicas, anti-entropy and backups, in bytes per
+  # second. At least 1024.
   bytes_per_second = 67108864
 
   # How long nodes keep ranges that they no longer own, 1s to 24h. They are removed

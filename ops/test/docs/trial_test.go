@@ -44,7 +44,7 @@ func TestDocumentedCluster(t *testing.T) {
 	}
 	replace := []string{
 		"postgres://coordinator:PASSWORD@localhost:5432/pairdb_metadata", stores.Database,
-		"localhost:6379", stores.Redis.Addr(), "700$i", nodes + "$i", "910$i", nodesOps + "$i",
+		"700$i", nodes + "$i", "910$i", nodesOps + "$i",
 	}
 	for _, port := range []string{"50051", "50052", "9090", "9091"} {
 		_, free, err := net.SplitHostPort(harness.FreeAddress(t))
@@ -62,7 +62,7 @@ func TestDocumentedCluster(t *testing.T) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, stdout, log // files, which Run does not wait for
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(harness.Program())+":"+os.Getenv("PATH"), "REDIS_PASSWORD="+harness.RedisPassword)
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(harness.Program())+":"+os.Getenv("PATH"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	err = cmd.Run()
 	if cmd.Process != nil {
