@@ -25,7 +25,7 @@ CLIENTS = ./ops/test/clients
 build: ## one static binary, ./coordinator
 	$(GO) build -buildvcs=true -trimpath -o coordinator .
 
-VERSION   ?= $(shell git describe --tags --always --dirty)
+VERSION    = $(shell sed -n 's/^const version = "\(.*\)"/\1/p' ops/process/version.go)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
 release: ## programs for all platforms, with checksums, in dist; a commit and a Go version always give the same bytes

@@ -1,33 +1,21 @@
 package process
 
-import (
-	"runtime/debug"
-	"sync"
-)
+import "runtime/debug"
 
-type stamp struct{ version, commit string }
+// version is the number of the release. `make release` reads it here, and the chart repeats it.
+const version = "0.1.0"
 
-// readStamp runs once, because the result cannot change.
-var readStamp = sync.OnceValue(func() stamp {
-	s := stamp{"unknown", "unknown"}
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return s
-	}
-	if info.Main.Version != "" {
-		s.version = info.Main.Version
-	}
-	for _, setting := range info.Settings {
-		if setting.Key == "vcs.revision" {
-			s.commit = setting.Value
-		}
-	}
-	return s
-})
-
-// Version returns the module's version as set by the Go tool: a tag, or a
-// pseudo-version with time and commit.
-func Version() string { return readStamp().version }
+// Version returns the number of the release.
+func Version() string { return version }
 
 // Commit returns the full hash of the commit, or "unknown".
-func Commit() string { return readStamp().commit }
+func Commit() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, setting := range info.Settings {
+			if setting.Key == "vcs.revision" {
+				return setting.Value
+			}
+		}
+	}
+	return "unknown"
+}
