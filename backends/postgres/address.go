@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 )
 
 // errAddress quotes nothing of the URL: if it cannot be parsed, any part of it may
@@ -46,6 +48,8 @@ type settings struct {
 	lock      time.Duration
 	idle      time.Duration // in a transaction
 	session   bool          // the connection stays open while idle, and the server must notice soon if it breaks
+
+	later []sqlstore.Migration // for tests
 }
 
 // apply adds the settings to config. A pooler accepts only a few of them, and may
@@ -94,8 +98,9 @@ func (s settings) transaction(pooled bool) pgx.TxOptions {
 		milliseconds(s.statement), milliseconds(s.lock))}
 }
 
+// milliseconds rounds up, because the server takes 0 as no limit.
 func milliseconds(d time.Duration) string {
-	return strconv.FormatInt(max(d.Milliseconds(), 1), 10)
+	return strconv.FormatInt((d + time.Millisecond - 1).Milliseconds(), 10)
 }
 
 // server describes the other end of a connection.

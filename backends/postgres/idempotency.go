@@ -37,11 +37,12 @@ type IdempotencyOptions struct {
 // clock. Concurrent calls share a round trip and a transaction, which works through any
 // connection pooler. Idempotency is safe for concurrent use.
 type Idempotency struct {
-	db    *database
-	own   bool // whether Close closes the pool
-	ttl   time.Duration
-	warn  func(string)
-	group *groupCommit
+	db     *database
+	schema sqlstore.Schema
+	own    bool // whether Close closes the pool
+	ttl    time.Duration
+	warn   func(string)
+	group  *groupCommit
 
 	stop      context.CancelFunc
 	cleanup   sync.WaitGroup
@@ -53,7 +54,7 @@ var _ coord.Idempotency = (*Idempotency)(nil)
 // Idempotency returns the idempotency records in the store's database. They use the
 // store's pool and must be closed before the store.
 func (s *Store) Idempotency(opts IdempotencyOptions) (*Idempotency, error) {
-	return newIdempotency(s.db, false, opts)
+	return newIdempotency(s.db, s.schema, false, opts)
 }
 
 // OpenIdempotency opens the idempotency records of a database with a pool of their own,
@@ -68,18 +69,18 @@ func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptio
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	pooled, err := prepareTables(ctx, config.ConnConfig, opts.settings())
+	found, err := prepareTables(ctx, config.ConnConfig, opts.settings())
 	switch {
-	case err != nil && (isMisdirected(err) || isRejected(err) || errors.Is(err, errUnsuitable)):
+	case err != nil && (isMisdirected(err) || isRejected(err) || errors.Is(err, errUnsuitable) || errors.Is(err, sqlstore.ErrUnsupportedSchema)):
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	case err != nil:
 		return nil, sqlstore.Unavailable(ctx, coord.ErrIdempotencyUnavailable, doing, err)
 	}
-	db, err := openPool(config, &opts, pooled)
+	db, err := openPool(config, &opts, !found.direct)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	c, err := newIdempotency(db, true, records)
+	c, err := newIdempotency(db, opts.settings().schema(found.namespace), true, records)
 	if err != nil {
 		db.pool.Close()
 		return nil, err
@@ -87,18 +88,17 @@ func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptio
 	return c, nil
 }
 
-// prepareTables creates the tables if needed, and reports whether the address
-// leads through a pooler.
-func prepareTables(ctx context.Context, config *pgx.ConnConfig, s settings) (pooled bool, err error) {
+// prepareTables creates or migrates the tables, and describes the server.
+func prepareTables(ctx context.Context, config *pgx.ConnConfig, s settings) (server, error) {
 	conn, found, err := s.dial(ctx, config)
 	if err != nil {
-		return false, err
+		return server{}, err
 	}
 	defer hangUp(conn)
-	return !found.direct, createTables(ctx, conn, found.namespace)
+	return found, s.openSchema(ctx, conn, found.namespace)
 }
 
-func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempotency, error) {
+func newIdempotency(db *database, schema sqlstore.Schema, own bool, opts IdempotencyOptions) (*Idempotency, error) {
 	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
 	if opts.TTL < 0 {
 		return nil, fmt.Errorf("open idempotency store in Postgres: TTL %v is negative", opts.TTL)
@@ -107,12 +107,12 @@ func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempoten
 		opts.Warn = func(string) {}
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	c := &Idempotency{db: db, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
+	c := &Idempotency{db: db, schema: schema, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
 	c.cleanup.Go(func() { c.cleanUp(ctx) })
 	return c, nil
 }
 
-const recordColumns = "state, level, fingerprint, attempt, minted"
+const recordColumns = "state, level, fingerprint, attempt, assigned"
 
 // recordRow contains the recordColumns of a row.
 type recordRow struct {
@@ -159,7 +159,7 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 	const reserve = `INSERT INTO idempotency_records AS record (id, state, level, fingerprint, attempt, ends)
 		VALUES ($1, 1, 0, $2, $3, clock_timestamp() + $4::interval)
 		ON CONFLICT (id) DO UPDATE SET state = 1, level = 0, fingerprint = excluded.fingerprint, attempt = excluded.attempt,
-		version = NULL, minted = NULL, ends = clock_timestamp() + $4::interval
+		version = NULL, assigned = NULL, ends = clock_timestamp() + $4::interval
 		WHERE record.ends <= clock_timestamp() RETURNING ` + recordColumns
 	const read = "SELECT " + recordColumns + " FROM idempotency_records WHERE id = $1"
 	return c.changeOrRead(ctx, "reserve", &key, reserve, read, fp[:], attempt[:], lease)
@@ -171,7 +171,7 @@ func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentReq
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	const assign = `UPDATE idempotency_records SET state = 2, version = $3, minted = $4, ends = clock_timestamp() + $5::interval
+	const assign = `UPDATE idempotency_records SET state = 2, version = $3, assigned = $4, ends = clock_timestamp() + $5::interval
 		WHERE id = $1 AND attempt = $2 AND state = 1 AND ends > clock_timestamp() RETURNING ` + recordColumns
 	const read = "SELECT " + recordColumns + " FROM idempotency_records WHERE id = $1 AND ends > clock_timestamp()"
 	return c.changeOrRead(ctx, "assign version in", &key, assign, read, attempt[:], versionID(&version), assigned, c.ttl)

@@ -144,7 +144,7 @@ func TestCorruptRecord(t *testing.T) {
 	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
 	must(c.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
 	must(c.AssignVersion(t.Context(), someKey, someTry, head(1), nil))(t)
-	for _, damage := range []string{"minted = NULL", `minted = '\x00'`, "state = 9", "level = 9", `attempt = '\x01'`} {
+	for _, damage := range []string{"assigned = NULL", `assigned = '\x00'`, "state = 9", "level = 9", `attempt = '\x01'`} {
 		tx := must(c.db.pool.Begin(t.Context()))(t)
 		must(tx.Exec(t.Context(), "CREATE TABLE IF NOT EXISTS whole AS SELECT * FROM idempotency_records"))(t)
 		must(tx.Exec(t.Context(), "UPDATE idempotency_records SET "+damage))(t)

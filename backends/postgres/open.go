@@ -56,6 +56,8 @@ type Options struct {
 	// should have the same bounds. Default 1,000,000 and 1 GiB.
 	MaxHints     int64
 	MaxHintBytes int64
+
+	later []sqlstore.Migration // for tests
 }
 
 // complete fills in defaults and reports all faults.
@@ -90,7 +92,7 @@ func (o *Options) complete() error {
 func (o *Options) settings() settings {
 	return settings{
 		name: o.ApplicationName, connect: o.ConnectTimeout, statement: o.StatementTimeout,
-		lock: o.LockTimeout, idle: o.ConnectTimeout + o.StatementTimeout,
+		lock: o.LockTimeout, idle: o.ConnectTimeout + o.StatementTimeout, later: o.later,
 	}
 }
 
@@ -99,6 +101,7 @@ func (o *Options) settings() settings {
 type Store struct {
 	*sqlstore.Store
 	db      *database
+	schema  sqlstore.Schema
 	session *session
 }
 
@@ -108,7 +111,7 @@ var (
 	_ coord.Watcher  = (*Store)(nil)
 )
 
-// Open connects to the database and creates its tables if there are none. If
+// Open connects to the database and creates or migrates its tables. If
 // several coordinators do so at once, each waits for the others until its ctx ends.
 // The error wraps coord.ErrMetadataUnavailable if another attempt may succeed. It
 // does not if the address or the password is wrong, the server is configured in a
@@ -145,9 +148,11 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
 	session.broken = db.pool.Reset
+	schema := opts.settings().schema(session.found.namespace)
 	session.start(conn)
 	return &Store{
 		Store: sqlstore.New(db, sqlstore.Dialect{
+			Schema:    schema,
 			Now:       "floor(extract(epoch FROM clock_timestamp()) * 1000000)::bigint * 1000",
 			Greater:   "greatest",
 			ForShare:  " FOR SHARE",
@@ -155,7 +160,7 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 			LockHints: fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", session.store, "")),
 			Rejected:  isRejected,
 		}, opts.MaxHints, opts.MaxHintBytes),
-		db: db, session: session,
+		db: db, schema: schema, session: session,
 	}, nil
 }
 

@@ -82,24 +82,6 @@ func TestThirtyStartTogether(t *testing.T) {
 	}
 }
 
-// When a newer release has changed the tables, an older one continues if it is running,
-// and rejects to start.
-func TestOtherReleases(t *testing.T) {
-	address := postgrestest.Shared(t).Database(t)
-	s := opened(t, Options{URL: address})
-	must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
-	must(s.db.pool.Exec(t.Context(), "UPDATE pairdb_schema SET version = version + 1"))(t)
-	must(s.Tenant(t.Context(), "shop"))(t)
-	_, err := Open(t.Context(), Options{URL: address})
-	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "newer release") {
-		t.Errorf("open of a newer release's metadata: got %v", err)
-	}
-	must(s.db.pool.Exec(t.Context(), "UPDATE pairdb_schema SET version = 2"))(t)
-	if _, err = Open(t.Context(), Options{URL: address}); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "version 2 of an earlier build") {
-		t.Errorf("open of an earlier build's metadata: got %v", err)
-	}
-}
-
 func TestOpenWaitsForAnotherThatCreatesTables(t *testing.T) {
 	address := postgrestest.Shared(t).Database(t)
 	conn := must(pgx.Connect(t.Context(), address))(t)
@@ -152,15 +134,14 @@ func TestOpenRejectsWhatCannotBeUsed(t *testing.T) {
 		"not a url":             {Options{URL: "metadata"}, []string{"not a Postgres url"}},
 		"pool of less than one": {Options{URL: "postgres://a/b", MaxConnections: -1, MinConnections: -2, LockTimeout: -1}, []string{"maximum of -1", "minimum of -2", "lock timeout"}},
 		"more kept than pooled": {Options{URL: "postgres://a/b", MaxConnections: 2, MinConnections: 3}, []string{"minimum of 3", "maximum of 2"}},
-		"other tables":          {Options{URL: database("CREATE TABLE tenants (id TEXT)")}, []string{"create tables", "tenants"}},
-		"other tables of PairDB": {Options{URL: database("CREATE TABLE pairdb_schema (version INTEGER); INSERT INTO pairdb_schema VALUES (9999); GRANT SELECT ON pairdb_schema TO PUBLIC")},
-			[]string{"version 9999", "supports versions up to", "newer release"}},
-		"no schema":           {Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&search_path=nowhere" })}, []string{"no schema"}},
-		"not durable":         {Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&synchronous_commit=off" })}, []string{"synchronous_commit"}},
-		"no such database":    {Options{URL: changed(t, database(""), func(u *url.URL) { u.Path = "/nowhere" })}, []string{"nowhere"}},
-		"wrong password":      {Options{URL: changed(t, database(""), func(u *url.URL) { u.User = url.UserPassword(postgrestest.User, "wrong hush/hush") })}, []string{"password authentication failed"}},
-		"sessions elsewhere":  {Options{URL: elsewhere, SessionURL: database("")}, []string{"different databases"}},
-		"a session url's own": {Options{URL: elsewhere, SessionURL: "postgres://a:hush/hush@b/c"}, []string{"session url", "percent-encoded"}},
+		"other tables":          {Options{URL: database("CREATE TABLE tenants (id TEXT)")}, []string{"migration 1", "tenants"}},
+		"an unreleased build's": {Options{URL: database("CREATE TABLE topology (one INTEGER)")}, []string{"before 0.1.0", "empty database"}},
+		"no schema":             {Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&search_path=nowhere" })}, []string{"no schema"}},
+		"not durable":           {Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&synchronous_commit=off" })}, []string{"synchronous_commit"}},
+		"no such database":      {Options{URL: changed(t, database(""), func(u *url.URL) { u.Path = "/nowhere" })}, []string{"nowhere"}},
+		"wrong password":        {Options{URL: changed(t, database(""), func(u *url.URL) { u.User = url.UserPassword(postgrestest.User, "wrong hush/hush") })}, []string{"password authentication failed"}},
+		"sessions elsewhere":    {Options{URL: elsewhere, SessionURL: database("")}, []string{"different databases"}},
+		"a session url's own":   {Options{URL: elsewhere, SessionURL: "postgres://a:hush/hush@b/c"}, []string{"session url", "percent-encoded"}},
 	} {
 		t.Run(what, func(t *testing.T) {
 			s, err := Open(t.Context(), test.opts)
@@ -346,7 +327,7 @@ func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 		}
 	}
 	must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
-	err = s.SetTopology(t.Context(), coord.TopologyStep{Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop"}})
+	err = s.SetTopology(t.Context(), coord.TopologyStep{Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"}})
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("resize to replication factor 0: got %v, want a plain error", err)
 	}

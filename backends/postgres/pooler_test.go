@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -101,4 +102,13 @@ func TestPoolerForQueries(t *testing.T) {
 	if !must(stores[0].AcquireLease(t.Context(), "l", "c1", time.Minute))(t) || must(stores[1].AcquireLease(t.Context(), "l", "c2", time.Minute))(t) {
 		t.Error("a lease is not the first one's alone")
 	}
+}
+
+func TestSchemaMigrationsThroughPooler(t *testing.T) {
+	server := postgrestest.Shared(t)
+	schematest.Run(t, func(t *testing.T) schematest.Build {
+		address := server.Database(t)
+		return builds(t, Options{URL: server.Pooler(t, address), SessionURL: address})
+	})
+	testIdempotencyMigrations(t, server.Pooler(t, server.Database(t)))
 }

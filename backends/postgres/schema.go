@@ -6,63 +6,57 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/coord"
 )
 
-//go:embed schema.sql
-var schema string
+//go:embed migrations/1_tables.sql
+var tables string
 
-// schemaVersion is the version of the tables, which the database records. A
-// release that changes the tables counts it up.
-const schemaVersion = 3
-
-// createTables creates the tables if the schema has none. If several coordinators
-// start at once, one creates the tables and the others wait until their ctx ends.
-func createTables(ctx context.Context, conn *pgx.Conn, namespace uint32) error {
-	version, err := tablesVersion(ctx, conn, namespace)
-	if err != nil || version == schemaVersion {
-		return err
+// schema returns the schema of this build, in the namespace of a connection.
+func (s settings) schema(namespace uint32) sqlstore.Schema {
+	return sqlstore.Schema{
+		Migrations: append([]sqlstore.Migration{
+			{ClusterVersion: 1, Script: tables},
+		}, s.later...),
+		// Functions such as to_regclass use a cache that may be older than the wait for the lock.
+		Exists: fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = %d", namespace),
+		// Only the context limits the wait for another coordinator. A migration itself has the usual
+		// limits, because all other statements on a table wait behind it, also if its client is silent.
+		Lock: func(tx sqlstore.Tx) error {
+			if err := limitTransaction(tx, settings{idle: s.idle}); err != nil {
+				return err
+			}
+			if err := tx.Exec("SELECT pg_advisory_xact_lock($1)", lockKey("schema", fmt.Sprint(namespace), "")); err != nil {
+				return err
+			}
+			return limitTransaction(tx, s)
+		},
+		// A prepared statement cannot have several commands, but a block can execute them.
+		Run: func(tx sqlstore.Tx, script string) error {
+			return tx.Exec("DO $block$ BEGIN EXECUTE $script$" + script + "$script$; END $block$")
+		},
 	}
-	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, fmt.Sprintf("SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = 0; SELECT pg_advisory_xact_lock(%d)",
-			lockKey("schema", fmt.Sprint(namespace), ""))); err != nil {
-			return fmt.Errorf("wait for others that create tables: %w", err)
-		}
-		version, err := tablesVersion(ctx, tx, namespace)
-		if err != nil || version == schemaVersion {
-			return err
-		}
-		if _, err := tx.Exec(ctx, schema); err != nil {
-			return fmt.Errorf("create tables: %w", err)
-		}
-		_, err = tx.Exec(ctx, "INSERT INTO pairdb_schema (one, version, store) VALUES (1, $1, gen_random_uuid()::text)", schemaVersion)
-		return err
-	})
 }
 
-// queryer is a connection or a transaction.
-type queryer interface {
-	QueryRow(ctx context.Context, query string, args ...any) pgx.Row
+// limitTransaction sets the timeouts for the rest of a transaction. 0 means no limit.
+func limitTransaction(tx sqlstore.Tx, s settings) error {
+	return tx.Exec(`SELECT set_config('statement_timeout', $1, true), set_config('lock_timeout', $2, true),
+		set_config('idle_in_transaction_session_timeout', $3, true)`, milliseconds(s.statement), milliseconds(s.lock), milliseconds(s.idle))
 }
 
-// tablesVersion returns the version of the tables, 0 if there are none yet. It
-// reads the catalogue as a table, because functions such as to_regclass use a
-// cache that may be older than the last wait for an advisory lock.
-func tablesVersion(ctx context.Context, q queryer, namespace uint32) (version int, err error) {
-	var exists bool
-	if err := q.QueryRow(ctx, "SELECT EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relname = 'pairdb_schema' AND relnamespace = $1)",
-		namespace).Scan(&exists); err != nil || !exists {
-		return 0, err
+// openSchema creates or migrates the tables in one transaction, so it works through a pooler.
+func (s settings) openSchema(ctx context.Context, conn *pgx.Conn, namespace uint32) error {
+	schema := s.schema(namespace)
+	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return schema.Open(runner(ctx, tx)) })
+}
+
+// Migrate applies the schema migrations that a cluster version allows. A database that has only
+// idempotency records needs this call, because no topology tells it the cluster version.
+func (c *Idempotency) Migrate(ctx context.Context, version coord.ClusterVersion) error {
+	if err := c.db.Update(ctx, func(tx sqlstore.Tx) error { return c.schema.Migrate(tx, version) }); err != nil {
+		return fmt.Errorf("migrate the idempotency store in Postgres: %w", err)
 	}
-	if err := q.QueryRow(ctx, "SELECT version FROM pairdb_schema", pgx.QueryExecModeExec).Scan(&version); err != nil {
-		return 0, fmt.Errorf("read the schema's version: %w", err)
-	}
-	if version > schemaVersion {
-		return 0, fmt.Errorf("%w: its schema has version %d, and this release supports versions up to %d: use the newer release that last opened it",
-			errUnsuitable, version, schemaVersion)
-	}
-	if version < schemaVersion {
-		return 0, fmt.Errorf("%w: its schema has version %d of an earlier build, and this one needs version %d: start with a new database or schema",
-			errUnsuitable, version, schemaVersion)
-	}
-	return version, nil
+	return nil
 }

@@ -88,7 +88,7 @@ func (r *request) reject(err error) {
 	r.response(fmt.Errorf("%w: %w", errDisconnected, err))
 }
 
-// prepareSession connects and creates the tables if needed. The connection is for
+// prepareSession connects and creates or migrates the tables. The connection is for
 // start.
 func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*session, *pgx.Conn, error) {
 	s.session = true
@@ -98,7 +98,7 @@ func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*s
 	}
 	err = found.wantDirect()
 	if err == nil {
-		err = createTables(ctx, conn, found.namespace)
+		err = s.openSchema(ctx, conn, found.namespace)
 	}
 	var store string
 	if err == nil {

@@ -40,7 +40,7 @@ func hintGroup(node string, group, n int, value []byte) []coord.Hint {
 	return hints
 }
 
-// TestBacklogsMatchHints compares the counts in the table of debts with the hints after
+// TestBacklogsMatchHints compares the counts in the table of backlogs with the hints after
 // each change.
 func TestBacklogsMatchHints(t *testing.T) {
 	s := opened(t, Options{Path: filepath.Join(t.TempDir(), "m.db"), MaxHints: 700})
@@ -62,9 +62,9 @@ func TestBacklogsMatchHints(t *testing.T) {
 			t.Fatal(err)
 		}
 		for what, query := range map[string]string{
-			"a node with other counts": `SELECT count(*) FROM debts WHERE (hints, size) IS NOT
-				(SELECT count(*), coalesce(sum(size), 0) FROM hints WHERE hints.node = debts.node)`,
-			"hints of a node without a row": "SELECT count(*) FROM hints WHERE node NOT IN (SELECT node FROM debts)",
+			"a node with other counts": `SELECT count(*) FROM backlogs WHERE (hints, size) IS NOT
+				(SELECT count(*), coalesce(sum(size), 0) FROM hints WHERE hints.node = backlogs.node)`,
+			"hints of a node without a row": "SELECT count(*) FROM hints WHERE node NOT IN (SELECT node FROM backlogs)",
 			"more than the bound":           "SELECT count(*) > 700 FROM hints",
 		} {
 			var found int

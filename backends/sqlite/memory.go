@@ -32,10 +32,11 @@ func OpenMemory(ctx context.Context) (*Memory, error) {
 	}
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(1) // each connection has a database of its own
-	if err := (connection{db}).Update(ctx, func(tx sqlstore.Tx) error { return tx.Exec(schema) }); err != nil {
+	schema := newSchema()
+	if err := (connection{db}).Update(ctx, schema.Open); err != nil {
 		return nil, fmt.Errorf("open metadata in memory: %w", errors.Join(err, db.Close()))
 	}
-	return &Memory{Store: sqlstore.New(connection{db}, dialect, 0, 0), db: db}, nil
+	return &Memory{Store: sqlstore.New(connection{db}, dialect(schema), 0, 0), db: db}, nil
 }
 
 // connection implements sqlstore.DB. It does not interrupt transactions, because that

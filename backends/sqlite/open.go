@@ -32,6 +32,8 @@ type Options struct {
 	// have the same bounds. Default 1,000,000 and 1 GiB.
 	MaxHints     int64
 	MaxHintBytes int64
+
+	later []sqlstore.Migration // for tests
 }
 
 // Store is metadata and hints in an SQLite file. Except for leases, a change is
@@ -49,10 +51,13 @@ var (
 	_ coord.Hints    = (*Store)(nil)
 )
 
-var dialect = sqlstore.Dialect{
-	Now:      "CAST(unixepoch('subsec') * 1000 AS INTEGER) * 1000000",
-	Greater:  "max",
-	Rejected: isRejected,
+func dialect(schema sqlstore.Schema) sqlstore.Dialect {
+	return sqlstore.Dialect{
+		Schema:   schema,
+		Now:      "CAST(unixepoch('subsec') * 1000 AS INTEGER) * 1000000",
+		Greater:  "max",
+		Rejected: isRejected,
+	}
 }
 
 // Open opens the metadata file and creates it if it does not exist. If several
@@ -88,8 +93,9 @@ func open(ctx context.Context, opts Options) (*Store, error) {
 	if db.read, err = connect(path, opts.BusyTimeout, readers, "_query_only", "on"); err != nil {
 		return nil, errors.Join(err, db.write.Close())
 	}
-	s := &Store{Store: sqlstore.New(&db, dialect, opts.MaxHints, opts.MaxHintBytes), db: &db, path: path}
-	if err := s.setUp(ctx); err != nil {
+	schema := newSchema(opts.later...)
+	s := &Store{Store: sqlstore.New(&db, dialect(schema), opts.MaxHints, opts.MaxHintBytes), db: &db, path: path}
+	if err := s.setUp(ctx, schema); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
@@ -155,10 +161,10 @@ func makeDir(dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// setUp checks what the file is and creates its tables if it is empty. One process
+// setUp checks what the file is and creates or migrates its tables. One process
 // does so at a time: if two switch a file to a write-ahead log at once, SQLite
 // fails instead of waiting.
-func (s *Store) setUp(ctx context.Context) (err error) {
+func (s *Store) setUp(ctx context.Context, schema sqlstore.Schema) (err error) {
 	path := s.path + ".setup.lock"
 	lock, err := lockFile(ctx, path)
 	if errors.Is(err, errLocked) {
@@ -172,8 +178,7 @@ func (s *Store) setUp(ctx context.Context) (err error) {
 			err = errors.Join(err, fmt.Errorf("unlock %s: %w", path, unlockErr))
 		}
 	}()
-	version, err := s.fileVersion(ctx)
-	if err != nil {
+	if err := s.checkApplication(ctx); err != nil {
 		return err
 	}
 	var mode string
@@ -183,10 +188,7 @@ func (s *Store) setUp(ctx context.Context) (err error) {
 	if mode != "wal" {
 		return fmt.Errorf("switch to a write-ahead log: SQLite keeps journal mode %q, expected wal; is the file on a local disk?", mode)
 	}
-	if version == schemaVersion {
-		return s.Ping(ctx)
-	}
-	return s.createTables(ctx)
+	return failed(ctx, "set up tables", s.db.Update(ctx, schema.Open))
 }
 
 // Close rejects new calls and lets those in flight finish. Node ids stay held

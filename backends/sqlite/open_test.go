@@ -115,8 +115,8 @@ func TestOpenRejectsWhatIsNotMetadata(t *testing.T) {
 		{"short text", write("short", []byte("hello\n")), []string{at("short"), "expected an SQLite database"}},
 		{"noise", write("noise", noise), []string{at("noise"), "expected an SQLite database"}},
 		{"another application's", foreignDatabase(t, at("foreign.db")), []string{at("foreign.db"), "another application", "expected PairDB metadata"}},
-		{"newer", databaseOf(t, at("newer.db"), 9999), []string{at("newer.db"), "version 9999", "supports versions up to", "newer release"}},
-		{"of an earlier build", databaseOf(t, at("earlier.db"), 2), []string{at("earlier.db"), "version 2 of an earlier build", "start with a new file"}},
+		{"newer", altered(t, at("newer.db"), "INSERT INTO pairdb_migrations VALUES (99, 77)"), []string{at("newer.db"), "cluster version 77", "newer release"}},
+		{"an unreleased build's", altered(t, at("early.db"), "DROP TABLE pairdb_migrations"), []string{at("early.db"), "before 0.1.0", "empty database"}},
 		{"NUL in the path", at("a\x00b"), []string{"invalid argument"}},
 	} {
 		t.Run(test.what, func(t *testing.T) {
@@ -158,11 +158,11 @@ func foreignDatabase(t *testing.T, path string) string {
 	return path
 }
 
-// databaseOf returns metadata whose tables have another version.
-func databaseOf(t *testing.T, path string, version int) string {
+// altered returns metadata that a statement has changed.
+func altered(t *testing.T, path, statement string) string {
 	t.Helper()
 	closed(t, mustOpen(t, Options{Path: path}))
-	execute(t, path, fmt.Sprintf("PRAGMA user_version = %d", version))
+	execute(t, path, statement)
 	return path
 }
 

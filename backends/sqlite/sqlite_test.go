@@ -70,7 +70,7 @@ func TestUpdatedAtNeverDecreases(t *testing.T) {
 		t.Errorf("updated at %v, %v; want %v", changed.UpdatedAt, err, later)
 	}
 	if err := s.SetTopology(t.Context(), coord.TopologyStep{
-		Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", ReplicationFactor: 5},
+		Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 5},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +153,7 @@ func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 	if _, err = s.CreateTenant(t.Context(), "shop", 3, 0); err != nil {
 		t.Fatal(err)
 	}
-	err = s.SetTopology(t.Context(), coord.TopologyStep{Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop"}})
+	err = s.SetTopology(t.Context(), coord.TopologyStep{Next: coord.Topology{Version: 1}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop"}})
 	if err == nil || errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrMigrationConflict) {
 		t.Errorf("resize to replication factor 0: got %v, want a plain error", err)
 	}

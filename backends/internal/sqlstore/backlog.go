@@ -62,7 +62,7 @@ func (s *Store) updateBacklogs(ctx context.Context, doing string, f func(Tx, bac
 			}
 		}
 		before, backlogs := map[string]backlog{}, backlogTable{}
-		err := tx("SELECT node, hints, size, ranges FROM debts", [][]any{nil}, func(_ int, r Row) error {
+		err := tx("SELECT node, hints, size, ranges FROM backlogs", [][]any{nil}, func(_ int, r Row) error {
 			var node string
 			var d backlog
 			var ranges []byte
@@ -91,9 +91,9 @@ func writeBacklog(tx Tx, node string, before, now backlog) error {
 	case before:
 		return nil
 	case backlog{}:
-		return tx.Exec("DELETE FROM debts WHERE node = $1", node)
+		return tx.Exec("DELETE FROM backlogs WHERE node = $1", node)
 	}
-	return tx.Exec(`INSERT INTO debts (node, hints, size, ranges) VALUES ($1, $2, $3, $4)
+	return tx.Exec(`INSERT INTO backlogs (node, hints, size, ranges) VALUES ($1, $2, $3, $4)
 		ON CONFLICT (node) DO UPDATE SET hints = excluded.hints, size = excluded.size, ranges = excluded.ranges`,
 		node, now.hints, now.size, now.ranges[:])
 }
@@ -127,7 +127,7 @@ func (s *Store) DirtyRanges(ctx context.Context, node string) ([]uint16, error) 
 	var d backlog
 	err := s.read(ctx, fmt.Sprintf("list dirty ranges of node %q", node), func(tx Tx) error {
 		var ranges []byte
-		_, err := tx.Get([]any{&ranges}, "SELECT ranges FROM debts WHERE node = $1", node)
+		_, err := tx.Get([]any{&ranges}, "SELECT ranges FROM backlogs WHERE node = $1", node)
 		copy(d.ranges[:], ranges)
 		return err
 	})
@@ -141,7 +141,7 @@ func (s *Store) DirtyRanges(ctx context.Context, node string) ([]uint16, error) 
 func (s *Store) Backlogs(ctx context.Context) (backlogs []coord.HintBacklog, err error) {
 	err = s.read(ctx, "list hint backlogs", func(tx Tx) (err error) {
 		backlogs, err = list(tx, scanBacklog, `SELECT node, hints, size, ranges,
-			coalesce((SELECT min(since) FROM hints WHERE hints.node = debts.node), 0) FROM debts ORDER BY node`)
+			coalesce((SELECT min(since) FROM hints WHERE hints.node = backlogs.node), 0) FROM backlogs ORDER BY node`)
 		return err
 	})
 	return backlogs, err

@@ -9,15 +9,15 @@ import (
 )
 
 // Failed returns the error of an attempt to do something; nil if err is nil. A response such as
-// coord.ErrTenantNotFound stays as it is. A statement that the database rejected and a record
-// that cannot be read are plain errors. Any other error wraps coord.ErrMetadataUnavailable.
+// coord.ErrTenantNotFound stays as it is. A statement that the database rejected, an unsupported schema
+// and a record that cannot be read are plain errors. Any other error wraps coord.ErrMetadataUnavailable.
 func Failed(ctx context.Context, doing string, err error, rejected func(error) bool) error {
 	switch {
 	case err == nil:
 		return nil
 	case IsResponse(err):
 		return err
-	case rejected(err) || errors.Is(err, coord.ErrCorrupt):
+	case rejected(err) || errors.Is(err, coord.ErrCorrupt) || errors.Is(err, ErrUnsupportedSchema):
 		return fmt.Errorf("%s: %w", doing, err)
 	}
 	return Unavailable(ctx, coord.ErrMetadataUnavailable, doing, err)

@@ -37,7 +37,7 @@ func keyOf(h *coord.Hint) hintKey {
 	return hintKey{h.Node, coord.Position{Token: h.Token, Keyspace: h.Keyspace, Key: h.Key}}
 }
 
-const whereKey = " WHERE node = $1 AND token = $2 AND tenant = $3 AND key = $4"
+const whereKey = " WHERE node = $1 AND token = $2 AND keyspace = $3 AND key = $4"
 
 func (k hintKey) args() []any { return []any{k.node, fromToken(k.Token), k.Keyspace, k.Key} }
 
@@ -136,9 +136,9 @@ func (s *Store) writeHints(tx Tx, coordinator string, hints map[hintKey]*coord.H
 		}
 		rows = append(rows, append(k.args(), coordinator, nanos(h.Since), h.Size(), coord.AppendHead(nil, &h.Version.Head), value, committed))
 	}
-	return tx(`INSERT INTO hints (node, token, tenant, key, coordinator, stored, since, size, head, value, committed)
+	return tx(`INSERT INTO hints (node, token, keyspace, key, coordinator, stored, since, size, head, value, committed)
 		VALUES ($1, $2, $3, $4, $5, `+s.dialect.Now+`, $6, $7, $8, $9, $10)
-		ON CONFLICT (node, token, tenant, key) DO UPDATE SET coordinator = excluded.coordinator, stored = excluded.stored,
+		ON CONFLICT (node, token, keyspace, key) DO UPDATE SET coordinator = excluded.coordinator, stored = excluded.stored,
 		since = excluded.since, size = excluded.size, head = excluded.head, value = excluded.value,
 		committed = excluded.committed`, rows, nil)
 }
@@ -148,8 +148,8 @@ func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBef
 	if after == nil {
 		after = &coord.Position{} // before every hint
 	}
-	const page = ` FROM hints WHERE node = $1 AND (coordinator = $2 OR stored < $3) AND (token, tenant, key) > ($4, $5, $6)
-		ORDER BY token, tenant, key LIMIT $7`
+	const page = ` FROM hints WHERE node = $1 AND (coordinator = $2 OR stored < $3) AND (token, keyspace, key) > ($4, $5, $6)
+		ORDER BY token, keyspace, key LIMIT $7`
 	args := []any{node, coordinator, nanos(orphanedBefore), fromToken(after.Token), after.Keyspace, after.Key, max(limit, 0)}
 	err = s.read(ctx, fmt.Sprintf("list hints for node %q", node), func(tx Tx) error {
 		// Sizes are read first, so that no value is read in vain.
@@ -171,7 +171,7 @@ func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBef
 			}
 			h.Token, h.Since, h.Committed = toToken(token), fromNanos(since), committed != 0
 			return h, err
-		}, "SELECT token, tenant, key, since, head, value, committed"+page, append(args[:6:6], fit)...)
+		}, "SELECT token, keyspace, key, since, head, value, committed"+page, append(args[:6:6], fit)...)
 		return err
 	})
 	if err != nil {
@@ -211,12 +211,12 @@ func (s *Store) ExpireHints(ctx context.Context, before time.Time, limit int) (i
 	var gone [][]any
 	err := s.updateBacklogs(ctx, "expire hints from before "+before.UTC().Format(time.RFC3339), func(tx Tx, backlogs backlogTable) error {
 		for node, d := range backlogs {
-			err := tx("SELECT token, tenant, key, size FROM hints WHERE node = $1 AND since < $2 ORDER BY since LIMIT $3",
+			err := tx("SELECT token, keyspace, key, size FROM hints WHERE node = $1 AND since < $2 ORDER BY since LIMIT $3",
 				[][]any{{node, nanos(before), max(limit-len(gone), 0)}}, func(_ int, r Row) error {
 					var token, size int64
-					var tenant, key string
-					err := r.Scan(&token, &tenant, &key, &size)
-					gone = append(gone, []any{node, token, tenant, key})
+					var keyspace, key string
+					err := r.Scan(&token, &keyspace, &key, &size)
+					gone = append(gone, []any{node, token, keyspace, key})
 					d.add(-1, -size)
 					d.markDirty(coord.RangeOf(toToken(token)))
 					return err

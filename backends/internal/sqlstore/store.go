@@ -1,6 +1,6 @@
 // Package sqlstore keeps tenants, the topology, checkpoints and hints in an SQL
-// database. Packages postgres and sqlite connect to the database, create its
-// tables, and add what needs more than SQL: node ids, leases and notifications.
+// database. Packages postgres and sqlite connect to the database, define its
+// Schema, and add what needs more than SQL: node ids, leases and notifications.
 package sqlstore
 
 import (
@@ -60,6 +60,7 @@ func scanValue[T any](r Row) (value T, err error) {
 
 // Dialect is how the SQL of a database differs from that of others.
 type Dialect struct {
+	Schema    Schema
 	Now       string // an expression for the current time in Unix nanoseconds
 	Greater   string // the function that returns the greater of two numbers
 	ForShare  string // the clause that locks the rows of a query against changes

@@ -52,12 +52,13 @@ func (s *Store) SetTopology(ctx context.Context, step coord.TopologyStep) error 
 		if err := step.CheckReplicas(fewest, most); err != nil || step.Resize == nil {
 			return err
 		}
-		return tx.Exec("UPDATE tenants SET replication_factor = $2, since = $3, "+s.touch(0)+" WHERE id = $1 AND $4 IN (keyspace, '')",
+		return tx.Exec("UPDATE tenants SET replication_factor = $2, since = $3, "+s.touch(0)+" WHERE id = $1 AND keyspace = $4",
 			step.Resize.Tenant, step.Resize.ReplicationFactor, step.Next.Epoch, step.Resize.Keyspace)
 	})
 }
 
-// replaceTopology replaces the topology of a version, in one transaction with other changes.
+// replaceTopology replaces the topology of a version, in one transaction with other changes
+// and with the schema migrations that its cluster version allows.
 func (s *Store) replaceTopology(ctx context.Context, doing string, version uint64, next *coord.Topology, others func(Tx) error) error {
 	document, err := next.Encode()
 	if err != nil {
@@ -68,6 +69,9 @@ func (s *Store) replaceTopology(ctx context.Context, doing string, version uint6
 	}
 	s.topologyBytes.Add(int64(len(document)))
 	return s.update(ctx, doing, func(tx Tx) error {
+		if err := s.dialect.Schema.Migrate(tx, next.ClusterVersion()); err != nil {
+			return err
+		}
 		var current uint64
 		if _, err := tx.Get([]any{&current}, "SELECT version FROM topology"+s.dialect.ForUpdate); err != nil {
 			return err

@@ -1,10 +1,16 @@
--- One row: the version of these tables, and a name for this store, whatever
--- address leads to it.
-CREATE TABLE pairdb_schema (
-    one     INTEGER PRIMARY KEY CHECK (one = 1),
-    version INTEGER NOT NULL,
-    store   TEXT    NOT NULL
+-- The migrations that were applied, with the cluster version that a build must support.
+CREATE TABLE pairdb_migrations (
+    number          INTEGER PRIMARY KEY,
+    cluster_version INTEGER NOT NULL
 );
+
+-- One row: a name for this store, whatever address leads to it.
+CREATE TABLE pairdb_schema (
+    one   INTEGER PRIMARY KEY CHECK (one = 1),
+    store TEXT    NOT NULL
+);
+
+INSERT INTO pairdb_schema (one, store) VALUES (1, gen_random_uuid()::text);
 
 -- Texts are compared byte by byte, whatever the database's collation.
 CREATE TABLE tenants (
@@ -83,7 +89,7 @@ CREATE TABLE coordinators (
 CREATE TABLE hints (
     node        TEXT COLLATE "C" NOT NULL,
     token       BIGINT           NOT NULL, -- with its highest bit flipped, so that signed order is the order of tokens
-    tenant      TEXT COLLATE "C" NOT NULL,
+    keyspace    TEXT COLLATE "C" NOT NULL,
     key         TEXT COLLATE "C" NOT NULL,
     coordinator TEXT COLLATE "C" NOT NULL, -- that stored the hint
     stored      BIGINT           NOT NULL, -- Unix nanoseconds, by the database's clock
@@ -92,7 +98,7 @@ CREATE TABLE hints (
     size        BIGINT           NOT NULL, -- as counted by coord.Hint.Size
     head        BYTEA            NOT NULL, -- of the version, in coord's binary form
     value       BYTEA            NOT NULL,
-    PRIMARY KEY (node, token, tenant, key)
+    PRIMARY KEY (node, token, keyspace, key)
 );
 
 CREATE INDEX hints_by_age ON hints (node, since);
@@ -100,7 +106,7 @@ CREATE INDEX hints_by_age ON hints (node, since);
 -- The hint backlog of each node: the number and size of its hints, changed in the same
 -- transactions, and a bit for each range of which hints were lost. A node that
 -- has no backlog has no row.
-CREATE TABLE debts (
+CREATE TABLE backlogs (
     node   TEXT COLLATE "C" PRIMARY KEY,
     hints  BIGINT NOT NULL CHECK (hints >= 0),
     size   BIGINT NOT NULL CHECK (size >= 0),
@@ -115,7 +121,7 @@ CREATE TABLE idempotency_records (
     fingerprint BYTEA       NOT NULL,
     attempt     BYTEA       NOT NULL,
     version     BYTEA,                   -- timestamp and writer of the assigned version
-    minted      BYTEA,                   -- the version's head, in coord's binary form, and the response
+    assigned    BYTEA,                   -- the version's head, in coord's binary form, and the response
     ends        TIMESTAMPTZ NOT NULL
 );
 

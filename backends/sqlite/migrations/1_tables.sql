@@ -1,6 +1,12 @@
 -- Marks the file as PairDB metadata ("PRDB").
 PRAGMA application_id = 1347568706;
 
+-- The migrations that were applied, with the cluster version that a build must support.
+CREATE TABLE pairdb_migrations (
+    number          INTEGER PRIMARY KEY,
+    cluster_version INTEGER NOT NULL
+) STRICT;
+
 -- SQLite compares TEXT byte by byte.
 CREATE TABLE tenants (
     id                    TEXT    PRIMARY KEY,
@@ -66,7 +72,7 @@ CREATE TABLE coordinators (
 CREATE TABLE hints (
     node        TEXT    NOT NULL,
     token       INTEGER NOT NULL, -- with its highest bit flipped, so that signed order is the order of tokens
-    tenant      TEXT    NOT NULL,
+    keyspace    TEXT    NOT NULL,
     key         TEXT    NOT NULL,
     coordinator TEXT    NOT NULL, -- that stored the hint
     stored      INTEGER NOT NULL, -- Unix nanoseconds
@@ -75,7 +81,7 @@ CREATE TABLE hints (
     size        INTEGER NOT NULL, -- as counted by coord.Hint.Size
     head        BLOB    NOT NULL, -- of the version, in coord's binary form
     value       BLOB    NOT NULL,
-    PRIMARY KEY (node, token, tenant, key)
+    PRIMARY KEY (node, token, keyspace, key)
 ) STRICT;
 
 CREATE INDEX hints_by_age ON hints (node, since);
@@ -83,7 +89,7 @@ CREATE INDEX hints_by_age ON hints (node, since);
 -- The hint backlog of each node: the number and size of its hints, changed in the same
 -- transactions, and a bit for each range of which hints were lost. A node that
 -- has no backlog has no row.
-CREATE TABLE debts (
+CREATE TABLE backlogs (
     node   TEXT    PRIMARY KEY,
     hints  INTEGER NOT NULL CHECK (hints >= 0),
     size   INTEGER NOT NULL CHECK (size >= 0),
