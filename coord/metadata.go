@@ -77,7 +77,7 @@ func (s *TopologyStep) CheckReplicas(fewest, most int) error {
 // Resize is a tenant's new replication factor.
 type Resize struct {
 	Tenant            string
-	Keyspace          string // of that tenant; empty: of any tenant with the id
+	Keyspace          string // of that tenant; a later tenant with the same id is not resized
 	ReplicationFactor int
 }
 

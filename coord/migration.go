@@ -104,7 +104,7 @@ type MigrationProgress struct {
 	Part float64 `json:"part"`
 	// MarksMoved is true once the new replicas know the low-water marks of the old ones
 	// (see Call.LowWaterMark).
-	MarksMoved bool `json:"floors,omitempty"`
+	MarksMoved bool `json:"marks_moved,omitempty"`
 	// After is the position after which the copy continues.
 	After *Position `json:"after,omitempty"`
 	// Waiting is what the migration waits for, if it does.

@@ -264,9 +264,9 @@ type NodeDescription struct {
 // Position is a place in a replica's key order, which is by token, then
 // keyspace, then key.
 type Position struct {
-	Token    ring.Token
-	Keyspace string `json:"Tenant"` // the name in stored checkpoints
-	Key      string
+	Token    ring.Token `json:"token"`
+	Keyspace string     `json:"keyspace"`
+	Key      string     `json:"key"`
 }
 
 // Compare orders positions in the way replicas store them.

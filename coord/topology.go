@@ -198,7 +198,7 @@ type StorageNode struct {
 	Joined uint64 `json:"joined,omitempty"`
 	// CleanupEpoch is the epoch since which the node may hold keys that it does not
 	// own, or 0. The node receives no range until it has dropped them.
-	CleanupEpoch uint64 `json:"unswept,omitempty"`
+	CleanupEpoch uint64 `json:"cleanup_epoch,omitempty"`
 	// Generation is the highest known generation of its disk. A disk with a
 	// lower one is an older copy, and has no vote.
 	Generation uint64 `json:"generation,omitempty"`

@@ -219,7 +219,6 @@ func (n *Node) saveState(b *batch) {
 	b.setNumber(keyCountKey, uint64(n.keys.Load()))
 	b.setNumber(incarnationKey, n.incarnation)
 	b.setNumber(runningKey, uint64(n.clock()))
-	b.setNumber(countedKey, n.age.first)
 	b.setNumber(deletedKey, uint64(n.commits.deleted.Load()))
 	b.setNumber(epochKey, n.epoch.current.Load())
 	b.setNumber(promiseKey, uint64(n.promises.Stored()))

@@ -18,8 +18,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// formatMajorVersion is the format of Pebble's files. A directory with an older format is
-// upgraded when it is opened; earlier releases then cannot open it.
+// formatMajorVersion is the format of Pebble's files. Pebble converts a directory when it opens
+// it, so a higher one needs a new cluster version.
 const formatMajorVersion = pebble.FormatTableFormatV6
 
 // options are Pebble's, for the database of a node.
@@ -53,8 +53,8 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*pebble
 	if err != nil {
 		return nil, nil, err
 	}
-	if slices.Contains(names, "KEYREGISTRY") {
-		return nil, nil, errOldEngine
+	if slices.Contains(names, "KEYREGISTRY") { // a file of Badger
+		return nil, nil, errUnreleased
 	}
 	lock, err := pebble.LockDirectory(dir, fs)
 	if path := (*iofs.PathError)(nil); errors.As(err, &path) {
@@ -79,10 +79,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*pebble
 	return db, lock, nil
 }
 
-// errOldEngine is returned for a directory of Badger, which held the data of storage nodes
-// before the first release.
-var errOldEngine = errors.New("it was written by an earlier build with another storage engine; " +
-	"to move the data, run `coordinator backup` with that build, and `coordinator restore` with this one and a new data directory")
+var errUnreleased = errors.New("it was written by a build before 0.1.0, or by another program: start with an empty data directory")
 
 // explain makes one line of an error that Pebble returned about damaged or missing files. It
 // wraps coord.ErrCorrupt. Other errors stay as they are.

@@ -11,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -268,23 +266,8 @@ func TestDeadFor(t *testing.T) {
 	clock.advance(30 * time.Minute)
 	want(70*time.Minute, "ends", "gone")
 	want(70*time.Minute + time.Millisecond)
-
-	// The records of an earlier format have readings of another clock, which do not count.
-	storeRaw(t, n, []byte(countedKey), make([]byte, 8))
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	db, err := pebble.Open(n.opts.Dir, &pebble.Options{FS: n.opts.FS})
-	if err == nil {
-		err = errors.Join(db.Delete([]byte(runningKey), nil), db.Close())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	restart()
-	clock.advance(10 * time.Minute)
 	restart()
 	clock.advance(2 * time.Hour)
-	want(130*time.Minute, "ends", "gone")
-	want(130*time.Minute + time.Millisecond)
+	want(190*time.Minute, "ends", "gone")
+	want(190*time.Minute + time.Millisecond)
 }

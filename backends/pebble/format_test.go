@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/hex"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -135,19 +136,21 @@ func FuzzSplitKey(f *testing.F) {
 	})
 }
 
-func TestNewerFormatsAreRejected(t *testing.T) {
-	fs := vfs.NewMem()
-	n := openTestNode(t, NodeOptions{FS: fs})
-	storeRaw(t, n, []byte(identityKey), []byte(`{"format":4,"id":"storage-1","uuid":"u"}`))
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	for range 2 { // a rejection changes nothing
-		if _, err := OpenNode(n.opts); err == nil || !strings.Contains(err.Error(), "its format is 4, and this release knows formats up to 3") {
-			t.Errorf("a newer data format: error %v", err)
+func TestOtherFormatsAreRejected(t *testing.T) {
+	var n *Node
+	for format, want := range map[int]string{3: "a build before 0.1.0", 99: "its format is 99, and this release knows formats up to"} {
+		n = openTestNode(t, NodeOptions{FS: vfs.NewMem()})
+		storeRaw(t, n, []byte(identityKey), fmt.Appendf(nil, `{"format":%d,"id":"storage-1","uuid":"u"}`, format))
+		if err := n.Close(); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 { // a rejection changes nothing
+			if _, err := OpenNode(n.opts); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("format %d: error %v", format, err)
+			}
 		}
 	}
-	name, err := fs.Create("node/marker.format-version.999999.999", vfs.WriteCategoryUnspecified)
+	name, err := n.opts.FS.Create("node/marker.format-version.999999.999", vfs.WriteCategoryUnspecified)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,33 +162,7 @@ func TestNewerFormatsAreRejected(t *testing.T) {
 	}
 }
 
-// TestOlderPebbleFormatIsUpgraded opens a directory in the oldest format of Pebble.
-func TestOlderPebbleFormatIsUpgraded(t *testing.T) {
-	fs := vfs.NewMem()
-	db, err := pebble.Open("node", &pebble.Options{FS: fs, FormatMajorVersion: pebble.FormatMinSupported})
-	if err != nil {
-		t.Fatal(err)
-	}
-	key := appendKey(nil, nsRecord, ring.KeyToken("t", "k"), "t", "k")
-	record := appendRecord(nil, &held{head: testVersion(1, nil).Head, size: 4}, []byte("kept"), moment{})
-	for _, err := range []error{
-		db.Set([]byte(identityKey), []byte(`{"format":1,"id":"storage-1","uuid":"u"}`), nil), db.Set(key, record, nil), db.Flush(), db.Close(),
-	} {
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	n := openTestNode(t, NodeOptions{FS: fs})
-	if call := read(n, "k"); call.Err != nil || string(call.Held.Value) != "kept" || n.uuid != "u" {
-		t.Errorf("got %q of node %s, error %v", call.Held.Value, n.uuid, call.Err)
-	}
-	if got := n.db.FormatMajorVersion(); got != formatMajorVersion {
-		t.Errorf("the format is %v, want %v", got, formatMajorVersion)
-	}
-}
-
-// TestDirectoryOfTheOldEngine checks that the error explains how to move the data.
-func TestDirectoryOfTheOldEngine(t *testing.T) {
+func TestDirectoryOfBadgerIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"KEYREGISTRY", "MANIFEST", "000001.vlog"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte("x"), 0o600); err != nil {
@@ -193,7 +170,7 @@ func TestDirectoryOfTheOldEngine(t *testing.T) {
 		}
 	}
 	_, err := OpenNode(NodeOptions{ID: "storage-1", Dir: dir, MinFreeBytes: 1})
-	if err == nil || !strings.Contains(err.Error(), "coordinator backup") || !strings.Contains(err.Error(), "coordinator restore") || !strings.Contains(err.Error(), dir) {
+	if !errors.Is(err, errUnreleased) || !strings.Contains(err.Error(), dir) {
 		t.Errorf("got error %v", err)
 	}
 	if names, _ := os.ReadDir(dir); len(names) != 3 {
@@ -313,27 +290,5 @@ func TestIndexEntriesEndWithTheirRecords(t *testing.T) {
 	}
 	if got := indexEntries(t, n); got != 0 {
 		t.Errorf("%d entries on a cleared node", got)
-	}
-}
-
-// The directory has half an index, as after an upgrade that was interrupted.
-func TestDirectoryWithoutIndexIsUpgraded(t *testing.T) {
-	n := openTestNode(t, NodeOptions{})
-	const large = 2 * indexBatchBytes / maxIDBytes // for several commits
-	fillKeyspace(t, n, strings.Repeat("l", maxIDBytes), large)
-	want := fillKeyspace(t, n, "a", 20)
-	if err := n.db.DeleteRange(appendIndexKey(nil, &want[10]), []byte{nsIndex + 1}, nil); err != nil {
-		t.Fatal(err)
-	}
-	storeRaw(t, n, []byte(identityKey), []byte(`{"format":1,"id":"storage-1","uuid":"u"}`))
-	n = reopen(t, n)
-	if got, _ := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Keyspace: "a", Limit: 100}); !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-	if got := indexEntries(t, n); got != large+len(want) {
-		t.Errorf("%d entries for %d keys", got, large+len(want))
-	}
-	if who, err := n.identify(); err != nil || who != (identity{Format: dataFormat, ID: "storage-1", UUID: "u"}) {
-		t.Errorf("the identity is %+v, error %v", who, err)
 	}
 }

@@ -87,48 +87,6 @@ func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) (
 	return nil, explain(index.Error())
 }
 
-// indexBatchBytes is the size of the commits that build the index.
-const indexBatchBytes = 1 << 20
-
-// buildIndexes upgrades a directory that lacks an index. The last commit changes the format, so
-// an upgrade that is interrupted starts again.
-func (n *Node) buildIndexes(who identity) error {
-	n.opts.Warn(fmt.Sprintf("upgrading the data directory from format %d to %d: indexing %d keys", who.Format, dataFormat, n.keys.Load()))
-	records, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsRecord}, UpperBound: []byte{nsRecord + 1}})
-	if err != nil {
-		return explain(err)
-	}
-	defer records.Close()
-	b := n.newBatch()
-	defer b.Close()
-	for valid := records.First(); valid; valid = records.Next() {
-		token, keyspace, key, err := splitKey(records.Key())
-		if err != nil {
-			return err
-		}
-		at := coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}
-		if who.Format < indexedFormat {
-			b.set(appendIndexKey(nil, &at), nil)
-		}
-		// A record that cannot be decoded fails when it is read. It must not keep the node from starting.
-		if rec, err := decodeRecord(records.Value(), n.ids.bytes); err == nil && expiring(&rec.head) {
-			b.setExpiry(nil, expiry{rec.head.Expires, at}, liveBytes(at.Key, &rec.head, rec.size))
-		}
-		if b.Len() >= indexBatchBytes {
-			if err := b.commit(); err != nil {
-				return err
-			}
-			b.Reset()
-		}
-	}
-	if err := records.Error(); err != nil {
-		return explain(err)
-	}
-	who.Format = dataFormat
-	b.setIdentity(who)
-	return b.commit()
-}
-
 // reindexPage is how many entries one commit of reindex writes.
 const reindexPage = 4096
 

@@ -102,19 +102,11 @@ func (f *inFlight) finish(err error, match func(*coord.Call) bool) {
 	}
 }
 
-// runningTime makes the node's clock continue after a restart, so that ages do.
-type runningTime struct {
-	before time.Duration // as stored by earlier incarnations
-	// first is the first incarnation that counted it. Records of earlier ones have
-	// readings of a clock that began anew at each start.
-	first uint64
-}
-
 // saveEvery is how often the running time is stored, and so how much of it a crash loses.
 const saveEvery = 5 * time.Second
 
 // clock reads the node's own clock (see coord.Heartbeat.Clock).
-func (n *Node) clock() time.Duration { return n.age.before + n.opts.Clock() }
+func (n *Node) clock() time.Duration { return n.ranBefore + n.opts.Clock() }
 
 // heldSince returns the reading of the node's clock from which the age of a record counts.
 func (n *Node) heldSince(stored moment) time.Duration {
@@ -122,25 +114,18 @@ func (n *Node) heldSince(stored moment) time.Duration {
 	case stored.incarnation == n.incarnation:
 		return stored.clock
 	case mutant.Planted == mutant.AgeFromStart:
-		return n.age.before
-	case stored.incarnation < n.age.first:
-		return 0
+		return n.ranBefore
 	}
-	return min(stored.clock, n.age.before) // a crash may have set the clock back
+	return min(stored.clock, n.ranBefore) // a crash may have set the clock back
 }
 
-// loadProgress reads what saveProgress has stored. The batch begins the incarnation.
-func (n *Node) loadProgress(b *batch) error {
+// loadProgress reads what saveProgress has stored.
+func (n *Node) loadProgress() error {
 	running, err1 := n.number(runningKey)
-	first, err2 := n.number(countedKey)
-	deleted, err3 := n.number(deletedKey)
-	if first == 0 {
-		first, running = n.incarnation, 0
-		b.setNumber(countedKey, first)
-	}
-	n.age = runningTime{before: time.Duration(running), first: first}
+	deleted, err2 := n.number(deletedKey)
+	n.ranBefore = time.Duration(running)
 	n.commits.deleted.Store(int64(deleted))
-	return cmp.Or(err1, err2, err3)
+	return cmp.Or(err1, err2)
 }
 
 // saveProgress stores the running time and the count of deleted bytes, unless the disk is

@@ -42,7 +42,7 @@ type Node struct {
 	generation    generation
 	synced        syncedCommits
 	changes       changeLog
-	age           runningTime
+	ranBefore     time.Duration // the running time of earlier incarnations, from which the clock continues
 	expiries      expiryIndex
 	committer     *committer
 	scrubber      *scrub.Scrubber
@@ -160,11 +160,6 @@ func (n *Node) loadState() error {
 		return err
 	}
 	n.keys.Store(int64(keys))
-	if who.Format < expiryFormat {
-		if err := n.buildIndexes(who); err != nil {
-			return fmt.Errorf("build the indexes: %w", err)
-		}
-	}
 	if err := n.catalog.load(n); err != nil {
 		return err
 	}
@@ -201,11 +196,11 @@ func (n *Node) loadState() error {
 		return err
 	}
 	n.unindexed.Store(unindexed != 0)
-	b := n.newBatch()
-	defer b.Close()
-	if err := n.loadProgress(b); err != nil {
+	if err := n.loadProgress(); err != nil {
 		return err
 	}
+	b := n.newBatch()
+	defer b.Close()
 	b.setNumber(incarnationKey, n.incarnation)
 	return b.commit()
 }

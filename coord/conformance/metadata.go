@@ -246,7 +246,7 @@ func everyCall(ctx context.Context, h coord.Metadata, call func(name string, err
 	_, err = h.Topology(ctx)
 	call("Topology", err)
 	call("SetTopology", h.SetTopology(ctx, coord.TopologyStep{
-		Next: coord.Topology{Version: 2, Epoch: 2}, Resize: &coord.Resize{Tenant: "shop", ReplicationFactor: 5},
+		Next: coord.Topology{Version: 2, Epoch: 2}, Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 5},
 	}))
 	_, err = h.TenantRecords(ctx, "", 10)
 	call("TenantRecords", err)

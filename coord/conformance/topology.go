@@ -78,7 +78,7 @@ func outdatedVersion(t *testing.T, m *metadataTest) {
 		for _, version := range []uint64{0, 1, 2, 4, math.MaxInt64, math.MaxInt64 + 1, math.MaxUint64} {
 			err := h.SetTopology(m.ctx, coord.TopologyStep{
 				Next:   coord.Topology{Version: version, Epoch: 9, Nodes: []coord.StorageNode{member("z")}},
-				Resize: &coord.Resize{Tenant: "shop", ReplicationFactor: 1},
+				Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 1},
 			})
 			wantErr(t, fmt.Sprintf("version %d by %s", version, name), err, coord.ErrMigrationConflict)
 			if errors.Is(err, coord.ErrMetadataUnavailable) {
@@ -101,7 +101,7 @@ func concurrentTopologyChanges(t *testing.T, m *metadataTest) {
 		for i, err := range concurrently(callers, func(i int) error {
 			return handles[i%2].SetTopology(m.ctx, coord.TopologyStep{
 				Next:   coord.Topology{Version: round + 1, Epoch: round + 1, Gone: []string{fmt.Sprint(i)}},
-				Resize: &coord.Resize{Tenant: "shop", ReplicationFactor: 1 + i},
+				Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 1 + i},
 			})
 		}) {
 			switch {
@@ -148,7 +148,7 @@ func leastReplicas(t *testing.T, m *metadataTest) {
 		next := mustTopology(t, m, b)
 		next.Version++
 		return b.SetTopology(m.ctx, coord.TopologyStep{
-			Next: next, LeastReplicas: least, Resize: &coord.Resize{Tenant: "five", ReplicationFactor: 5},
+			Next: next, LeastReplicas: least, Resize: &coord.Resize{Tenant: "five", Keyspace: "five", ReplicationFactor: 5},
 		})
 	}
 	if err := try(math.MaxInt32); err != nil {
@@ -179,7 +179,7 @@ func leastReplicas(t *testing.T, m *metadataTest) {
 	// A resize in the same step does not satisfy the condition.
 	next := mustTopology(t, m, a)
 	next.Version++
-	err := a.SetTopology(m.ctx, coord.TopologyStep{Next: next, LeastReplicas: 5, Resize: &coord.Resize{Tenant: "three", ReplicationFactor: 5}})
+	err := a.SetTopology(m.ctx, coord.TopologyStep{Next: next, LeastReplicas: 5, Resize: &coord.Resize{Tenant: "three", Keyspace: "three", ReplicationFactor: 5}})
 	wantErr(t, "at least 5 replicas, with a resize of the tenant with 3", err, coord.ErrMigrationConflict)
 	if err := a.DeleteTenant(m.ctx, "three"); err != nil {
 		t.Fatal(err)
@@ -348,7 +348,7 @@ func resizeTenant(t *testing.T, m *metadataTest) {
 	for _, to := range []int{5, 2, 2} {
 		next := step(t, m, b, func(s *coord.TopologyStep) {
 			s.Next.Epoch += 2
-			s.Resize = &coord.Resize{Tenant: "shop", ReplicationFactor: to}
+			s.Resize = &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: to}
 		})
 		got, err := a.Tenant(m.ctx, "shop")
 		if err != nil {
@@ -371,7 +371,7 @@ func resizeGoneTenant(t *testing.T, m *metadataTest) {
 		t.Fatal(err)
 	}
 	for _, id := range []string{"shop", "never"} {
-		want := step(t, m, b, func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: id, ReplicationFactor: 5} })
+		want := step(t, m, b, func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: id, Keyspace: id, ReplicationFactor: 5} })
 		wantTopology(t, m, "the step is taken all the same", want, a, b)
 		_, err := a.Tenant(m.ctx, id)
 		wantErr(t, "the tenant stays gone", err, coord.ErrTenantNotFound)
@@ -389,7 +389,7 @@ func topologySnapshot(t *testing.T, m *metadataTest) {
 		node.VirtualNodes = int(epoch)
 		return writer.SetTopology(m.ctx, coord.TopologyStep{
 			Next:   coord.Topology{Version: epoch, Epoch: epoch, Nodes: []coord.StorageNode{node}},
-			Resize: &coord.Resize{Tenant: "shop", ReplicationFactor: int(epoch)},
+			Resize: &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: int(epoch)},
 		})
 	}
 	mustCreate(t, m, writer, "shop", 1)
@@ -485,9 +485,13 @@ func replicationFactors(t *testing.T, m *metadataTest) {
 	mustCreate(t, m, b, "three", 3)
 	mustCreate(t, m, b, "another three", 3)
 	want(3, 10)
-	step(t, m, a, func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: "ten", ReplicationFactor: 2} })
+	step(t, m, a, func(s *coord.TopologyStep) {
+		s.Resize = &coord.Resize{Tenant: "ten", Keyspace: "ten", ReplicationFactor: 2}
+	})
 	want(2, 3)
-	step(t, m, a, func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: "three", ReplicationFactor: 7} })
+	step(t, m, a, func(s *coord.TopologyStep) {
+		s.Resize = &coord.Resize{Tenant: "three", Keyspace: "three", ReplicationFactor: 7}
+	})
 	want(2, 3, 7)
 	for _, id := range []string{"another three", "ten", "three"} {
 		if err := a.DeleteTenant(m.ctx, id); err != nil {

@@ -107,9 +107,13 @@ func watchChanges(t *testing.T, m *metadataTest) {
 		{"create a tenant", tenant, func() error { _, err := a.CreateTenant(m.ctx, "shop", 3, 0); return err }},
 		{"add a node", topology, set(func(s *coord.TopologyStep) { s.Next.Nodes = []coord.StorageNode{member("x")} })},
 		{"change nothing but the version", topology, set(func(s *coord.TopologyStep) { s.Next.Epoch-- })},
-		{"resize the tenant", []coord.MetadataEvent{topology[0], tenant[0]}, set(func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: "shop", ReplicationFactor: 5} })},
+		{"resize the tenant", []coord.MetadataEvent{topology[0], tenant[0]}, set(func(s *coord.TopologyStep) {
+			s.Resize = &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 5}
+		})},
 		{"delete it", tenant, func() error { return a.DeleteTenant(m.ctx, "shop") }},
-		{"resize it when it is gone", topology, set(func(s *coord.TopologyStep) { s.Resize = &coord.Resize{Tenant: "shop", ReplicationFactor: 3} })},
+		{"resize it when it is gone", topology, set(func(s *coord.TopologyStep) {
+			s.Resize = &coord.Resize{Tenant: "shop", Keyspace: "shop", ReplicationFactor: 3}
+		})},
 	}
 	for _, id := range sortedOddIDs(t) {
 		steps = append(steps, action{"create tenant " + id, []coord.MetadataEvent{{Tenant: id}}, func() error { _, err := a.CreateTenant(m.ctx, id, 3, 0); return err }})

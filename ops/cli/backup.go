@@ -215,10 +215,7 @@ func formatChange(c *backup.Change) string {
 
 // printCheck prints what a backup file contains.
 func printCheck(w io.Writer, c backup.CheckResult) error {
-	what := ""
-	if c.Cluster != "" {
-		what += "\nof cluster " + c.Cluster
-	}
+	what := "\nof cluster " + c.Cluster
 	if c.Previous != nil {
 		what += "\nit continues the backup of " + human.Time(c.Previous.CreatedAt)
 	}

@@ -300,7 +300,6 @@ func TestOnlyARecentPartialFileOfTheClusterIsContinued(t *testing.T) {
 		{backup.Contents{Cluster: "c1", CreatedAt: now - 23*3600}, "replacing f.partial, because it began at "},
 		{backup.Contents{Cluster: "c1", CreatedAt: now + 23*3600}, "replacing f.partial, because it began at "},
 		{backup.Contents{Cluster: "c1", CreatedAt: now, DataLoss: true}, "replacing f.partial, because it differs in -accept-data-loss"},
-		{backup.Contents{CreatedAt: now}, "replacing f.partial, because it does not name its cluster"},
 		{backup.Contents{Cluster: "c2", CreatedAt: 1}, "error: f.partial is a backup of cluster c2, not of c1; choose another file, or remove it"},
 	} {
 		t.Chdir(t.TempDir())

@@ -60,7 +60,7 @@ func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, toke
 		next, members = v.Ring, v.Members
 	}
 	if m.Kind == coord.MigrationResize {
-		if !topology.ResizesKeyspace(m, keyspace) {
+		if m.Keyspace != keyspace {
 			return
 		}
 		p.rf[1] = m.To

@@ -12,7 +12,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
@@ -103,7 +102,7 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 	if errors.Is(err, coord.ErrTenantNotFound) {
 		return errTenantGone
 	}
-	if err == nil && !topology.ResizesKeyspace(m, tenant.Keyspace) {
+	if err == nil && m.Keyspace != tenant.Keyspace {
 		return errTenantGone // another tenant now has the id
 	}
 	cp.keyspace, cp.factors = tenant.Keyspace, []int{m.From}

@@ -10,15 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// ResizesKeyspace reports whether the migration changes the replicas of a
-// keyspace. A migration from an older release contains only the tenant's id.
-func ResizesKeyspace(m *coord.Migration, keyspace string) bool {
-	if m.Keyspace == "" {
-		return m.Tenant == coord.TenantOfKeyspace(keyspace)
-	}
-	return m.Keyspace == keyspace
-}
-
 // NextVersion returns a copy of t with the next version, to be changed.
 func NextVersion(t *coord.Topology) coord.Topology {
 	n := *t

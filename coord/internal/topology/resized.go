@@ -19,7 +19,7 @@ func Resized(t *coord.Topology, tenant coord.Tenant) (_ coord.Tenant, ok bool) {
 		}
 		m := &t.Migrations[at]
 		tenant.AsOf, ok = m.Joint+1, m.Kind == coord.MigrationResize
-		if ok && m.Status == coord.MigrationCompleted && ResizesKeyspace(m, tenant.Keyspace) {
+		if ok && m.Status == coord.MigrationCompleted && m.Keyspace == tenant.Keyspace {
 			tenant.ReplicationFactor, tenant.Since = m.To, tenant.AsOf
 		}
 	}

@@ -231,7 +231,7 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 			}
 		}
 	}
-	if v.Migration != nil && v.Migration.Kind == coord.MigrationResize && topology.ResizesKeyspace(v.Migration, t.Keyspace) {
+	if v.Migration != nil && v.Migration.Kind == coord.MigrationResize && v.Migration.Keyspace == t.Keyspace {
 		r.quorum = min(r.quorum, coord.Majority(v.Migration.To))
 	}
 	if v.Next == nil {

@@ -206,11 +206,13 @@ func TestBlocksInAnotherOrderAreFound(t *testing.T) {
 }
 
 func TestUnknownFormatsAreRejected(t *testing.T) {
-	file := written(t, example())
-	binary.LittleEndian.PutUint32(file[len(magic):], format+1)
-	binary.LittleEndian.PutUint32(file[len(magic)+4:], crc32.Checksum(file[:len(magic)+4], castagnoli))
-	if _, err := read(file); !errors.Is(err, ErrUnknownFormat) || !strings.Contains(err.Error(), "3, but this release supports only 1 to 2") {
-		t.Errorf("a newer format: %v", err)
+	for other, want := range map[uint32]string{1: "a build before 0.1.0", format + 1: "use the newer release"} {
+		file := written(t, example())
+		binary.LittleEndian.PutUint32(file[len(magic):], other)
+		binary.LittleEndian.PutUint32(file[len(magic)+4:], crc32.Checksum(file[:len(magic)+4], castagnoli))
+		if _, err := read(file); !errors.Is(err, ErrUnknownFormat) || !strings.Contains(err.Error(), want) {
+			t.Errorf("format %d: %v", other, err)
+		}
 	}
 	for text, want := range map[string]string{
 		"": "empty", "-- PostgreSQL database dump": "not a backup", "x": "not a backup",

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -120,24 +119,10 @@ func TestChainTellsTenantsApartByKeyspace(t *testing.T) {
 			(*Writer).End,
 		})
 	}
-	for earlier, want := range map[string]string{"first": "a/new=", "second": "a/new= a/old=", "": "a/new= a/old="} {
+	for earlier, want := range map[string]string{"first": "a/new=", "second": "a/new= a/old="} {
 		if got := chained(t, []string{"a"}, file(earlier, "old"), file("second", "new")); got != want {
 			t.Errorf("after keyspace %q: got %s, want %s", earlier, got, want)
 		}
-	}
-}
-
-func TestFormat1IsRead(t *testing.T) {
-	var files [][]byte
-	for _, name := range []string{"full", "incremental"} {
-		file, err := os.ReadFile("testdata/format-1-" + name + ".backup")
-		if err != nil {
-			t.Fatal(err)
-		}
-		files = append(files, file)
-	}
-	if got, want := chained(t, []string{"default"}, files...), "default/changed=2 default/same=1"; got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 

@@ -35,9 +35,7 @@ import (
 
 const (
 	magic  = "PairDBbk"
-	format = 2
-	// oldestFormat can still be read. It names neither cluster nor keyspaces.
-	oldestFormat = 1
+	format = 2 // since 0.1.0
 
 	headerBytes = len(magic) + 4 + 4
 	blockHeader = 4 + 4 + 8 + 1
@@ -76,7 +74,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", byte(k))
 }
 
-// ErrUnknownFormat means that a newer release has written the file.
+// ErrUnknownFormat means that a newer release, or a build before 0.1.0, has written the file.
 var ErrUnknownFormat = errors.New("unknown format of backup")
 
 // NotBackupError means that a file does not begin like a backup.
@@ -117,7 +115,7 @@ type Contents struct {
 	Only      string   `json:"only,omitempty"`
 	Tenants   []string `json:"tenants"` // ids, in the order of the file
 	Nodes     []Node   `json:"nodes"`   // for information
-	// Cluster is the id of the cluster. It is empty in format 1.
+	// Cluster is the id of the cluster.
 	Cluster string `json:"cluster,omitempty"`
 	// DataLoss means that the versions were read without a quorum. There is no mark then.
 	DataLoss bool `json:"data_loss,omitempty"`
@@ -148,14 +146,13 @@ type Tenant struct {
 	ReplicationFactor int32  `json:"replication_factor"`
 	CreatedAt         int64  `json:"created_at"` // Unix seconds
 	Limits            Limits `json:"limits"`
-	Keyspace          string `json:"keyspace,omitempty"` // empty in format 1
+	Keyspace          string `json:"keyspace,omitempty"`
 }
 
 // same reports whether two backups of a cluster contain the same tenant, and not two that
 // had the same id one after the other. Other may be nil.
 func (t *Tenant) same(other *Tenant) bool {
-	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt &&
-		(t.Keyspace == other.Keyspace || t.Keyspace == "" || other.Keyspace == "")
+	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt && t.Keyspace == other.Keyspace
 }
 
 // Limits are a tenant's own limits: 0 means as configured, -1 means none.

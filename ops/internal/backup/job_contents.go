@@ -39,7 +39,7 @@ func (b *backupJob) mark(ctx context.Context) (begun *pb.BeginBackupResponse, fu
 	switch previous := b.previous.contents; {
 	case previous.DataLoss:
 		full = &mustBeFullError{"the previous backup was read without a quorum"}
-	case previous.Cluster != "" && previous.Cluster != begun.GetClusterId():
+	case previous.Cluster != begun.GetClusterId():
 		full = &mustBeFullError{"the previous backup is of another cluster"}
 	case begun.GetFullReason() != "":
 		full = &mustBeFullError{begun.GetFullReason()}
@@ -120,12 +120,10 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 func obsolete(begun, now *Contents, since string) (reason string, err error) {
 	age := time.Unix(now.CreatedAt, 0).Sub(time.Unix(begun.CreatedAt, 0))
 	switch {
-	case begun.Cluster != "" && begun.Cluster != now.Cluster:
+	case begun.Cluster != now.Cluster:
 		return "", fmt.Errorf("is a backup of cluster %s, not of %s; choose another file, or remove it", begun.Cluster, now.Cluster)
 	case begun.Only != now.Only:
 		return "", fmt.Errorf("is a backup of %s, not of %s; choose another file, or remove it", scope(begun.Only), scope(now.Only))
-	case begun.Cluster == "":
-		return "it does not name its cluster", nil
 	case age.Abs() > maxPartialAge:
 		return "it began at " + human.Time(begun.CreatedAt), nil
 	case begun.DataLoss != now.DataLoss:

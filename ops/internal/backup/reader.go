@@ -62,8 +62,11 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if want := crc32.Checksum(body, castagnoli); sum != want {
 		return nil, &DamageError{Found: fmt.Sprintf("a header with the checksum %08x", sum), Want: fmt.Sprintf("%08x", want)}
 	}
-	if f := binary.LittleEndian.Uint32(header[len(magic):]); f < oldestFormat || f > format {
-		return nil, fmt.Errorf("%w: %d, but this release supports only %d to %d; use the newer release that wrote the file", ErrUnknownFormat, f, oldestFormat, format)
+	switch f := binary.LittleEndian.Uint32(header[len(magic):]); {
+	case f < format:
+		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, f)
+	case f > format:
+		return nil, fmt.Errorf("%w: %d, but this release supports formats up to %d; use the newer release that wrote the file", ErrUnknownFormat, f, format)
 	}
 	b.sum.Write(header)
 	b.offset = headerBytes64
