@@ -74,15 +74,15 @@ CREATE TABLE leases (
 
 -- Running coordinators, as they describe themselves. They renew their rows.
 CREATE TABLE coordinators (
-    node_id      TEXT COLLATE "C" PRIMARY KEY,
-    incarnation  BIGINT NOT NULL,
-    version      TEXT NOT NULL, -- of the software
-    started_at   BIGINT NOT NULL, -- Unix seconds
-    grpc_address TEXT NOT NULL,
-    ops_address  TEXT NOT NULL,
+    node_id                TEXT COLLATE "C" PRIMARY KEY,
+    incarnation            BIGINT NOT NULL,
+    version                TEXT NOT NULL, -- of the software
+    started_at             BIGINT NOT NULL, -- Unix seconds
+    grpc_address           TEXT NOT NULL,
+    ops_address            TEXT NOT NULL,
     oldest_cluster_version BIGINT NOT NULL, -- that its build supports
     newest_cluster_version BIGINT NOT NULL,
-    ends         BIGINT NOT NULL -- Unix nanoseconds; the coordinator has died if it has passed
+    ends                   BIGINT NOT NULL -- Unix nanoseconds; the coordinator has died if it has passed
 );
 
 -- Versions that storage nodes have missed, at most one for each node and key.

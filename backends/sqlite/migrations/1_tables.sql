@@ -57,15 +57,15 @@ CREATE TABLE identities (
 
 -- Running coordinators, as they describe themselves. They renew their rows.
 CREATE TABLE coordinators (
-    node_id      TEXT PRIMARY KEY,
-    incarnation  INTEGER NOT NULL,
-    version      TEXT NOT NULL, -- of the software
-    started_at   INTEGER NOT NULL, -- Unix seconds
-    grpc_address TEXT NOT NULL,
-    ops_address  TEXT NOT NULL,
+    node_id                TEXT PRIMARY KEY,
+    incarnation            INTEGER NOT NULL,
+    version                TEXT NOT NULL, -- of the software
+    started_at             INTEGER NOT NULL, -- Unix seconds
+    grpc_address           TEXT NOT NULL,
+    ops_address            TEXT NOT NULL,
     oldest_cluster_version INTEGER NOT NULL, -- that its build supports
     newest_cluster_version INTEGER NOT NULL,
-    ends         INTEGER NOT NULL -- Unix nanoseconds; the coordinator has died if it has passed
+    ends                   INTEGER NOT NULL -- Unix nanoseconds; the coordinator has died if it has passed
 ) STRICT, WITHOUT ROWID;
 
 -- Versions that storage nodes have missed, at most one for each node and key.

@@ -3119,13 +3119,13 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04wall\x18\x05 \x01(\x10R\x04wall\x12\x16\n" +
 	"\x06synced\x18\x06 \x01(\x06R\x06synced\x12\x16\n" +
-	"\x06ailing\x18\a \x01(\bR\x06ailing\"J\n" +
+	"\x06ailing\x18\a \x01(\bR\x06ailing\">\n" +
 	"\x10CoordinatorHello\x12\x12\n" +
 	"\x04uuid\x18\x03 \x01(\tR\x04uuid\x12\x16\n" +
-	"\x06synced\x18\x04 \x01(\x06R\x06syncedJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03\"5\n" +
+	"\x06synced\x18\x04 \x01(\x06R\x06synced\"/\n" +
 	"\tNodeHello\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
-	"\x04uuid\x18\x05 \x01(\tR\x04uuidJ\x04\b\x01\x10\x04\"\xf9\x04\n" +
+	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xf9\x04\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -3187,7 +3187,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xd5\x03\n" +
+	"\x0fDescribeRequest\"\xcf\x03\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -3205,7 +3205,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tforfeited\x18\x14 \x01(\x04R\tforfeited\x12\x18\n" +
 	"\aversion\x18\f \x01(\tR\aversion\x124\n" +
 	"\x16oldest_cluster_version\x18\r \x01(\rR\x14oldestClusterVersion\x124\n" +
-	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersionJ\x04\b\a\x10\b\",\n" +
+	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersion\",\n" +
 	"\fSizesRequest\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"%\n" +
 	"\rSizesResponse\x12\x14\n" +
