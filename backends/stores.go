@@ -109,6 +109,12 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	s.mu.Lock()
 	s.open.metadata, s.open.failure = s.Metadata, nil
 	s.mu.Unlock()
+	// A build that is too old must not change anything. The engine reports other errors.
+	if t, err := s.Metadata.Topology(ctx); err == nil {
+		if err := coord.SupportedVersions().CheckEpoch(t.Epoch); err != nil {
+			return fmt.Errorf("open the metadata store: %w", err)
+		}
+	}
 	// The node id comes before stores that only one process can open, because the error
 	// for a node id names the other process.
 	s.Identity, err = Retry(ctx, o.Waiting, "take a node id", func() (coord.Identity, error) {

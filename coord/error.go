@@ -35,6 +35,8 @@ var (
 	ErrDiverged = fmt.Errorf("%w: it has diverged from the storage nodes", ErrMetadataUnavailable)
 	// ErrClusterVersion means that a build does not support the version of the cluster.
 	ErrClusterVersion = errors.New("unsupported cluster version")
+	// ErrUpgradeBlocked means that the cluster version cannot be raised yet.
+	ErrUpgradeBlocked = errors.New("the upgrade cannot be finished")
 	// ErrNodeIDTaken means that another running process holds the node id.
 	ErrNodeIDTaken = errors.New("node id is in use")
 

@@ -77,6 +77,9 @@ type Status struct {
 	Nodes       []NodeState
 	Maintenance MaintenanceStats
 	Catalog     CatalogStats
+	// TargetVersion is the newest cluster version that this coordinator or a storage node
+	// supports. That of the cluster is a part of Epoch.
+	TargetVersion ClusterVersion
 	// ClockCorrection is what this coordinator adds to its wall clock, because
 	// that differs from those of most storage nodes.
 	ClockCorrection time.Duration

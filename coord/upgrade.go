@@ -70,11 +70,19 @@ type Process struct {
 	Obstacle error
 }
 
+// Kind returns "coordinator" or "storage node".
+func (p *Process) Kind() string {
+	if p.Coordinator {
+		return "coordinator"
+	}
+	return "storage node"
+}
+
 // Upgrade is the state of a cluster's upgrade.
 type Upgrade struct {
 	Current ClusterVersion
-	// Target is the newest version that any process supports, and at least Current. An upgrade
-	// is in progress while it is higher.
+	// Target is the newest version that any available process supports, and at least Current.
+	// An upgrade is in progress while it is higher.
 	Target    ClusterVersion
 	Processes []Process // coordinators, then storage nodes, each ordered by id
 }

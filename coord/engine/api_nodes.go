@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/upgrade"
 )
 
 // Refresh reads the topology from the metadata store now.
@@ -94,4 +95,15 @@ func (c *Coordinator) CancelMigration(ctx context.Context, id string) error {
 // Port need to be set. With plan, it changes nothing.
 func (c *Coordinator) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	return c.cluster.Recover(ctx, nodes, plan)
+}
+
+// Upgrade returns the cluster version, and the build of every process.
+func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
+	return upgrade.Status(ctx, c.cluster)
+}
+
+// FinishUpgrade raises the cluster version, and reports whether it was lower. It fails with
+// ErrUpgradeBlocked if a process is older or does not respond.
+func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
+	return upgrade.Finish(ctx, c.cluster)
 }

@@ -22,13 +22,17 @@ func (c *Coordinator) Counters() coord.Counters {
 func (c *Coordinator) Status(context.Context) coord.Status {
 	v, writer, state, copied := c.cluster.View(), c.cluster.Writer(), c.cluster.Stats(), c.rebalancer.Stats()
 	collected := c.collector.Stats()
+	nodes, target := c.cluster.NodeStates(v, c.handoff.Backlogs()), c.cluster.Self().Supports.Newest
+	for i := range nodes {
+		target = max(target, nodes[i].Supports.Newest)
+	}
 	return coord.Status{
 		NodeID:      writer.ID,
 		Incarnation: writer.Incarnation,
 		Epoch:       v.Topology.Epoch,
 		StartedAt:   state.StartedAt,
 		InFlight:    state.InFlight,
-		Nodes:       c.cluster.NodeStates(v, c.handoff.Backlogs()),
+		Nodes:       nodes,
 		Maintenance: coord.MaintenanceStats{
 			LeaseHolder: c.lease.held.Load(),
 			KeysCopied:  copied.Keys,
@@ -38,6 +42,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 			OldestDead:  collected.OldestDead,
 		},
 		Catalog:         c.cluster.Catalog().Stats(),
+		TargetVersion:   target,
 		ClockCorrection: state.ClockCorrection,
 	}
 }

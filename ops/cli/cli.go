@@ -71,7 +71,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 func (in *invocation) root() *cli.Command {
 	root := in.coordinatorCommand()
 	root.Commands = slices.Concat(
-		category("Cluster", in.statusCommand(), in.tenantCommands(), in.nodeCommands(), in.migrationCommands(), in.repairCommand(), in.recoverCommand()),
+		category("Cluster", in.statusCommand(), in.tenantCommands(), in.nodeCommands(), in.migrationCommands(), in.repairCommand(), in.recoverCommand(), in.upgradeCommands()),
 		category("Data", in.putCommand(), in.getCommand(), in.deleteCommand(), in.incrementCommand(), in.transactCommand(), in.keysCommand(), in.watchCommand(), in.explainCommand(), in.leaseCommands()),
 		category("Files", in.dumpCommand(), in.loadCommand(), in.backupCommand(), in.restoreCommand(), in.importCommands()),
 		category("Processes", in.storageCommand(), in.validateCommand(), in.healthCommand()),

@@ -658,6 +658,14 @@ func TestAdministration(t *testing.T) {
 			"migration  m1\ntype       node_addition\nof         storage-4\nstatus     in_progress\nkeys       5 of 10, 50.0%\nstarted    2026-01-01T00:00:00Z\nends       -\n\nit waits\n"},
 		{"migration list", &pb.ListMigrationsResponse{Migrations: []*pb.GetMigrationStatusResponse{migration}}, ``,
 			"MIGRATION  CHANGE  OF         STATUS       DONE   AGE\nm1         add     storage-4  in_progress  50.0%  -\n\nm1: it waits\n"},
+		{"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2, Raised: true}, ``, "finished the upgrade: the cluster has version 2\n"},
+		{"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2}, ``, "nothing to do: the cluster has version 2, and no process supports a newer one\n"},
+		{"upgrade status", &pb.GetUpgradeStatusResponse{ClusterVersion: 1, TargetClusterVersion: 2, Processes: []*pb.ProcessBuild{
+			{NodeId: "c1", Kind: "coordinator", Version: "9", OldestClusterVersion: 1, NewestClusterVersion: 2},
+			{NodeId: "s1", Kind: "storage node", Version: "8", OldestClusterVersion: 1, NewestClusterVersion: 1, Obstacle: "is older"},
+			{NodeId: "s2", Kind: "storage node", Obstacle: "is down"},
+		}}, ``, "PROCESS  KIND          VERSION  CLUSTER VERSIONS\nc1       coordinator   9        1 to 2\ns1       storage node  8        1\ns2       storage node  -        -\n\n" +
+			"The cluster has version 1. The upgrade to version 2 cannot be finished yet:\ns1 is older.\ns2 is down.\n"},
 		{"migration cancel m1", &pb.CancelMigrationResponse{}, `migration_id:"m1"`, "cancelled migration m1\n"},
 		{"status", &pb.GetStatusResponse{NodeId: "coordinator-1", Version: "9", Incarnation: 2, Epoch: 4, StartedAt: 1767225600, InFlight: 1, ClockCorrectionMs: -7200_000,
 			Nodes: []*pb.NodeStatus{

@@ -50,6 +50,7 @@ func showStatus(ctx context.Context, in *invocation) error {
 			}
 		}
 		notes = append(notes, catalogNotes(a)...)
+		notes = append(notes, upgradeNotes(a)...)
 		var nodes []*pb.StorageNodeInfo
 		for _, n := range a.GetNodes() {
 			nodes = append(nodes, n.GetNode())

@@ -78,6 +78,8 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"ExportVersions":          {admin: true},
 	"ImportVersions":          {admin: true},
 	"GetStatus":               {admin: true},
+	"GetUpgradeStatus":        {admin: true},
+	"FinishUpgrade":           {admin: true},
 	"ListCoordinators":        {admin: true},
 }
 

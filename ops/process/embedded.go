@@ -29,7 +29,7 @@ func (c *coordinator) openEmbedded(k *core) error {
 	ids := embeddedIDs(k.cfg)
 	for _, id := range ids {
 		o := pebble.NodeOptions{
-			ID: id, Dir: filepath.Join(k.cfg.DataDir, id), Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
+			ID: id, Version: Version(), Dir: filepath.Join(k.cfg.DataDir, id), Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
 			MaxOpenFiles: min(maxTables, c.descriptors.tables/len(ids)),
 			Warn:         func(message string) { c.log.Warn(message, "node_id", id) },
 		}

@@ -122,7 +122,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 // openNode opens the node's store.
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	node, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: s.opts.ID, Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.tables), MaxChangeBytes: s.opts.WatchLog << 20,
+		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.tables), MaxChangeBytes: s.opts.WatchLog << 20,
 		Warn: func(message string) { s.log.Warn(message) },
 	})
 	if err != nil {

@@ -107,6 +107,8 @@ func goodRequests() map[string]proto.Message {
 		"CancelMigration":         &coordinatorpb.CancelMigrationRequest{MigrationId: "m"},
 		"GetStatus":               &coordinatorpb.GetStatusRequest{},
 		"ListCoordinators":        &coordinatorpb.ListCoordinatorsRequest{},
+		"GetUpgradeStatus":        &coordinatorpb.GetUpgradeStatusRequest{},
+		"FinishUpgrade":           &coordinatorpb.FinishUpgradeRequest{},
 		"BeginBackup":             &coordinatorpb.BeginBackupRequest{},
 		"ExportVersions":          &coordinatorpb.ExportVersionsRequest{TenantId: "t"},
 		"ImportVersions":          &coordinatorpb.ImportVersionsRequest{TenantId: "t", Versions: []*coordinatorpb.StoredVersion{storedExample()}},

@@ -122,6 +122,14 @@ func (s *script) AddNode(_ context.Context, n coord.StorageNode) (coord.Migratio
 }
 func (s *script) Now() time.Time { return time.Now() }
 
+func (s *script) Upgrade(context.Context) (coord.Upgrade, error) {
+	return coord.Upgrade{Current: 1, Target: 1}, nil
+}
+
+func (s *script) FinishUpgrade(context.Context) (coord.Upgrade, bool, error) {
+	return coord.Upgrade{Current: 1, Target: 1}, false, nil
+}
+
 func (s *script) Coordinators(context.Context) ([]coord.RunningCoordinator, error) {
 	return []coord.RunningCoordinator{{
 		Writer: coord.Writer{ID: "c1", Incarnation: 4}, Version: "v1.2.3", StartedAt: time.Unix(1_700_000_000, 0), GRPCAddress: "a:1", OpsAddress: "a:2",

@@ -119,6 +119,8 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 
 		ClockCorrectionMs:    status.ClockCorrection.Milliseconds(),
 		MetadataRestorations: status.Catalog.Restorations,
+		ClusterVersion:       uint32(coord.ClusterVersionOf(status.Epoch)),
+		TargetClusterVersion: uint32(status.TargetVersion),
 	}
 	if err := status.Catalog.Diverged; err != nil {
 		resp.DivergedReason = err.Error()
@@ -149,6 +151,32 @@ func (s *service) ListCoordinators(ctx context.Context, _ *coordinatorpb.ListCoo
 	return resp, nil
 }
 
+func (s *service) GetUpgradeStatus(ctx context.Context, _ *coordinatorpb.GetUpgradeStatusRequest) (*coordinatorpb.GetUpgradeStatusResponse, error) {
+	u, err := s.gate.Upgrade(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp := &coordinatorpb.GetUpgradeStatusResponse{ClusterVersion: uint32(u.Current), TargetClusterVersion: uint32(u.Target)}
+	for _, p := range u.Processes {
+		build := &coordinatorpb.ProcessBuild{
+			NodeId: p.ID, Kind: p.Kind(), Version: p.Version, OldestClusterVersion: uint32(p.Supports.Oldest), NewestClusterVersion: uint32(p.Supports.Newest),
+		}
+		if p.Obstacle != nil {
+			build.Obstacle = strings.ToValidUTF8(p.Obstacle.Error(), "\uFFFD")
+		}
+		resp.Processes = append(resp.Processes, build)
+	}
+	return resp, nil
+}
+
+func (s *service) FinishUpgrade(ctx context.Context, _ *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error) {
+	u, raised, err := s.gate.FinishUpgrade(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &coordinatorpb.FinishUpgradeResponse{ClusterVersion: uint32(u.Current), Raised: raised}, nil
+}
+
 func nodeMessage(n *coord.NodeState) *coordinatorpb.StorageNodeInfo {
 	return &coordinatorpb.StorageNodeInfo{
 		NodeId:           n.ID,
@@ -166,6 +194,7 @@ func nodeMessage(n *coord.NodeState) *coordinatorpb.StorageNodeInfo {
 func nodeStatusMessage(n *coord.NodeState) *coordinatorpb.NodeStatus {
 	state := &coordinatorpb.NodeStatus{
 		Node:      nodeMessage(n),
+		Version:   n.Version,
 		Reachable: n.Unavailable == nil,
 		LatencyUs: n.Latency.Microseconds(),
 

@@ -65,6 +65,8 @@ const (
 	CoordinatorService_RepairReplicas_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/RepairReplicas"
 	CoordinatorService_GetStatus_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/GetStatus"
 	CoordinatorService_ListCoordinators_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/ListCoordinators"
+	CoordinatorService_GetUpgradeStatus_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/GetUpgradeStatus"
+	CoordinatorService_FinishUpgrade_FullMethodName           = "/pairdb.coordinator.v1.CoordinatorService/FinishUpgrade"
 	CoordinatorService_Explain_FullMethodName                 = "/pairdb.coordinator.v1.CoordinatorService/Explain"
 	CoordinatorService_BeginBackup_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/BeginBackup"
 	CoordinatorService_ExportVersions_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ExportVersions"
@@ -168,6 +170,12 @@ type CoordinatorServiceClient interface {
 	// ListCoordinators lists the running coordinators of the cluster. One that has died is
 	// listed for at most 15 s.
 	ListCoordinators(ctx context.Context, in *ListCoordinatorsRequest, opts ...grpc.CallOption) (*ListCoordinatorsResponse, error)
+	// GetUpgradeStatus returns the cluster version, and the build of every process.
+	GetUpgradeStatus(ctx context.Context, in *GetUpgradeStatusRequest, opts ...grpc.CallOption) (*GetUpgradeStatusResponse, error)
+	// FinishUpgrade raises the cluster version to the newest that any process supports. Older
+	// builds cannot run afterwards. It fails with UPGRADE_BLOCKED, and changes nothing, if a
+	// process is older or does not respond, or during a migration. It can be repeated.
+	FinishUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*FinishUpgradeResponse, error)
 	// Explain returns where a key is stored and what an operation on it would do now. It
 	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
@@ -564,6 +572,26 @@ func (c *coordinatorServiceClient) ListCoordinators(ctx context.Context, in *Lis
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) GetUpgradeStatus(ctx context.Context, in *GetUpgradeStatusRequest, opts ...grpc.CallOption) (*GetUpgradeStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetUpgradeStatusResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_GetUpgradeStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) FinishUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*FinishUpgradeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FinishUpgradeResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_FinishUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ExplainResponse)
@@ -710,6 +738,12 @@ type CoordinatorServiceServer interface {
 	// ListCoordinators lists the running coordinators of the cluster. One that has died is
 	// listed for at most 15 s.
 	ListCoordinators(context.Context, *ListCoordinatorsRequest) (*ListCoordinatorsResponse, error)
+	// GetUpgradeStatus returns the cluster version, and the build of every process.
+	GetUpgradeStatus(context.Context, *GetUpgradeStatusRequest) (*GetUpgradeStatusResponse, error)
+	// FinishUpgrade raises the cluster version to the newest that any process supports. Older
+	// builds cannot run afterwards. It fails with UPGRADE_BLOCKED, and changes nothing, if a
+	// process is older or does not respond, or during a migration. It can be repeated.
+	FinishUpgrade(context.Context, *FinishUpgradeRequest) (*FinishUpgradeResponse, error)
 	// Explain returns where a key is stored and what an operation on it would do now. It
 	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
@@ -836,6 +870,12 @@ func (UnimplementedCoordinatorServiceServer) GetStatus(context.Context, *GetStat
 }
 func (UnimplementedCoordinatorServiceServer) ListCoordinators(context.Context, *ListCoordinatorsRequest) (*ListCoordinatorsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCoordinators not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) GetUpgradeStatus(context.Context, *GetUpgradeStatusRequest) (*GetUpgradeStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetUpgradeStatus not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) FinishUpgrade(context.Context, *FinishUpgradeRequest) (*FinishUpgradeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishUpgrade not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Explain(context.Context, *ExplainRequest) (*ExplainResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Explain not implemented")
@@ -1449,6 +1489,42 @@ func _CoordinatorService_ListCoordinators_Handler(srv interface{}, ctx context.C
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_GetUpgradeStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetUpgradeStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).GetUpgradeStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_GetUpgradeStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).GetUpgradeStatus(ctx, req.(*GetUpgradeStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_FinishUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinishUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).FinishUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_FinishUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).FinishUpgrade(ctx, req.(*FinishUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_Explain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ExplainRequest)
 	if err := dec(in); err != nil {
@@ -1640,6 +1716,14 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListCoordinators",
 			Handler:    _CoordinatorService_ListCoordinators_Handler,
+		},
+		{
+			MethodName: "GetUpgradeStatus",
+			Handler:    _CoordinatorService_GetUpgradeStatus_Handler,
+		},
+		{
+			MethodName: "FinishUpgrade",
+			Handler:    _CoordinatorService_FinishUpgrade_Handler,
 		},
 		{
 			MethodName: "Explain",

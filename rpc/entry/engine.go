@@ -88,4 +88,8 @@ type Engine interface {
 	Status(context.Context) coord.Status
 	// Coordinators returns the running coordinators, ordered by node id.
 	Coordinators(context.Context) ([]coord.RunningCoordinator, error)
+	// Upgrade returns the cluster version, and the build of every process.
+	Upgrade(context.Context) (coord.Upgrade, error)
+	// FinishUpgrade raises the cluster version, and reports whether it was lower.
+	FinishUpgrade(context.Context) (u coord.Upgrade, raised bool, err error)
 }

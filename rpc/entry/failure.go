@@ -82,6 +82,7 @@ var verdicts = [...]verdict{
 	{coord.ErrNodeIDTaken, FailedPrecondition, "NODE_IN_USE", "node"},
 	{coord.ErrMigrationNotFound, NotFound, "MIGRATION_NOT_FOUND", "migration"},
 	{coord.ErrMigrationConflict, FailedPrecondition, "MIGRATION_CONFLICT", ""},
+	{coord.ErrUpgradeBlocked, FailedPrecondition, "UPGRADE_BLOCKED", ""},
 	{coord.ErrIdempotencyConflict, AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},
 	{errConditionNotMet, FailedPrecondition, "CONDITION_NOT_MET", ""},
 	{errOutOfBounds, FailedPrecondition, "OUT_OF_BOUNDS", ""},
@@ -98,6 +99,7 @@ var verdicts = [...]verdict{
 	{coord.ErrMetadataUnavailable, Unavailable, "METADATA_UNAVAILABLE", ""},
 	{coord.ErrReplicaRejected, Unavailable, "QUORUM_NOT_REACHED", "node"},
 	{coord.ErrReplicaUnavailable, Unavailable, "QUORUM_NOT_REACHED", "node"},
+	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""}, // this coordinator is too old, and exits
 	{coord.ErrDeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.DeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.Canceled, Canceled, "DEADLINE_EXCEEDED", ""}, // the client has gone away

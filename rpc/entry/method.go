@@ -74,6 +74,8 @@ var methods = []*Method{
 	{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, long: true},
 	importVersions,
 	{Name: "GetStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
+	{Name: "GetUpgradeStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
+	{Name: "FinishUpgrade", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "ListCoordinators", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 }
 

@@ -230,6 +230,14 @@ func (g *Gate) Coordinators(ctx context.Context) ([]coord.RunningCoordinator, er
 	return g.engine().Coordinators(ctx)
 }
 
+// Upgrade returns the cluster version, and the build of every process.
+func (g *Gate) Upgrade(ctx context.Context) (coord.Upgrade, error) { return g.engine().Upgrade(ctx) }
+
+// FinishUpgrade raises the cluster version, and reports whether it was lower.
+func (g *Gate) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
+	return g.engine().FinishUpgrade(ctx)
+}
+
 // Migration returns the state of a migration.
 func (g *Gate) Migration(ctx context.Context, id string) (coord.MigrationState, error) {
 	if err := checkMigrationID(id); err != nil {

@@ -41,8 +41,13 @@ func (c *Cluster) announceSelf(ctx context.Context) {
 func (c *Cluster) record(ctx context.Context, ttl time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, announcementTimeout)
 	defer cancel()
-	return c.catalog.Announce(bounded, coord.RunningCoordinator{
+	return c.catalog.Announce(bounded, c.Self(), ttl)
+}
+
+// Self returns the record of this coordinator.
+func (c *Cluster) Self() coord.RunningCoordinator {
+	return coord.RunningCoordinator{
 		Writer: c.identity.writer(), Version: c.options.Version, Supports: c.options.Supports, StartedAt: c.startedAt,
 		GRPCAddress: c.options.GRPCAddress, OpsAddress: c.options.OpsAddress,
-	}, ttl)
+	}
 }

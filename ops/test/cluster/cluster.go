@@ -17,6 +17,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 )
 
@@ -45,6 +46,8 @@ type Config struct {
 	ReplicationFactor int // of Tenant; default 3
 	// KeyCacheBytes is the size of each node's cache of keys; default: enough for every test.
 	KeyCacheBytes int64
+	// Supports are the cluster versions of new storage nodes; default: those of this build.
+	Supports coord.ClusterVersions
 	// Latency is the delay of every message, so that none overtakes another. Default: random.
 	Latency time.Duration
 	// Options changes the options of a coordinator before each of its starts.

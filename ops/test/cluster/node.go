@@ -17,6 +17,8 @@ import (
 type Node struct {
 	ID   string
 	Zone string // used by Cluster.Add
+	// Supports are the cluster versions of the build with which it starts next.
+	Supports coord.ClusterVersions
 
 	cluster *Cluster
 	clock   clock
@@ -43,7 +45,7 @@ func (p *nodeProcess) replica() coord.Replica {
 // NewNode starts a storage node with an empty disk. It is not a member yet.
 func (c *Cluster) NewNode() *Node {
 	c.mu.Lock()
-	n := &Node{ID: fmt.Sprint("n", len(c.nodes)+1), cluster: c, files: vfs.NewCrashableMem()}
+	n := &Node{ID: fmt.Sprint("n", len(c.nodes)+1), Supports: c.config.Supports, cluster: c, files: vfs.NewCrashableMem()}
 	c.nodes = append(c.nodes, n)
 	c.mu.Unlock()
 	n.Start()
@@ -59,8 +61,8 @@ func (n *Node) Start() {
 	d := &disk{FS: n.files}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: pebble.MinMemoryBytes, Wall: n.clock.now, ScrubPeriod: ScrubPeriod,
-		KeyCacheBytes: n.cluster.config.KeyCacheBytes,
-		Warn:          func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
+		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
+		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
 	})
 	n.cluster.Must(err)
 	n.running.Store(&nodeProcess{process: newProcess(), store: store, disk: d})

@@ -57,6 +57,8 @@ const (
 	CoordinatorService_RepairReplicas_FullMethodName          = "/proto.CoordinatorService/RepairReplicas"
 	CoordinatorService_GetStatus_FullMethodName               = "/proto.CoordinatorService/GetStatus"
 	CoordinatorService_ListCoordinators_FullMethodName        = "/proto.CoordinatorService/ListCoordinators"
+	CoordinatorService_GetUpgradeStatus_FullMethodName        = "/proto.CoordinatorService/GetUpgradeStatus"
+	CoordinatorService_FinishUpgrade_FullMethodName           = "/proto.CoordinatorService/FinishUpgrade"
 	CoordinatorService_Explain_FullMethodName                 = "/proto.CoordinatorService/Explain"
 	CoordinatorService_BeginBackup_FullMethodName             = "/proto.CoordinatorService/BeginBackup"
 	CoordinatorService_ExportVersions_FullMethodName          = "/proto.CoordinatorService/ExportVersions"
@@ -101,6 +103,8 @@ type CoordinatorServiceClient interface {
 	RepairReplicas(ctx context.Context, in *coordinatorpb.RepairReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.RepairReplicasResponse], error)
 	GetStatus(ctx context.Context, in *coordinatorpb.GetStatusRequest, opts ...grpc.CallOption) (*coordinatorpb.GetStatusResponse, error)
 	ListCoordinators(ctx context.Context, in *coordinatorpb.ListCoordinatorsRequest, opts ...grpc.CallOption) (*coordinatorpb.ListCoordinatorsResponse, error)
+	GetUpgradeStatus(ctx context.Context, in *coordinatorpb.GetUpgradeStatusRequest, opts ...grpc.CallOption) (*coordinatorpb.GetUpgradeStatusResponse, error)
+	FinishUpgrade(ctx context.Context, in *coordinatorpb.FinishUpgradeRequest, opts ...grpc.CallOption) (*coordinatorpb.FinishUpgradeResponse, error)
 	Explain(ctx context.Context, in *coordinatorpb.ExplainRequest, opts ...grpc.CallOption) (*coordinatorpb.ExplainResponse, error)
 	BeginBackup(ctx context.Context, in *coordinatorpb.BeginBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.BeginBackupResponse, error)
 	ExportVersions(ctx context.Context, in *coordinatorpb.ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.ExportVersionsResponse], error)
@@ -485,6 +489,26 @@ func (c *coordinatorServiceClient) ListCoordinators(ctx context.Context, in *coo
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) GetUpgradeStatus(ctx context.Context, in *coordinatorpb.GetUpgradeStatusRequest, opts ...grpc.CallOption) (*coordinatorpb.GetUpgradeStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.GetUpgradeStatusResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_GetUpgradeStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) FinishUpgrade(ctx context.Context, in *coordinatorpb.FinishUpgradeRequest, opts ...grpc.CallOption) (*coordinatorpb.FinishUpgradeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.FinishUpgradeResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_FinishUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) Explain(ctx context.Context, in *coordinatorpb.ExplainRequest, opts ...grpc.CallOption) (*coordinatorpb.ExplainResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.ExplainResponse)
@@ -572,6 +596,8 @@ type CoordinatorServiceServer interface {
 	RepairReplicas(*coordinatorpb.RepairReplicasRequest, grpc.ServerStreamingServer[coordinatorpb.RepairReplicasResponse]) error
 	GetStatus(context.Context, *coordinatorpb.GetStatusRequest) (*coordinatorpb.GetStatusResponse, error)
 	ListCoordinators(context.Context, *coordinatorpb.ListCoordinatorsRequest) (*coordinatorpb.ListCoordinatorsResponse, error)
+	GetUpgradeStatus(context.Context, *coordinatorpb.GetUpgradeStatusRequest) (*coordinatorpb.GetUpgradeStatusResponse, error)
+	FinishUpgrade(context.Context, *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error)
 	Explain(context.Context, *coordinatorpb.ExplainRequest) (*coordinatorpb.ExplainResponse, error)
 	BeginBackup(context.Context, *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error)
 	ExportVersions(*coordinatorpb.ExportVersionsRequest, grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error
@@ -686,6 +712,12 @@ func (UnimplementedCoordinatorServiceServer) GetStatus(context.Context, *coordin
 }
 func (UnimplementedCoordinatorServiceServer) ListCoordinators(context.Context, *coordinatorpb.ListCoordinatorsRequest) (*coordinatorpb.ListCoordinatorsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCoordinators not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) GetUpgradeStatus(context.Context, *coordinatorpb.GetUpgradeStatusRequest) (*coordinatorpb.GetUpgradeStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetUpgradeStatus not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) FinishUpgrade(context.Context, *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishUpgrade not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Explain(context.Context, *coordinatorpb.ExplainRequest) (*coordinatorpb.ExplainResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Explain not implemented")
@@ -1299,6 +1331,42 @@ func _CoordinatorService_ListCoordinators_Handler(srv interface{}, ctx context.C
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_GetUpgradeStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.GetUpgradeStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).GetUpgradeStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_GetUpgradeStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).GetUpgradeStatus(ctx, req.(*coordinatorpb.GetUpgradeStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_FinishUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.FinishUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).FinishUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_FinishUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).FinishUpgrade(ctx, req.(*coordinatorpb.FinishUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_Explain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(coordinatorpb.ExplainRequest)
 	if err := dec(in); err != nil {
@@ -1490,6 +1558,14 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListCoordinators",
 			Handler:    _CoordinatorService_ListCoordinators_Handler,
+		},
+		{
+			MethodName: "GetUpgradeStatus",
+			Handler:    _CoordinatorService_GetUpgradeStatus_Handler,
+		},
+		{
+			MethodName: "FinishUpgrade",
+			Handler:    _CoordinatorService_FinishUpgrade_Handler,
 		},
 		{
 			MethodName: "Explain",

@@ -280,6 +280,15 @@ groups:
           summary: "The metadata store contradicts the storage nodes"
           description: "Tenants and nodes cannot be changed."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#metadatadiverged
+      - alert: UpgradeUnfinished
+        expr: max by (job) (coordinator_cluster_version_target - coordinator_cluster_version) > 0
+        for: 3d
+        labels:
+          severity: warning
+        annotations:
+          summary: "An upgrade was not finished for three days"
+          description: "Some processes support a newer cluster version. Finish the upgrade, or go back."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#upgradeunfinished
       - alert: MigrationStuck
         expr: changes(coordinator_migration_keys_moved[30m]) == 0 and coordinator_migration_keys_moved offset 30m >= 0
         labels:

@@ -619,6 +619,28 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="MetadataDiverged", alertstate="firing"}))
         eval_time: 4m
         exp_samples: []
+  - name: UpgradeUnfinished fires
+    interval: 4m
+    input_series:
+      - series: 'coordinator_cluster_version_target{instance="c1:9090", job="coordinator"}'
+        values: '2x1100'
+      - series: 'coordinator_cluster_version{instance="c1:9090", job="coordinator"}'
+        values: '1x1100'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
+        eval_time: 73h
+        exp_samples: [{value: 1}]
+  - name: UpgradeUnfinished is quiet
+    interval: 4m
+    input_series:
+      - series: 'coordinator_cluster_version_target{instance="c1:9090", job="coordinator"}'
+        values: '2x1100'
+      - series: 'coordinator_cluster_version{instance="c1:9090", job="coordinator"}'
+        values: '1x1000 2x99'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
+        eval_time: 73h
+        exp_samples: []
   - name: MigrationStuck fires
     interval: 1m
     input_series:

@@ -142,12 +142,17 @@ func (s *Set) current() coord.Status {
 func (s *Set) addStatus() {
 	status := s.current
 	s.Gauge("coordinator_in_flight_requests", "Requests in flight.", func() float64 { return float64(status().InFlight) })
-	const epoch = "coordinator_ring_epoch"
-	s.add(family{epoch, "gauge", "Epoch of the current ring. Absent until a ring is loaded.", func(w *writer) {
-		if s.status.Load() != nil {
-			w.sample(epoch, "", float64(status().Epoch))
-		}
-	}})
+	ofRing := func(name, help string, of func(coord.Status) float64) {
+		s.add(family{name, "gauge", help + " Absent until a ring is loaded.", func(w *writer) {
+			if s.status.Load() != nil {
+				w.sample(name, "", of(status()))
+			}
+		}})
+	}
+	ofRing("coordinator_ring_epoch", "Epoch of the current ring.", func(s coord.Status) float64 { return float64(s.Epoch) })
+	ofRing("coordinator_cluster_version", "Version of the cluster.", func(s coord.Status) float64 { return float64(coord.ClusterVersionOf(s.Epoch)) })
+	ofRing("coordinator_cluster_version_target", "Newest cluster version that this coordinator or a storage node supports.",
+		func(s coord.Status) float64 { return float64(s.TargetVersion) })
 	perNode := func(name, help string, of func(coord.NodeState) float64) {
 		s.add(family{name, "gauge", help, func(w *writer) {
 			for _, n := range status().Nodes {

@@ -1,0 +1,19 @@
+package topology
+
+import (
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Upgraded returns t at the first epoch of a higher cluster version, with the same ring. It
+// fails with ErrUpgradeBlocked while a migration has not ended, because that may bring in a
+// node whose build is unknown, and has checkpoints in the older format.
+func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error) {
+	if m := Unfinished(t, func(*coord.Migration) bool { return true }); m != nil {
+		return coord.Topology{}, fmt.Errorf("%w: migration %s has not ended; wait for it, or cancel it", coord.ErrUpgradeBlocked, m.ID)
+	}
+	next := NextVersion(t)
+	next.Epoch = max(next.Epoch, to.FirstEpoch())
+	return next, nil
+}

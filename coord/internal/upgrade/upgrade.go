@@ -1,0 +1,127 @@
+// Package upgrade lists the builds of a cluster's processes, and raises the cluster version.
+//
+// The invariant: no process takes part in a cluster version that it does not support. It does
+// not depend on the checks of this package, because a process may be replaced just after it was
+// checked. It holds because the version is a part of the epoch (see coord.ClusterVersion).
+// The checks only keep the operator from locking out a process that is still needed.
+//
+// Coordinator A runs the old build, and is paused for so long that its record expires. B finishes
+// the upgrade with one compare-and-set. A continues: the nodes reject its calls for their epoch,
+// it asks for the newer topology, finds a version that it does not support, and exits.
+//
+// Installing a build and raising the version are separate steps, as with Kafka's metadata.version
+// (KIP-778) and CockroachDB's cluster version.
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// Status asks all processes for their builds. It needs the metadata store.
+func Status(ctx context.Context, c *cluster.Cluster) (coord.Upgrade, error) {
+	if err := c.Refresh(ctx); err != nil {
+		return coord.Upgrade{}, err
+	}
+	return survey(ctx, c, &c.View().Topology)
+}
+
+// Finish raises the cluster version to the newest that any process supports, and reports
+// whether it was lower. It fails with coord.ErrUpgradeBlocked, and changes nothing, if a process
+// is older or does not respond, or while a migration has not ended. After any other error the
+// version may have been raised, and Finish can be repeated.
+func Finish(ctx context.Context, c *cluster.Cluster) (u coord.Upgrade, raised bool, err error) {
+	if err := c.Refresh(ctx); err != nil {
+		return u, false, err
+	}
+	err = c.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		if u, err = survey(ctx, c, t); err != nil {
+			return step, err
+		}
+		if raised = u.Target > u.Current; !raised {
+			return step, cluster.ErrUnchanged
+		}
+		if err := blocked(u); err != nil {
+			return step, err
+		}
+		step.Next, err = topology.Upgraded(t, u.Target)
+		return step, err
+	})
+	if err != nil {
+		return coord.Upgrade{}, false, err
+	}
+	u.Current = u.Target
+	return u, raised, nil
+}
+
+// survey returns the running coordinators and the nodes of a topology.
+func survey(ctx context.Context, c *cluster.Cluster, t *coord.Topology) (coord.Upgrade, error) {
+	coordinators, err := c.Coordinators(ctx)
+	if err != nil {
+		return coord.Upgrade{}, err
+	}
+	u := coord.Upgrade{Current: t.ClusterVersion(), Target: t.ClusterVersion()}
+	// The record of this coordinator may be missing, or that of its predecessor.
+	self := c.Self()
+	coordinators = append(slices.DeleteFunc(coordinators, func(r coord.RunningCoordinator) bool { return r.Writer.ID == self.Writer.ID }), self)
+	for _, r := range coordinators {
+		u.Processes = append(u.Processes, coord.Process{Coordinator: true, ID: r.Writer.ID, Version: r.Version, Supports: r.Supports})
+	}
+	slices.SortFunc(u.Processes, func(a, b coord.Process) int { return strings.Compare(a.ID, b.ID) })
+	states := c.Nodes(ctx, nil)
+	for _, n := range t.Nodes {
+		u.Processes = append(u.Processes, nodeProcess(n, states))
+	}
+	for _, p := range u.Processes {
+		if p.Obstacle == nil {
+			u.Target = max(u.Target, p.Supports.Newest)
+		}
+	}
+	for i := range u.Processes {
+		if p := &u.Processes[i]; p.Obstacle == nil && p.Supports.Newest < u.Target {
+			p.Obstacle = fmt.Errorf("runs %s, which supports only %v", p.Version, p.Supports)
+		}
+	}
+	return u, nil
+}
+
+// nodeProcess describes a registered node. One without a UUID may belong to another cluster.
+func nodeProcess(n coord.StorageNode, states []coord.NodeState) coord.Process {
+	at := slices.IndexFunc(states, func(s coord.NodeState) bool { return s.ID == n.ID && s.UUID == n.UUID })
+	if at < 0 || n.UUID == "" {
+		return coord.Process{ID: n.ID, Obstacle: errors.New("has not been identified yet")}
+	}
+	s := &states[at]
+	p := coord.Process{ID: n.ID, Version: s.Version, Supports: s.Supports}
+	if s.Unavailable != nil {
+		p.Obstacle = fmt.Errorf("is unavailable (%w)", s.Unavailable)
+	}
+	return p
+}
+
+// maxListed limits how many processes an error names.
+const maxListed = 10
+
+// blocked returns an error that names the processes with an obstacle, or nil if there are none.
+func blocked(u coord.Upgrade) error {
+	var reasons []string
+	for _, p := range u.Processes {
+		if p.Obstacle != nil {
+			reasons = append(reasons, fmt.Sprintf("%s %s %v", p.Kind(), p.ID, p.Obstacle))
+		}
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	if more := len(reasons) - maxListed; more > 0 {
+		reasons = append(reasons[:maxListed], fmt.Sprintf("and %d more", more))
+	}
+	return fmt.Errorf("%w: every process must support cluster version %d, but %s", coord.ErrUpgradeBlocked, u.Target, strings.Join(reasons, "; "))
+}

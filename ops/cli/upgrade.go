@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v3"
+
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+func (in *invocation) upgradeCommands() *cli.Command {
+	return &cli.Command{Name: "upgrade", Usage: "Follow and finish an upgrade", Commands: []*cli.Command{
+		{Name: "status", Usage: "Show the cluster version, and the build of every process", Flags: in.flags(""), Action: in.does(showUpgrade)},
+		{
+			Name: "finish", Usage: "Raise the cluster version; older builds cannot run afterwards",
+			Description: `Run it when every coordinator and storage node has the new build. Until then,
+any process can go back to the old one. The command changes nothing if a
+process is older or does not respond, and it can be repeated.`,
+			Flags: in.flags(""), Action: in.does(finishUpgrade),
+		},
+	}}
+}
+
+func showUpgrade(ctx context.Context, in *invocation) error {
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetUpgradeStatus, &pb.GetUpgradeStatusRequest{})
+	if err != nil {
+		return err
+	}
+	return in.output(a, func(w io.Writer) error {
+		rows := [][]string{{"PROCESS", "KIND", "VERSION", "CLUSTER VERSIONS"}}
+		var obstacles []string
+		for _, p := range a.GetProcesses() {
+			rows = append(rows, []string{p.GetNodeId(), p.GetKind(), cmp.Or(p.GetVersion(), "-"), supportedVersions(p)})
+			if p.GetObstacle() != "" {
+				obstacles = append(obstacles, p.GetNodeId()+" "+p.GetObstacle()+".")
+			}
+		}
+		verdict := fmt.Sprintf("The cluster has version %d. ", a.GetClusterVersion())
+		switch target := a.GetTargetClusterVersion(); {
+		case target == a.GetClusterVersion():
+			verdict += "There is no upgrade to finish."
+		case len(obstacles) > 0:
+			verdict += fmt.Sprintf("The upgrade to version %d cannot be finished yet:", target)
+		default:
+			verdict += fmt.Sprintf("Every process supports version %d, and can still go back until you run: coordinator upgrade finish", target)
+		}
+		return errors.Join(table(w, rows), paragraphs(w, append([]string{verdict}, obstacles...)...))
+	})
+}
+
+func supportedVersions(p *pb.ProcessBuild) string {
+	switch oldest, newest := p.GetOldestClusterVersion(), p.GetNewestClusterVersion(); newest {
+	case 0:
+		return "-"
+	case oldest:
+		return fmt.Sprint(newest)
+	default:
+		return fmt.Sprintf("%d to %d", oldest, newest)
+	}
+}
+
+func finishUpgrade(ctx context.Context, in *invocation) error {
+	a, err := call(ctx, in, pb.CoordinatorServiceClient.FinishUpgrade, &pb.FinishUpgradeRequest{})
+	if err != nil {
+		return err
+	}
+	if !a.GetRaised() {
+		return in.output(a, printf("nothing to do: the cluster has version %d, and no process supports a newer one\n", a.GetClusterVersion()))
+	}
+	return in.output(a, printf("finished the upgrade: the cluster has version %d\n", a.GetClusterVersion()))
+}
+
+// upgradeNotes describes an upgrade that is in progress.
+func upgradeNotes(s *pb.GetStatusResponse) (notes []string) {
+	if s.GetTargetClusterVersion() > s.GetClusterVersion() {
+		notes = append(notes, fmt.Sprintf("The upgrade from cluster version %d to %d is not finished: coordinator upgrade status",
+			s.GetClusterVersion(), s.GetTargetClusterVersion()))
+	}
+	for _, n := range s.GetNodes() {
+		if n.GetVersion() != "" && n.GetVersion() != s.GetVersion() {
+			notes = append(notes, fmt.Sprintf("Node %s runs %s, and this coordinator %s.", n.GetNode().GetNodeId(), n.GetVersion(), s.GetVersion()))
+		}
+	}
+	return notes
+}

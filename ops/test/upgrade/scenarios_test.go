@@ -1,0 +1,256 @@
+package upgrade
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// A new cluster has the version first. The old build supports only that, and the new one also second.
+const first, second = coord.OldestClusterVersion, coord.OldestClusterVersion + 1
+
+var (
+	oldBuild = coord.ClusterVersions{Oldest: first, Newest: first}
+	newBuild = coord.ClusterVersions{Oldest: first, Newest: second}
+)
+
+// mixed is a cluster in virtual time whose processes begin with the old build.
+type mixed struct {
+	*cluster.Cluster
+	coordinators map[string]coord.ClusterVersions // builds by id
+}
+
+func try(t *testing.T, scenario func(mixed)) error {
+	t.Parallel()
+	builds := map[string]coord.ClusterVersions{"c1": oldBuild, "c2": oldBuild}
+	config := cluster.Config{Seed: 1, Supports: oldBuild, Options: func(o *engine.Options) { o.Supports = builds[o.Identity.Writer.ID] }}
+	return cluster.Try(t, config, func(c *cluster.Cluster) { scenario(mixed{c, builds}) })
+}
+
+func run(t *testing.T, scenario func(mixed)) {
+	if err := try(t, scenario); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// install restarts processes with a build.
+func (c mixed) install(build coord.ClusterVersions, ids ...string) {
+	for _, id := range ids {
+		if n := c.Node(id); n != nil {
+			n.Supports = build
+			n.Restart()
+		}
+		for _, co := range c.Coordinators {
+			if co.ID == id {
+				co.Shutdown()
+				c.coordinators[id] = build
+				co.Start()
+			}
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func (c mixed) finish() (raised bool, err error) {
+	_, raised, err = c.Engine().FinishUpgrade(c.Context())
+	return raised, err
+}
+
+// upgrade installs the new build everywhere, and finishes.
+func (c mixed) upgrade() {
+	c.install(newBuild, "c1", "n1", "n2", "c2", "n3")
+	_, err := c.finish()
+	c.Must(err)
+	c.wantVersion(second)
+}
+
+func (c mixed) wantVersion(want coord.ClusterVersion) {
+	if t := c.Topology(); t.ClusterVersion() != want {
+		c.Fatalf("the cluster has version %d, want %d", t.ClusterVersion(), want)
+	}
+}
+
+func (c mixed) wantError(err, kind error, texts ...string) {
+	if !errors.Is(err, kind) {
+		c.Fatalf("got %v, want %v", err, kind)
+	}
+	for _, text := range texts {
+		if !strings.Contains(err.Error(), text) {
+			c.Errorf("%q lacks %q", err, text)
+		}
+	}
+}
+
+func (c mixed) wantBlocked(texts ...string) {
+	_, err := c.finish()
+	c.wantError(err, coord.ErrUpgradeBlocked, texts...)
+	c.wantVersion(first)
+}
+
+func (c mixed) wantValue(key, want string) {
+	if got := c.Get(key); got != want {
+		c.Errorf("%s is %q, want %q", key, got, want)
+	}
+}
+
+// wantExit waits until a coordinator gives up because it is too old.
+func (c mixed) wantExit(co *cluster.Coordinator) {
+	select {
+	case err := <-co.Engine().Failed():
+		c.wantError(err, coord.ErrClusterVersion)
+	case <-time.After(time.Minute):
+		c.Fatalf("%s still runs", co.ID)
+	}
+}
+
+func TestFinishNeedsEveryProcess(t *testing.T) {
+	run(t, func(c mixed) {
+		c.install(newBuild, "n2")
+		c.wantBlocked("coordinator c1 runs", "coordinator c2 runs", "storage node n1 runs", "storage node n3 runs")
+		c.install(newBuild, "c1", "n1", "n3")
+		c.wantBlocked("coordinator c2 runs")
+		c.install(newBuild, "c2")
+		c.Node("n3").SetReach(cluster.Silent)
+		c.wantBlocked("storage node n3 is unavailable")
+		c.Heal()
+
+		joining := c.NewNode()
+		c.install(newBuild, joining.ID)
+		joining.Intercept(cluster.OnlyCatalog{Replica: joining.Store()})
+		c.Fill("k", 20, "v")
+		m := c.Add(joining)
+		c.wantBlocked("migration " + m.ID)
+		c.Must(c.Engine().CancelMigration(c.Context(), m.ID))
+
+		c.Start(cluster.Registers(3, 2), cluster.Counter(2))
+		time.Sleep(time.Second)
+		for _, want := range []bool{true, false} {
+			if raised, err := c.finish(); err != nil || raised != want {
+				c.Fatalf("finish: %v, %v, want %v", raised, err, want)
+			}
+			time.Sleep(time.Second)
+		}
+		c.wantVersion(second)
+		c.Verify()
+	})
+}
+
+func TestAnOldCoordinatorThatWasCutOffExits(t *testing.T) {
+	run(t, func(c mixed) {
+		c.install(newBuild, "c1", "n1", "n2", "n3")
+		c.Put("k", "kept")
+		old := c.Coordinators[1]
+		write := func() error {
+			_, err := old.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("kept")})
+			return err
+		}
+		c.Must(write())
+		old.Metadata.Set(cluster.Silent)
+		time.Sleep(time.Second)
+		// Its record ends. SQLite would wait for that in real time.
+		c.Must(c.Metadata.Announce(c.Context(), coord.RunningCoordinator{Writer: coord.Writer{ID: old.ID, Incarnation: 1}}, 0))
+		_, err := c.finish()
+		c.Must(err)
+		c.wantVersion(second)
+		if write() == nil {
+			c.Errorf("the old coordinator can still write")
+		}
+		c.wantExit(old)
+	})
+}
+
+func TestANodeThatMissedTheFinishCannotServeWithTheOldBuild(t *testing.T) {
+	run(t, func(c mixed) {
+		n3 := c.Node("n3")
+		before := n3.Snapshot()
+		c.upgrade()
+		n3.Supports = oldBuild
+		n3.Revert(before)
+		c.Put("k", "v")
+		time.Sleep(time.Minute)
+		who, err := n3.Store().Describe(c.Context())
+		c.Must(err)
+		if coord.ClusterVersionOf(who.Epoch) != first || who.Keys != 0 {
+			c.Errorf("the old node has epoch %d and %d keys", who.Epoch, who.Keys)
+		}
+		_, err = c.Engine().AddNode(c.Context(), c.NewNode().Registration())
+		c.wantError(err, coord.ErrClusterVersion, "n4")
+
+		c.install(newBuild, "n3")
+		c.Until("n3 has caught up", func() bool { return n3.Head("k").Timestamp != 0 })
+	})
+}
+
+func TestAnOldBuildDoesNotStartAfterTheFinish(t *testing.T) {
+	for _, id := range []string{"c2", "n2"} {
+		t.Run(id, func(t *testing.T) {
+			err := try(t, func(c mixed) {
+				c.upgrade()
+				c.install(oldBuild, id)
+			})
+			if err == nil || !strings.Contains(err.Error(), oldBuild.CheckEpoch(second.FirstEpoch()).Error()) {
+				t.Errorf("got %v", err)
+			}
+		})
+	}
+}
+
+// The coordinator stores the new version, and dies before any node hears of it.
+func TestAFinishThatDiesIsCompleted(t *testing.T) {
+	run(t, func(c mixed) {
+		c.Put("k", "v")
+		c.install(newBuild, "c1", "c2", "n1", "n2", "n3")
+		c.Coordinators[0].Crash()
+		next := c.Topology()
+		next.Version, next.Epoch = next.Version+1, second.FirstEpoch()
+		c.Must(c.Metadata.SetTopology(c.Context(), coord.TopologyStep{Next: next}))
+		if raised, err := c.finish(); raised || err != nil {
+			c.Fatalf("the second finish: %v, %v", raised, err)
+		}
+		for _, n := range c.Nodes() {
+			c.Until(n.ID+" has the version", func() bool {
+				who, err := n.Store().Describe(c.Context())
+				return err == nil && coord.ClusterVersionOf(who.Epoch) == second
+			})
+		}
+		c.wantValue("k", "v")
+	})
+}
+
+func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
+	run(t, func(c mixed) {
+		dump := c.DumpMetadata()
+		c.upgrade()
+		c.Put("k", "v")
+		c1, c2 := c.Coordinators[0], c.Coordinators[1]
+		c1.Crash()
+		c2.Crash()
+		c.RevertMetadata(dump)
+		c.install(oldBuild, "c2")
+		c.wantExit(c2)
+		c.wantVersion(first) // the old build has not written what it does not understand
+		c2.Crash()
+
+		c1.Start()
+		c.wantValue("k", "v")
+		c.wantVersion(second)
+
+		c1.Crash()
+		c.RevertMetadata(c.EmptyDump())
+		nodes := []coord.StorageNode{c.Node("n1").Registration()}
+		c2.Start()
+		_, err := c2.Engine().Recover(c.Context(), nodes, false)
+		c.wantError(err, coord.ErrClusterVersion)
+		c2.Crash()
+		c1.Start()
+		_, err = c1.Engine().Recover(c.Context(), nodes, false)
+		c.Must(err)
+		c.wantValue("k", "v")
+		c.wantVersion(second)
+	})
+}
