@@ -50,3 +50,21 @@ func withTLS(address Secret, t *ClientTLS) (Secret, error) {
 	u.RawQuery = q.Encode()
 	return NewSecret(u.String()), nil
 }
+
+// PostgresTLS returns the files that the URLs of Postgres name, from a tls block or as parameters.
+func (c *Config) PostgresTLS() (all []ClientTLS) {
+	var addresses []Secret
+	if p := c.Metadata.Postgres; p != nil {
+		addresses = append(addresses, p.URL, p.SessionURL)
+	}
+	if p := c.Idempotency.Postgres; p != nil {
+		addresses = append(addresses, p.URL)
+	}
+	for _, address := range addresses {
+		if u, err := url.Parse(address.Reveal()); err == nil {
+			q := u.Query()
+			all = append(all, ClientTLS{CAFile: q.Get("sslrootcert"), CertFile: q.Get("sslcert"), KeyFile: q.Get("sslkey")})
+		}
+	}
+	return all
+}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -45,7 +46,12 @@ func pages() string {
 	for _, name := range processMetrics {
 		s.Gauge(name, "Shown.", func() float64 { return 0 })
 	}
+	files := func() map[string]auth.Term { return map[string]auth.Term{"ca.pem": {}} }
+	s.Certificates("coordinator", files)
+	s.PresentedTokens(func() []auth.Expiry { return []auth.Expiry{{}} })
 	var node metrics.Page
+	node.Certificates("storage", files)
+	node.JoinToken(func() (auth.Term, error) { return auth.Term{}, nil })
 	node.Node("storage-1")
 	node.Storage(func() metrics.Store { return metrics.Store{Tables: []int64{1}} })
 	node.Health("storage", func() bool { return true }, func() []metrics.Dependency { return up })

@@ -129,6 +129,10 @@ func (c *coordinator) start(ctx context.Context) error {
 	c.metrics = metrics.New(Version(), Commit())
 	c.measureHealth(&c.metrics.Page, "coordinator")
 	c.metrics.Rejections(&c.rejections)
+	c.metrics.Certificates("coordinator", c.guard.terms)
+	if c.guard.Tokens != nil {
+		c.metrics.PresentedTokens(c.guard.Tokens.Expiries)
+	}
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
 	if c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.Server.ShutdownTimeout); err != nil {
 		return err

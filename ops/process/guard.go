@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"time"
 
 	"google.golang.org/grpc/credentials"
 
@@ -31,6 +32,10 @@ type guard struct {
 	Audit *logging.AuditLog
 
 	watcher certs.Watcher
+	// certificates are all that the process uses, also those that others read.
+	certificates []interface {
+		Expiries(time.Time) []certs.Expiry
+	}
 }
 
 // openGuard reads the files that cfg names.
@@ -71,6 +76,9 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		}
 		g.DialRedis = c.DialTLS
 	}
+	for _, t := range cfg.PostgresTLS() {
+		g.certificates = append(g.certificates, clientFiles(&t))
+	}
 	if t := cfg.Tracing; t != nil && !t.Insecure {
 		c, err := g.client("tracing.tls", &t.TLS)
 		if err != nil {
@@ -97,6 +105,24 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 
 func serverFiles(t *config.ServerTLS) certs.Files {
 	return certs.Files{Cert: t.CertFile, Key: t.KeyFile, CA: t.ClientCAFile, Names: t.ClientNames}
+}
+
+func clientFiles(t *config.ClientTLS) certs.Files {
+	return certs.Files{Cert: t.CertFile, Key: t.KeyFile, CA: t.CAFile}
+}
+
+// terms returns when the certificates expire, by file.
+func (g *guard) terms() map[string]auth.Term {
+	terms := map[string]auth.Term{}
+	for _, source := range g.certificates {
+		for _, e := range source.Expiries(time.Now()) {
+			// The users of a file differ if only some of them could reload it.
+			if other, ok := terms[e.File]; !ok || e.Expires.Before(other.Expires) {
+				terms[e.File] = e.Term
+			}
+		}
+	}
+	return terms
 }
 
 // Close closes the audit log.
@@ -151,11 +177,19 @@ func newGuard(e reloadEvents) *guard {
 }
 
 func (g *guard) server(what string, files certs.Files) (*certs.Credentials, error) {
-	return watched(g, what, certs.NewServer, files)
+	return g.credentials(what, certs.NewServer, files)
 }
 
 func (g *guard) client(what string, t *config.ClientTLS) (*certs.Credentials, error) {
-	return watched(g, what, certs.NewClient, certs.Files{Cert: t.CertFile, Key: t.KeyFile, CA: t.CAFile})
+	return g.credentials(what, certs.NewClient, clientFiles(t))
+}
+
+func (g *guard) credentials(what string, open func(certs.Files) (*certs.Credentials, error), files certs.Files) (*certs.Credentials, error) {
+	c, err := watched(g, what, open, files)
+	if err == nil {
+		g.certificates = append(g.certificates, c)
+	}
+	return c, err
 }
 
 // watched opens something, and reloads it when its files change.

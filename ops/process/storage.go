@@ -9,8 +9,10 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -73,6 +75,12 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	page.Process(Version(), Commit())
 	page.Node(s.opts.ID)
 	s.measureHealth(page, "storage")
+	page.Certificates("storage", protection.terms)
+	if j := s.opts.Join; j.Coordinator != "" {
+		// The node needs these only at its next start, so nothing else shows that they have expired.
+		protection.certificates = append(protection.certificates, certs.Files{Cert: j.Cert, CA: j.CA})
+		page.JoinToken(func() (auth.Term, error) { return certs.TokenTerm(j.TokenFile) })
+	}
 	page.Gauge("storage_memory_budget_bytes", "Memory that the process stays within (-memory).", func() float64 { return float64(s.opts.Memory) })
 	opsAddress := ""
 	if s.opts.OpsListen != "" {

@@ -4,6 +4,7 @@ package auth
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -19,7 +20,7 @@ const StorageRole = "storage"
 // NodeClaim limits StorageRole to some storage nodes. It is a string or a list of ids.
 const NodeClaim = "node_id"
 
-// Principal is the caller that a token names. It is immutable.
+// Principal is the caller that a token names. It is safe for concurrent use.
 type Principal struct {
 	Subject string // of the token; may be empty
 	KeyID   string // of the key that signed the token
@@ -32,6 +33,10 @@ type Principal struct {
 	from    time.Time // nbf minus the leeway; zero if the token has no nbf
 	until   time.Time // exp plus the leeway
 	keys    *keySet
+
+	term      Term
+	longLived bool
+	noted     atomic.Int64 // the interval in which expiries last noted the token
 }
 
 // May reports whether the principal may access a tenant's data.

@@ -48,6 +48,8 @@ type Verifier struct {
 	opts   Options
 	parser *jwt.Parser
 	state  atomic.Pointer[state]
+
+	expiries expiries
 }
 
 // state is a set of keys with a cache of the tokens that they have verified.
@@ -77,7 +79,7 @@ func New(o Options) (*Verifier, error) {
 	if o.Audience != "" {
 		settings = append(settings, jwt.WithAudience(o.Audience))
 	}
-	v := &Verifier{opts: o, parser: jwt.NewParser(settings...)}
+	v := &Verifier{opts: o, parser: jwt.NewParser(settings...), expiries: expiries{holders: map[Holder]Expiry{}}}
 	if err := v.Reload(); err != nil {
 		return nil, err
 	}
@@ -126,6 +128,7 @@ func (v *Verifier) Verify(token string) (*Principal, error) {
 		return nil, err
 	}
 	s.good.Set(digest, p)
+	v.expiries.use(p, v.opts.Now())
 	return p, nil
 }
 
@@ -139,6 +142,7 @@ func (v *Verifier) StillValid(p *Principal, token string) error {
 	return err
 }
 
+// inTime accepts a verified token if it is valid now.
 func (v *Verifier) inTime(p *Principal) error {
 	now := v.opts.Now()
 	switch {
@@ -147,6 +151,7 @@ func (v *Verifier) inTime(p *Principal) error {
 	case now.Before(p.from):
 		return ErrNotYetValid
 	}
+	v.expiries.use(p, now)
 	return nil
 }
 
@@ -200,11 +205,11 @@ func plain(err error) error {
 
 // read copies from the claims the caller's identity and permissions.
 func (v *Verifier) read(p *Principal, claims jwt.MapClaims) error {
-	expires, err := claims.GetExpirationTime()
-	if err != nil || expires == nil {
-		return ErrClaims
+	term, err := termOf(claims)
+	if err != nil {
+		return err
 	}
-	p.until = expires.Add(v.opts.Leeway)
+	p.term, p.longLived, p.until = term, term.longLived(v.opts.Now()), term.Expires.Add(v.opts.Leeway)
 	if begins, err := claims.GetNotBefore(); err != nil {
 		return ErrClaims
 	} else if begins != nil {

@@ -52,6 +52,7 @@ var _ credentials.TransportCredentials = (*Credentials)(nil)
 type loaded struct {
 	config    *tls.Config
 	transport credentials.TransportCredentials
+	contents  []contents
 }
 
 // NewServer reads the files of a server. Cert and Key are required.
@@ -82,18 +83,21 @@ func (c *Credentials) Paths() []string {
 // If any file is invalid, the previous contents stay in use.
 func (c *Credentials) Reload() error {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	var files []contents
 	if c.files.Cert != "" {
-		pair, err := readPair(c.files.Cert, c.files.Key)
+		pair, text, err := readPair(c.files.Cert, c.files.Key)
 		if err != nil {
 			return err
 		}
 		config.Certificates = []tls.Certificate{pair}
+		files = append(files, parseContents(c.files.Cert, text, false))
 	}
 	if c.files.CA != "" {
-		pool, err := readPool(c.files.CA)
+		pool, text, err := readPool(c.files.CA)
 		if err != nil {
 			return err
 		}
+		files = append(files, parseContents(c.files.CA, text, true))
 		if c.server {
 			config.ClientCAs, config.ClientAuth = pool, tls.RequireAndVerifyClientCert
 		} else {
@@ -105,36 +109,38 @@ func (c *Credentials) Reload() error {
 		config.VerifyConnection = func(state tls.ConnectionState) error { return checkNames(state, names) }
 	}
 	transport := credentials.NewTLS(config)
-	c.current.Store(&loaded{config, transport})
+	c.current.Store(&loaded{config, transport, files})
 	return nil
 }
 
-func readPair(cert, key string) (tls.Certificate, error) {
+// readPair also returns the text of cert.
+func readPair(cert, key string) (tls.Certificate, []byte, error) {
 	certPEM, err := readFile(cert)
 	if err != nil {
-		return tls.Certificate{}, err
+		return tls.Certificate{}, nil, err
 	}
 	keyPEM, err := readFile(key)
 	if err != nil {
-		return tls.Certificate{}, err
+		return tls.Certificate{}, nil, err
 	}
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("certificate %s with key %s: %w", cert, key, err)
+		return tls.Certificate{}, nil, fmt.Errorf("certificate %s with key %s: %w", cert, key, err)
 	}
-	return pair, nil
+	return pair, certPEM, nil
 }
 
-func readPool(path string) (*x509.CertPool, error) {
+// readPool also returns the text of the file.
+func readPool(path string) (*x509.CertPool, []byte, error) {
 	text, err := readFile(path)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s contains no PEM certificate", path)
+		return nil, nil, fmt.Errorf("%s contains no PEM certificate", path)
 	}
-	return pool, nil
+	return pool, text, nil
 }
 
 func readFile(path string) ([]byte, error) {

@@ -100,7 +100,7 @@ func (d Dev) existing(dir string, hosts []string) error {
 	if len(missing) > 0 {
 		return unusable("lack %s", strings.Join(missing, ", "))
 	}
-	pair, err := readPair(d.ServerCert, d.ServerKey)
+	pair, _, err := readPair(d.ServerCert, d.ServerKey)
 	if err != nil {
 		return unusable("are damaged: %w", err)
 	}

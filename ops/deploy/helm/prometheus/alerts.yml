@@ -297,6 +297,56 @@ groups:
           summary: "Migration {{ $labels.migration }} has made no progress for 30 minutes"
           description: "It needs the old and the new replicas."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#migrationstuck
+  # These warn 14 days ahead, but only in the last fifth of a lifetime: automatic renewals happen before that.
+  - name: pairdb-credentials
+    rules:
+      - alert: CertificateExpiresSoon
+        expr: |
+          min by (job, file) (
+            coordinator_certificate_expiry_time_seconds - time() < clamp_max(coordinator_certificate_lifetime_seconds / 5, 14 * 86400)
+              or storage_certificate_expiry_time_seconds - time() < clamp_max(storage_certificate_lifetime_seconds / 5, 14 * 86400))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate in {{ $labels.file }} expires in {{ $value | humanizeDuration }}"
+          description: "At least one {{ $labels.job }} process uses it."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#certificateexpiressoon
+      - alert: CertificateExpiresNow
+        expr: |
+          min by (job, file) (
+            coordinator_certificate_expiry_time_seconds - time() < clamp_max(coordinator_certificate_lifetime_seconds / 20, 2 * 86400)
+              or storage_certificate_expiry_time_seconds - time() < clamp_max(storage_certificate_lifetime_seconds / 20, 2 * 86400))
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The certificate in {{ $labels.file }} expires in {{ $value | humanizeDuration }}"
+          description: "After that, new connections of a {{ $labels.job }} process fail."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#certificateexpiresnow
+      - alert: StorageTokenExpiresSoon
+        expr: |
+          min(storage_token_expiry_time_seconds - time() < clamp_max(storage_token_lifetime_seconds / 5, 14 * 86400))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The token of a storage node expires in {{ $value | humanizeDuration }}"
+          description: "After that, the node cannot join, for example with a new disk or address."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagetokenexpiressoon
+      - alert: ClientTokenExpiresSoon
+        # A nightly job presents its token once a day, to any coordinator. Storage nodes report their own.
+        expr: |
+          min_over_time(min by (subject, role, tenant) (
+            coordinator_token_expiry_time_seconds{role!="storage"}
+              and coordinator_token_expiry_time_seconds - time() < clamp_max(coordinator_token_lifetime_seconds / 5, 14 * 86400)
+          )[26h:5m]) - time()
+        labels:
+          severity: warning
+        annotations:
+          summary: "A token of {{ $labels.subject }} expires in {{ $value | humanizeDuration }}"
+          description: "A client has used it in the last 26 hours. Its role is '{{ $labels.role }}', its tenant '{{ $labels.tenant }}'."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#clienttokenexpiressoon
   - name: pairdb-storage
     rules:
       - alert: StorageDown

@@ -619,28 +619,6 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="MetadataDiverged", alertstate="firing"}))
         eval_time: 4m
         exp_samples: []
-  - name: UpgradeUnfinished fires
-    interval: 4m
-    input_series:
-      - series: 'coordinator_cluster_version_target{instance="c1:9090", job="coordinator"}'
-        values: '2x1100'
-      - series: 'coordinator_cluster_version{instance="c1:9090", job="coordinator"}'
-        values: '1x1100'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
-        eval_time: 73h
-        exp_samples: [{value: 1}]
-  - name: UpgradeUnfinished is quiet
-    interval: 4m
-    input_series:
-      - series: 'coordinator_cluster_version_target{instance="c1:9090", job="coordinator"}'
-        values: '2x1100'
-      - series: 'coordinator_cluster_version{instance="c1:9090", job="coordinator"}'
-        values: '1x1000 2x99'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
-        eval_time: 73h
-        exp_samples: []
   - name: MigrationStuck fires
     interval: 1m
     input_series:
@@ -658,6 +636,105 @@ tests:
     promql_expr_test:
       - expr: count(count by (alertname) (ALERTS{alertname="MigrationStuck", alertstate="firing"}))
         eval_time: 45m
+        exp_samples: []
+  - name: CertificateExpiresSoon fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_certificate_expiry_time_seconds{instance="c1:9090", job="coordinator", file="ca.pem"}'
+        values: '1123200x30'
+      - series: 'coordinator_certificate_lifetime_seconds{instance="c1:9090", job="coordinator", file="ca.pem"}'
+        values: '31536000x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CertificateExpiresSoon", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: CertificateExpiresSoon is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_certificate_expiry_time_seconds{instance="s1:9090", job="storage", file="ca.pem"}'
+        values: '1296000x30'
+      - series: 'storage_certificate_lifetime_seconds{instance="s1:9090", job="storage", file="ca.pem"}'
+        values: '31536000x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CertificateExpiresSoon", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: []
+  - name: CertificateExpiresSoon waits for the renewal of a short-lived certificate
+    interval: 1m
+    input_series:
+      - series: 'coordinator_certificate_expiry_time_seconds{instance="c1:9090", job="coordinator", file="ca.pem"}'
+        values: '28800x30'
+      - series: 'coordinator_certificate_lifetime_seconds{instance="c1:9090", job="coordinator", file="ca.pem"}'
+        values: '86400x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CertificateExpiresSoon", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: []
+  - name: CertificateExpiresNow fires
+    interval: 1m
+    input_series:
+      - series: 'storage_certificate_expiry_time_seconds{instance="s1:9090", job="storage", file="ca.pem"}'
+        values: '86400x30'
+      - series: 'storage_certificate_lifetime_seconds{instance="s1:9090", job="storage", file="ca.pem"}'
+        values: '31536000x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CertificateExpiresNow", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: CertificateExpiresNow is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_certificate_expiry_time_seconds{instance="s1:9090", job="storage", file="ca.pem"}'
+        values: '259200x30'
+      - series: 'storage_certificate_lifetime_seconds{instance="s1:9090", job="storage", file="ca.pem"}'
+        values: '31536000x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CertificateExpiresNow", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: []
+  - name: StorageTokenExpiresSoon fires
+    interval: 1m
+    input_series:
+      - series: 'storage_token_expiry_time_seconds{instance="s1:9090", job="storage"}'
+        values: '1123200x30'
+      - series: 'storage_token_lifetime_seconds{instance="s1:9090", job="storage"}'
+        values: '31536000x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageTokenExpiresSoon", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: StorageTokenExpiresSoon is quiet
+    interval: 1m
+    input_series:
+      - series: 'storage_token_expiry_time_seconds{instance="s1:9090", job="storage"}'
+        values: '1296000x30'
+      - series: 'storage_token_lifetime_seconds{instance="s1:9090", job="storage"}'
+        values: '31536000x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="StorageTokenExpiresSoon", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: []
+  - name: ClientTokenExpiresSoon fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_token_expiry_time_seconds{instance="c1:9090", job="coordinator", role="admin", subject="backup"}'
+        values: '1123200x15'
+      - series: 'coordinator_token_lifetime_seconds{instance="c1:9090", job="coordinator", role="admin", subject="backup"}'
+        values: '31536000x15'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="ClientTokenExpiresSoon", alertstate="firing"}))
+        eval_time: 15m
+        exp_samples: [{value: 1}]
+  - name: ClientTokenExpiresSoon is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_token_expiry_time_seconds{instance="c1:9090", job="coordinator", role="admin", subject="backup"}'
+        values: '1296000x15'
+      - series: 'coordinator_token_lifetime_seconds{instance="c1:9090", job="coordinator", role="admin", subject="backup"}'
+        values: '31536000x15'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="ClientTokenExpiresSoon", alertstate="firing"}))
+        eval_time: 15m
         exp_samples: []
   - name: StorageDown fires
     interval: 1m

@@ -1,0 +1,41 @@
+# Cases that take days. With the interval of alerts_test.yml they would be slow.
+rule_files:
+  - alerts.yml
+evaluation_interval: 1h
+tests:
+  - name: ClientTokenExpiresSoon remembers a nightly job until its next run
+    interval: 1m
+    input_series:
+      - series: 'coordinator_token_expiry_time_seconds{instance="c1:9090", job="coordinator", role="admin", subject="backup"}'
+        values: '1123200x15'
+      - series: 'coordinator_token_lifetime_seconds{instance="c1:9090", job="coordinator", role="admin", subject="backup"}'
+        values: '31536000x15'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="ClientTokenExpiresSoon", alertstate="firing"}))
+        eval_time: 25h
+        exp_samples: [{value: 1}]
+      - expr: count(count by (alertname) (ALERTS{alertname="ClientTokenExpiresSoon", alertstate="firing"}))
+        eval_time: 27h
+        exp_samples: []
+  - name: UpgradeUnfinished fires
+    interval: 4m
+    input_series:
+      - series: 'coordinator_cluster_version_target{instance="c1:9090", job="coordinator"}'
+        values: '2x1100'
+      - series: 'coordinator_cluster_version{instance="c1:9090", job="coordinator"}'
+        values: '1x1100'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
+        eval_time: 73h
+        exp_samples: [{value: 1}]
+  - name: UpgradeUnfinished is quiet
+    interval: 4m
+    input_series:
+      - series: 'coordinator_cluster_version_target{instance="c1:9090", job="coordinator"}'
+        values: '2x1100'
+      - series: 'coordinator_cluster_version{instance="c1:9090", job="coordinator"}'
+        values: '1x1000 2x99'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
+        eval_time: 73h
+        exp_samples: []

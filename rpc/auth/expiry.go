@@ -1,0 +1,142 @@
+package auth
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+)
+
+const (
+	// shortLived is the longest lifetime of a token that Expiries omits. People use such
+	// tokens for a session, and programs renew them without help.
+	shortLived = 24 * time.Hour
+	// A token is in use for inUse after it was noted, and is noted once per noteInterval.
+	inUse        = 15 * time.Minute
+	noteInterval = time.Minute
+	// maxHolders limits the length of Expiries, and maxHolderBytes each text in it.
+	maxHolders     = 100
+	maxHolderBytes = 64
+)
+
+// Term says when a token expires.
+type Term struct {
+	Expires time.Time
+	// Lifetime is the time from iat or nbf to exp. Without both, it is the longest Duration.
+	Lifetime time.Duration
+}
+
+// ReadTerm returns the term of a token without verifying it. It is for the token's holder.
+func ReadTerm(token string) (Term, error) {
+	claims := jwt.MapClaims{}
+	if _, _, err := jwt.NewParser().ParseUnverified(token, claims); err != nil {
+		return Term{}, ErrMalformed
+	}
+	return termOf(claims)
+}
+
+func termOf(claims jwt.MapClaims) (Term, error) {
+	expires, err := claims.GetExpirationTime()
+	if err != nil || expires == nil {
+		return Term{}, ErrClaims
+	}
+	issued, _ := claims.GetIssuedAt() // an invalid claim counts as absent
+	begins, _ := claims.GetNotBefore()
+	if start := cmp.Or(issued, begins); start != nil {
+		return Term{expires.Time, expires.Sub(start.Time)}, nil
+	}
+	return Term{expires.Time, math.MaxInt64}, nil
+}
+
+// longLived reports whether somebody has to remember to renew the token.
+func (t Term) longLived(now time.Time) bool {
+	if t.Lifetime == math.MaxInt64 {
+		return t.Expires.Sub(now) > shortLived
+	}
+	return t.Lifetime > shortLived
+}
+
+// Holder is what a token has in common with its renewals. The texts are valid UTF-8, and
+// may be empty or shortened.
+type Holder struct {
+	Subject string
+	Role    string // AdminRole or StorageRole
+	Tenants string // with commas between
+}
+
+func (p *Principal) holder() Holder {
+	short := func(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxHolderBytes)], "") }
+	h := Holder{Subject: short(p.Subject), Tenants: short(strings.Join(p.tenants, ","))}
+	switch {
+	case p.admin:
+		h.Role = AdminRole
+	case p.storage:
+		h.Role = StorageRole
+	}
+	return h
+}
+
+// Expiry is the token that expires first among those that a holder uses.
+type Expiry struct {
+	Holder
+	Term
+	noted time.Time
+}
+
+func (e Expiry) stale(now time.Time) bool { return now.Sub(e.noted) > inUse }
+
+// Expiries lists the holders of tokens that live for more than a day, and were accepted in
+// the last 15 minutes. It keeps the 100 that expire first, and returns them in that order.
+func (v *Verifier) Expiries() []Expiry { return v.expiries.list(v.opts.Now()) }
+
+// expiries remembers the long-lived tokens in use.
+type expiries struct {
+	mu      sync.Mutex
+	holders map[Holder]Expiry
+}
+
+// use records that a token was accepted. Most calls only read one word.
+func (x *expiries) use(p *Principal, now time.Time) {
+	if !p.longLived {
+		return
+	}
+	interval := now.Unix() / int64(noteInterval/time.Second)
+	if p.noted.Load() != interval && p.noted.Swap(interval) != interval {
+		x.note(Expiry{p.holder(), p.term, now})
+	}
+}
+
+func (x *expiries) note(e Expiry) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	// A renewed token must not hide the old one while some instance still uses that.
+	if old, ok := x.holders[e.Holder]; ok && old.Expires.Before(e.Expires) && !old.stale(e.noted) {
+		return
+	}
+	if x.holders[e.Holder] = e; len(x.holders) <= maxHolders {
+		return
+	}
+	last := e
+	for _, other := range x.holders {
+		if other.stale(e.noted) {
+			last = other
+			break
+		}
+		if other.Expires.After(last.Expires) {
+			last = other
+		}
+	}
+	delete(x.holders, last.Holder)
+}
+
+func (x *expiries) list(now time.Time) []Expiry {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	maps.DeleteFunc(x.holders, func(_ Holder, e Expiry) bool { return e.stale(now) })
+	return slices.SortedFunc(maps.Values(x.holders), func(a, b Expiry) int { return a.Expires.Compare(b.Expires) })
+}
