@@ -17,19 +17,24 @@ import (
 const scaleInterval = time.Second
 
 func (in *invocation) scaleDownCommand() *cli.Command {
+	var check bool
 	return &cli.Command{
 		Name: "scale-down", ArgsUsage: "NAME COUNT", Usage: "Remove numbered storage nodes, and wait for their data",
 		Description: `Keeps COUNT nodes, NAME-0 to NAME-(COUNT-1), and removes those with greater
 numbers, the last one first. It ends when their data is on the other nodes. Run
-it before you scale down a Kubernetes StatefulSet; the Helm chart does that. It
-can be interrupted and repeated.`,
-		Flags: in.flags(""),
+it before you scale down a Kubernetes StatefulSet; the Helm chart checks that. It
+can be interrupted and repeated. A removal that has begun continues without it.`,
+		Flags: in.flags("", &cli.BoolFlag{Name: "check", Destination: &check, Usage: "change nothing, and fail unless those nodes have been removed"}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
 			count, err := strconv.Atoi(in.args[1])
 			if err != nil || count < 1 {
 				return wrongUsage("COUNT is %q, want a number of at least 1", in.args[1])
 			}
-			removed, err := scaleDown(ctx, in, in.args[0], count)
+			step := scaleDown
+			if check {
+				step = checkScaledDown
+			}
+			removed, err := step(ctx, in, in.args[0], count)
 			if err != nil && len(removed) > 0 {
 				return fmt.Errorf("%w; removed before that: %s; a node joins again when it restarts with -join", err, strings.Join(removed, ", "))
 			}
@@ -79,6 +84,22 @@ func scaleDown(ctx context.Context, in *invocation, name string, count int) (rem
 		}
 		removal = a.GetMigrationId()
 	}
+}
+
+// checkScaledDown fails unless scaleDown would have nothing to do.
+func checkScaledDown(ctx context.Context, in *invocation, name string, count int) (removed []string, err error) {
+	busy, err := migrating(ctx, in, "", func(id string) bool { return number(id, name) >= count })
+	if err != nil {
+		return nil, err
+	}
+	last, err := lastNode(ctx, in, name)
+	if err != nil {
+		return nil, err
+	}
+	if busy || last >= count {
+		return nil, fmt.Errorf("the cluster still needs nodes after %s-%d; first run: coordinator node scale-down %s %d", name, count-1, name, count)
+	}
+	return []string{}, nil
 }
 
 // migrating reports whether a migration of one of these nodes has not ended. It fails if

@@ -80,3 +80,17 @@ func TestScaleDownFailsWithItsRemoval(t *testing.T) {
 	run(t, "127.0.0.1:1", "", "node", "scale-down", "storage", "0").
 		expect(t, 2, "", "error: COUNT is \"0\", want a number of at least 1\nUsage: coordinator node scale-down [flags] NAME COUNT (-h for details)\n")
 }
+
+func TestScaleDownCheckChangesNothing(t *testing.T) {
+	const needed = "error: the cluster still needs nodes after storage-0; first run: coordinator node scale-down storage 1\n"
+	member := &shrinking{nodes: []string{"storage-0", "storage-1"}}
+	joining := &shrinking{nodes: []string{"storage-0"}, migrations: []*pb.GetMigrationStatusResponse{{MigrationId: "m", NodeId: "storage-1", Status: "pending"}}}
+	for _, s := range []*shrinking{member, joining} {
+		addr := (&server{other: s.respond}).start(t)
+		run(t, addr, "", "node", "scale-down", "-check", "storage", "1").expect(t, 1, "", needed)
+		run(t, addr, "", "node", "scale-down", "-check", "storage", "2").expect(t, 0, "no node had to be removed\n", "")
+		if len(s.asked) != 0 {
+			t.Errorf("removals of %q", s.asked)
+		}
+	}
+}

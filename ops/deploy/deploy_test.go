@@ -23,26 +23,6 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-func TestConfigurationOfPodsIsValid(t *testing.T) {
-	env := map[string]string{"DATABASE_PASSWORD": "p", "REDIS_PASSWORD": "r"}
-	c, err := config.Load(config.Source{Path: "helm/coordinator.hcl", Env: func(name string) (string, bool) {
-		value, ok := env[name]
-		return value, ok
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(c.Warnings) > 0 || c.NodeID != "auto" || c.Metadata.Postgres == nil || c.Idempotency.Redis == nil {
-		t.Errorf("got %+v", c)
-	}
-	// Pods get the variables that the program reads.
-	for name := range env {
-		if !strings.Contains(read(t, "helm/templates/coordinator.yaml"), `"`+name+`"`) {
-			t.Errorf("coordinators do not get %s", name)
-		}
-	}
-}
-
 // Without cert-manager, the documented command creates certificates for the names at
 // which pods reach each other.
 func TestCertificatesOfPods(t *testing.T) {
@@ -61,9 +41,9 @@ func TestCertificatesOfPods(t *testing.T) {
 		}
 	}
 	for host, files := range map[string][2]string{
-		"coordinator":                  {d.ServerCert, d.ServerKey},
-		"coordinator.pairdb.svc":       {d.ServerCert, d.ServerKey},
-		"storage-0.storage.pairdb.svc": {d.StorageCert, d.StorageKey},
+		"pairdb-coordinator":                         {d.ServerCert, d.ServerKey},
+		"pairdb-coordinator.pairdb.svc":              {d.ServerCert, d.ServerKey},
+		"pairdb-storage-0.pairdb-storage.pairdb.svc": {d.StorageCert, d.StorageKey},
 	} {
 		pair, err := tls.LoadX509KeyPair(files[0], files[1])
 		if err != nil {
@@ -75,69 +55,37 @@ func TestCertificatesOfPods(t *testing.T) {
 	}
 }
 
-// podArguments returns the constant arguments of a container, one per line.
-func podArguments(t *testing.T, path string) (args []string) {
-	t.Helper()
-	for _, m := range regexp.MustCompile(`(?m)^ {12}- (\S+)$`).FindAllStringSubmatch(read(t, path), -1) {
-		args = append(args, m[1])
-	}
-	return args
-}
-
-// storageArguments returns the arguments of a storage node in its manifest and unit.
-func storageArguments(t *testing.T) map[string][]string {
-	t.Helper()
-	found := map[string][]string{"helm": podArguments(t, "helm/templates/storage.yaml")}
-	unit := strings.ReplaceAll(read(t, "systemd/pairdb-storage@.service"), "\\\n", "")
-	line := regexp.MustCompile(`(?m)^ExecStart=\S*/coordinator (.*)$`).FindStringSubmatch(unit)
-	if line == nil {
-		t.Fatal("the unit starts nothing")
-	}
-	found["systemd"] = strings.Fields(line[1])
-	return found
-}
-
-// placeholders match variables that orchestrators replace.
+// placeholders match variables that systemd replaces.
 var placeholders = regexp.MustCompile(`\$[({]\w+[)}]|%i`)
 
 func TestStorageNodesStartWithFlagsThatExist(t *testing.T) {
-	for where, args := range storageArguments(t) {
-		if len(args) == 0 || args[0] != "storage" {
-			t.Fatalf("%s: arguments %q", where, args)
-		}
-		for i := range args {
-			if placeholders.FindString(args[i]) == args[i] {
-				args[i] = "x:1" // perhaps an address
-			}
-			args[i] = placeholders.ReplaceAllString(args[i], "x")
-		}
-		var said strings.Builder
-		var node config.StorageProcess
-		if code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Storage: func(_ context.Context, n config.StorageProcess) error {
-			node = n
-			return nil
-		}}); code != cli.ExitDone {
-			t.Fatalf("%s: %s", where, said.String())
-		}
-		if !node.Sync || node.Join.Coordinator == "" || node.OpsListen == "" || node.Advertise == "" {
-			t.Errorf("%s: got %+v", where, node)
-		}
+	unit := strings.ReplaceAll(read(t, "systemd/pairdb-storage@.service"), "\\\n", "")
+	line := regexp.MustCompile(`(?m)^ExecStart=\S*/coordinator (storage .*)$`).FindStringSubmatch(unit)
+	if line == nil {
+		t.Fatal("the unit starts no storage node")
 	}
-}
-
-// The Job that drains storage nodes fails because of the missing files of its pod, not
-// because of its flags.
-func TestNodesAreDrainedWithFlagsThatExist(t *testing.T) {
-	args := append(podArguments(t, "helm/templates/scale-down.yaml"), "3")
+	args := strings.Fields(line[1])
+	for i := range args {
+		if placeholders.FindString(args[i]) == args[i] {
+			args[i] = "x:1" // perhaps an address
+		}
+		args[i] = placeholders.ReplaceAllString(args[i], "x")
+	}
 	var said strings.Builder
-	if code := cli.Run(t.Context(), args, cli.Env{Stderr: &said}); code != cli.ExitFailed || !strings.Contains(said.String(), "/run/secrets/pairdb/") {
-		t.Errorf("%q: exit %d, %s", args, code, said.String())
+	var node config.StorageProcess
+	if code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Storage: func(_ context.Context, n config.StorageProcess) error {
+		node = n
+		return nil
+	}}); code != cli.ExitDone {
+		t.Fatal(said.String())
+	}
+	if !node.Sync || node.Join.Coordinator == "" || node.OpsListen == "" || node.Advertise == "" {
+		t.Errorf("got %+v", node)
 	}
 }
 
 func TestCoordinatorsStartWithFlagsThatExist(t *testing.T) {
 	for where, pattern := range map[string]string{
-		"helm/templates/coordinator.yaml":    `args: \["(-config)", "(\S+)"\]`,
 		"systemd/pairdb-coordinator.service": `(?m)^ExecStart=\S+/coordinator (-config) (\S+)$`,
 		"Dockerfile":                         `(?m)^CMD \["(-config)", "(\S+)"\]$`,
 	} {

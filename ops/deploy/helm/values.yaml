@@ -1,84 +1,181 @@
-# `make image` builds it. Push it to a registry that your nodes can reach.
-image: pairdb-coordinator:latest
+# ops/docs/operations/kubernetes.md explains the tasks. Below, NAME is the name of the release.
+
+# Replaces NAME in the names of all objects. It must not change after the installation.
+fullnameOverride: ""
+
+# `make image IMAGE=...` builds it. Push it to a registry that your machines can reach.
+# Empty: pairdb-coordinator, with the chart's appVersion as its tag.
+image: ""
+imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# A Secret that you create. Its keys:
+# A Secret that you create. Empty: NAME. Its keys:
 #   DATABASE_PASSWORD, REDIS_PASSWORD  may be missing
 #   token.pem                          verifies the tokens of clients
 #   storage.token                      a token with the role storage, with which storage nodes join
-#   admin.token                        an administrator's token; only the Job that removes storage nodes gets it
-secret: pairdb
+#   admin.token                        an administrator's token; only Jobs get it
+secret: ""
 
-# Environment variables of coordinators. They override the configuration. Usual ones:
-# DATABASE_HOST, DATABASE_PORT, DATABASE_NAME, DATABASE_USER, REDIS_HOST, REDIS_PORT.
+# Environment variables of coordinators. They override the configuration, and the chart's own
+# variables. Usual ones: DATABASE_HOST, DATABASE_PORT, DATABASE_NAME, DATABASE_USER, REDIS_HOST,
+# REDIS_PORT. A value is a text, or a source such as {secretKeyRef: {name: db, key: password}}.
 env: {}
 
-# The text of a configuration file that replaces coordinator.hcl of this chart:
-#   helm install --set-file config=my.hcl
+stores:
+  # Where idempotency records are kept: redis, or postgres (the database of the metadata).
+  idempotency: redis
+  # Keys of the Secret above, with the authorities that sign the certificates of the stores.
+  # Without them, Redis has no TLS, and Postgres only if it offers it, without verification.
+  postgresCA: ""
+  redisCA: ""
+
+# The contents of the block auth of the configuration. Use the keys of your identity provider.
+auth: |
+  jwt {
+    key "dev" {
+      algorithm = "EdDSA"
+      file      = "/run/secrets/pairdb/token.pem"
+    }
+  }
+
+# Blocks that the chart's configuration (templates/_config.tpl) lacks, such as limits or tracing.
+extraConfig: ""
+
+# A whole configuration instead of the chart's: helm install --set-file config=my.hcl
 config: ""
+
+# Settings of all pods. Each `pods` further down overrides them: maps are merged, lists are replaced.
+pods:
+  labels: {}
+  annotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  extraVolumes: []
+  extraVolumeMounts: []
+  # Where the platform assigns users, as OpenShift does, set the three ids to null.
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 65532
+    runAsGroup: 65532
+    fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile: {type: RuntimeDefault}
+
+# The Service NAME-coordinator, for clients. All its ports need TLS and a token.
+service:
+  type: ClusterIP
+  annotations: {}
+  loadBalancerSourceRanges: []
+  # Besides gRPC on port 50051:
+  redis: true # port 6379
+  http: true # port 8080
 
 coordinator:
   # Coordinators are added and removed with the CPU load.
   minReplicas: 2
   maxReplicas: 10
-  # Keys of the Secret above that the configuration reads as files, in
-  # /run/secrets/pairdb.
+  # Keys of the Secret above that the configuration reads as files, in /run/secrets/pairdb.
   files: [token.pem]
   resources:
     requests: {cpu: "1", memory: 512Mi}
     limits: {memory: 1Gi}
+  pods: {}
 
 storage:
-  # Change this number only with `helm upgrade`. It copies the data of the nodes that go
-  # to the others first. `kubectl scale` does not.
+  # Before you lower this number, run `coordinator node scale-down NAME-storage NUMBER`.
   replicas: 3
-  # Size of each volume. It cannot be changed here afterwards.
+  # Size of each volume. To change it, see "Enlarge the volumes" in kubernetes.md.
   size: 50Gi
   # Empty: the cluster's default.
   storageClass: ""
+  # true: a node rather waits than share a machine with another, because both would fail together.
+  onePerMachine: true
   # Nodes are spread over zones. true: a node rather waits than that a zone gets two more
   # than another.
   requireZones: false
-  # Further flags of `coordinator storage`.
+  # Further flags and environment variables of `coordinator storage`.
   args: []
+  env: {}
   # A node uses up to four fifths of its memory limit (-memory in args overrides that), mostly
   # to cache keys. So the request equals the limit.
   resources:
     requests: {cpu: "1", memory: 2Gi}
     limits: {memory: 2Gi}
+  pods: {}
+
+# A Job that stops an upgrade or a rollback which would take away storage nodes that still hold data.
+scaleDownCheck:
+  # true: every upgrade runs it, and needs a coordinator that responds. With Argo CD, which cannot
+  # tell whether storage.replicas became smaller, set it after the first sync.
+  always: false
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {cpu: 500m, memory: 128Mi}
+  pods: {}
+
+backup:
+  # s3://BUCKET/PREFIX/, with a prefix for this release alone. Empty: no backups.
+  url: ""
+  # Backups can be incremental only if they are at most a day apart.
+  schedule: "17 3 * * *"
+  timeZone: Etc/UTC
+  suspend: false
+  # How long backups are kept. Empty: for ever.
+  keep: 30d
+  # Public keys of age (age1...), for which backups are encrypted. Empty: no encryption.
+  recipients: []
+  # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secret: ""
+  # Or annotations that give the ServiceAccount NAME-backup access, such as eks.amazonaws.com/role-arn.
+  serviceAccountAnnotations: {}
+  # Further flags and environment variables, such as AWS_REGION and AWS_ENDPOINT_URL.
+  args: []
+  env: {}
+  # A backup that takes longer is stopped, so that it does not hold up the next one.
+  deadlineSeconds: 72000
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+    limits: {memory: 512Mi}
+  pods: {}
 
 tls:
   # cert-manager creates the Secrets below. With false you create them, each with ca.crt,
-  # tls.crt and tls.key. For a trial in the namespace pairdb:
-  #   coordinator certs -dev certs -hosts 'coordinator,coordinator.pairdb.svc,*.storage.pairdb.svc'
+  # tls.crt and tls.key. For a trial of the release pairdb in the namespace pairdb:
+  #   coordinator certs -dev certs -hosts 'pairdb-coordinator,pairdb-coordinator.pairdb.svc,*.pairdb-storage.pairdb.svc'
   #   for name in server coordinator storage; do
-  #     kubectl create secret generic $name-tls --from-file=ca.crt=certs/ca.pem \
+  #     kubectl create secret generic pairdb-$name-tls --from-file=ca.crt=certs/ca.pem \
   #       --from-file=tls.crt=certs/$name.pem --from-file=tls.key=certs/$name-key.pem
   #   done
   certManager: true
-  # An existing issuer, as {name: ..., kind: ClusterIssuer}. It must provide ca.crt, which
-  # ACME issuers do not. Empty: the chart creates an authority.
+  # An existing issuer, as {name: ..., kind: ClusterIssuer}. It must provide ca.crt, which ACME
+  # issuers do not. Storage nodes trust everybody who can get a certificate from it.
+  # Empty: the chart creates an authority.
   issuerRef: {}
+  # Empty: NAME-server-tls, and so on.
   secrets:
-    server: server-tls # of coordinators, for clients
-    coordinator: coordinator-tls # of coordinators, for storage nodes
-    storage: storage-tls
+    server: "" # of coordinators, for clients
+    coordinator: "" # of coordinators, for storage nodes
+    storage: ""
   # More DNS names at which clients reach coordinators.
   hosts: []
 
 networkPolicy:
   # Only coordinators can reach storage nodes.
   enabled: true
+  # Who can reach the Service, as in `from` of a NetworkPolicy. Empty: everybody.
+  clients: []
   # What coordinators can reach besides storage nodes: Postgres and Redis.
   egressPorts: [5432, 6379]
 
 monitoring:
   # The namespace of Prometheus, which may scrape the pods.
   namespace: monitoring
-  # These two need the Prometheus Operator.
+  # This and the alerts need the Prometheus Operator.
   serviceMonitor: false
+  # These two show only this release, by a label that the ServiceMonitor adds.
   alerts: false
-  # A ConfigMap for Grafana's sidecar.
-  dashboard: false
+  dashboard: false # a ConfigMap for Grafana's sidecar
   # Labels by which your Prometheus finds them, such as {release: kube-prometheus-stack}.
   labels: {}

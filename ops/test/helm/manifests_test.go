@@ -1,9 +1,7 @@
 package helm
 
 import (
-	"bytes"
-	"fmt"
-	"regexp"
+	"cmp"
 	"slices"
 	"strings"
 	"testing"
@@ -36,13 +34,21 @@ func templates(t *testing.T, all objects) map[string]corev1.PodTemplateSpec {
 	}
 }
 
-func TestSelectorsMeetTheirPods(t *testing.T) {
-	all := render(t, "")
+// allTemplates adds those of Jobs.
+func allTemplates(t *testing.T, all objects) map[string]corev1.PodTemplateSpec {
 	pods := templates(t, all)
+	pods["scale-down-check"] = get[*batchv1.Job](t, all, "Job/scale-down-check").Spec.Template
+	pods["backup"] = get[*batchv1.CronJob](t, all, "CronJob/backup").Spec.JobTemplate.Spec.Template
+	return pods
+}
+
+func TestSelectorsMeetTheirPods(t *testing.T) {
+	all := render(t, everything)
+	pods := allTemplates(t, all)
 	meets := func(what, app string, selector labels.Selector) {
 		t.Helper()
 		for other, pod := range pods {
-			if got := selector.Matches(labels.Set(pod.Labels)); got != (other == app) {
+			if got := selector.Matches(labels.Set(pod.Labels)); got != (other == app || app == "jobs" && pod.Spec.RestartPolicy == corev1.RestartPolicyNever) {
 				t.Errorf("%s selects the pods of %s: %t", what, other, got)
 			}
 		}
@@ -68,7 +74,7 @@ func TestSelectorsMeetTheirPods(t *testing.T) {
 			meets(name, app, selector(o.Spec.Selector))
 		case *appsv1.StatefulSet:
 			meets(name, app, selector(o.Spec.Selector))
-			if all["Service/"+o.Spec.ServiceName] == nil {
+			if all["Service/"+strings.TrimPrefix(o.Spec.ServiceName, "db-")] == nil {
 				t.Errorf("%s: its service %s is missing", name, o.Spec.ServiceName)
 			}
 		case *policyv1.PodDisruptionBudget:
@@ -83,7 +89,7 @@ func TestSelectorsMeetTheirPods(t *testing.T) {
 				}
 			}
 		case *autoscalingv2.HorizontalPodAutoscaler:
-			if target := o.Spec.ScaleTargetRef; all[target.Kind+"/"+target.Name] == nil {
+			if target := o.Spec.ScaleTargetRef; all[target.Kind+"/"+strings.TrimPrefix(target.Name, "db-")] == nil {
 				t.Errorf("%s: its target %s/%s is missing", name, target.Kind, target.Name)
 			}
 		}
@@ -98,7 +104,7 @@ func TestPodsAreConfinedBoundedAndProbed(t *testing.T) {
 	all := render(t, "")
 	for app, pod := range templates(t, all) {
 		spec, c := pod.Spec, pod.Spec.Containers[0]
-		if all["ServiceAccount/"+spec.ServiceAccountName] == nil {
+		if all["ServiceAccount/"+strings.TrimPrefix(spec.ServiceAccountName, "db-")] == nil {
 			t.Errorf("%s: service account %q is missing", app, spec.ServiceAccountName)
 		}
 		if s := spec.SecurityContext; s.RunAsNonRoot == nil || !*s.RunAsNonRoot || s.SeccompProfile == nil {
@@ -136,61 +142,50 @@ func TestPodsAreConfinedBoundedAndProbed(t *testing.T) {
 	}
 }
 
-// Each process gets exactly the files that its configuration names.
+// Each pod gets only the secrets that it needs.
 func TestPodsGetTheirSecrets(t *testing.T) {
-	all := render(t, "")
-	pods := templates(t, all)
-	pods["scale-down"] = get[*batchv1.Job](t, all, "Job/storage-scale-down").Spec.Template
-	for app, pod := range pods {
-		settings := strings.Join(pod.Spec.Containers[0].Args, "\n")
+	const job = "admin.token ca.pem"
+	want := map[string]string{
+		"coordinator": "ca.pem coordinator-key.pem coordinator.pem server-key.pem server.pem stores.pem",
+		"storage":     "ca.pem storage-key.pem storage.pem storage.token", "backup": job, "scale-down-check": job,
+	}
+	for app, pod := range allTemplates(t, render(t, `{backup: {url: "s3://b/"}, coordinator: {files: []}, stores: {postgresCA: stores.pem, redisCA: stores.pem}}`)) {
 		var files []string
 		for _, v := range pod.Spec.Volumes {
-			switch {
-			case v.Projected != nil:
-				for _, source := range v.Projected.Sources {
-					for _, item := range source.Secret.Items {
-						files = append(files, item.Path)
-					}
+			for _, source := range cmp.Or(v.Projected, new(corev1.ProjectedVolumeSource)).Sources {
+				if len(source.Secret.Items) == 0 {
+					t.Errorf("%s gets all of %s", app, source.Secret.Name)
 				}
-			case v.ConfigMap != nil:
-				settings = get[*corev1.ConfigMap](t, all, "ConfigMap/"+v.ConfigMap.Name).Data["coordinator.hcl"]
+				for _, item := range source.Secret.Items {
+					files = append(files, item.Path)
+				}
 			}
 		}
-		for _, m := range regexp.MustCompile(`/run/secrets/pairdb/([\w.-]+)`).FindAllStringSubmatch(settings, -1) {
-			if !slices.Contains(files, m[1]) {
-				t.Errorf("%s: its configuration names %s, and it gets %q", app, m[1], files)
-			}
-		}
-		if slices.Contains(files, "admin.token") != (app == "scale-down") {
-			t.Errorf("only the Job needs an administrator's token, and %s gets %q", app, files)
-		}
-		if slices.Sort(files); len(files) < 4 || len(slices.Compact(slices.Clone(files))) != len(files) {
+		if slices.Sort(files); strings.Join(files, " ") != want[app] {
 			t.Errorf("%s gets %q", app, files)
 		}
 	}
 }
 
-func TestCoordinatorsReadTheirConfiguration(t *testing.T) {
-	all := render(t, "")
-	var config *corev1.ConfigMap
-	for _, volume := range templates(t, all)["coordinator"].Spec.Volumes {
-		if volume.ConfigMap != nil {
-			config = get[*corev1.ConfigMap](t, all, "ConfigMap/"+volume.ConfigMap.Name)
+// Argo CD renders the chart without a cluster, and runs pre-install and pre-upgrade hooks before its first sync.
+func TestNoHookPrecedesTheFirstSync(t *testing.T) {
+	for values, want := range map[string]string{everything: "pre-rollback", "scaleDownCheck: {always: true}": "pre-upgrade,pre-rollback"} {
+		var hooks []string
+		for _, object := range render(t, values) {
+			if hook, ok := object.(metav1.Object).GetAnnotations()["helm.sh/hook"]; ok {
+				hooks = append(hooks, hook)
+			}
 		}
-	}
-	if config == nil || !bytes.Contains([]byte(config.Data["coordinator.hcl"]), []byte(`node_id  = "auto"`)) {
-		t.Errorf("the configuration is %+v", config)
-	}
-	c := templates(t, all)["coordinator"].Spec.Containers[0]
-	if want := "[-config /etc/pairdb/coordinator.hcl]"; fmt.Sprint(c.Args) != want {
-		t.Errorf("arguments %v, want %s", c.Args, want)
+		if !slices.Equal(hooks, []string{want}) {
+			t.Errorf("the hooks are %q, want %s", hooks, want)
+		}
 	}
 }
 
 func TestPodsAreSpreadOverZones(t *testing.T) {
 	for app, pod := range templates(t, render(t, "")) {
 		zones := pod.Spec.TopologySpreadConstraints[0]
-		if zones.TopologyKey != corev1.LabelTopologyZone || zones.MaxSkew != 1 || zones.LabelSelector.MatchLabels["app"] != app {
+		if zones.TopologyKey != corev1.LabelTopologyZone || zones.MaxSkew != 1 || zones.LabelSelector.MatchLabels["app.kubernetes.io/component"] != app {
 			t.Errorf("%s: got %+v", app, zones)
 		}
 	}
@@ -204,7 +199,7 @@ func TestUpdatesKeepServing(t *testing.T) {
 		t.Errorf("coordinators are updated with %+v", update)
 	}
 	pods := templates(t, all)
-	const shutdown, preStop = 30, 5 // seconds, of coordinator.hcl and below
+	const shutdown, preStop = 30, 5 // seconds, of the configuration and below
 	coordinator := pods["coordinator"].Spec
 	if s := coordinator.Containers[0].Lifecycle.PreStop.Sleep; s == nil || s.Seconds != preStop {
 		t.Errorf("preStop is %+v", s)

@@ -1,14 +1,10 @@
-// Package helm tests the Helm chart.
 package helm
 
 import (
 	"bufio"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -28,7 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 )
 
-// objects contains the decoded manifests by kind and name.
+// objects contains the decoded manifests by kind and name, without the name of the release.
 type objects map[string]runtime.Object
 
 var scheme = runtime.NewScheme()
@@ -44,43 +40,17 @@ func init() {
 	}
 }
 
-const chart = "../../deploy/helm"
-
-// helm runs the helm program, and returns its standard output.
-func helm(t *testing.T, stdin string, args ...string) (string, error) {
+// manifests renders the release db in the namespace pairdb. Values is YAML that overrides the default values.
+func manifests(t *testing.T, values string) (string, error) {
 	t.Helper()
-	if _, err := exec.LookPath("helm"); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatalf("CI needs helm: %v", err)
-		}
-		t.Skip("NOT CHECKED: helm is not on PATH (conda-forge: kubernetes-helm)")
-	}
-	var errs strings.Builder
-	cmd := exec.CommandContext(t.Context(), "helm", append(args, "--namespace", "pairdb")...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &errs
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("helm: %w\n%s%s", err, out, &errs)
-	}
-	return string(out), nil
-}
-
-// manifests renders the chart in dir. Values is YAML that overrides the default values.
-func manifests(t *testing.T, dir, values string) (string, error) {
-	t.Helper()
-	return helm(t, values, "template", "test", dir, "--values", "-")
+	return helm(t, values, "template", "db", chart, "--namespace", "pairdb", "--values", "-")
 }
 
 // render returns the objects that Helm would create, and decodes them strictly: an
 // unknown or repeated field, or a wrong type, is an error.
 func render(t *testing.T, values string) objects {
 	t.Helper()
-	return renderChart(t, chart, values)
-}
-
-func renderChart(t *testing.T, dir, values string) objects {
-	t.Helper()
-	all, err := manifests(t, dir, values)
+	all, err := manifests(t, values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +69,7 @@ func renderChart(t *testing.T, dir, values string) objects {
 			t.Errorf("%v\n%s", err, text)
 			continue
 		}
-		key := kind.Kind + "/" + object.(metav1.Object).GetName()
+		key := kind.Kind + "/" + strings.TrimPrefix(object.(metav1.Object).GetName(), "db-")
 		if found[key] != nil {
 			t.Errorf("%s exists twice", key)
 		}

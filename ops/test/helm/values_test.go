@@ -1,22 +1,22 @@
 package helm
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
 	certmanagerv1 "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
-	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"sigs.k8s.io/yaml"
-)
 
-const allMonitoring = "monitoring: {serviceMonitor: true, alerts: true, dashboard: true, labels: {release: prometheus}}"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
 
 func TestChartPassesLint(t *testing.T) {
 	if _, err := helm(t, "", "lint", "--strict", chart); err != nil {
@@ -24,37 +24,37 @@ func TestChartPassesLint(t *testing.T) {
 	}
 }
 
+func TestChartHasTheVersionOfTheProgram(t *testing.T) {
+	version := get[*appsv1.Deployment](t, render(t, ""), "Deployment/coordinator").Labels["app.kubernetes.io/version"]
+	if out, _, _ := harness.RunCommand(t, nil, "version"); version == "" || !strings.Contains(out, version) {
+		t.Errorf("the chart has the appVersion %q, and the program says: %s", version, out)
+	}
+}
+
 func TestDefaultObjects(t *testing.T) {
 	want := []string{
-		"Certificate/coordinator", "Certificate/pairdb-authority", "Certificate/server", "Certificate/storage", "ConfigMap/coordinator",
-		"Deployment/coordinator", "HorizontalPodAutoscaler/coordinator", "Issuer/pairdb", "Issuer/pairdb-self-signed", "Job/storage-scale-down",
-		"NetworkPolicy/coordinator", "NetworkPolicy/storage", "PodDisruptionBudget/coordinator", "PodDisruptionBudget/storage",
+		"Certificate/authority", "Certificate/coordinator", "Certificate/server", "Certificate/storage", "ConfigMap/coordinator",
+		"Deployment/coordinator", "HorizontalPodAutoscaler/coordinator", "Issuer/authority", "Issuer/self-signed", "Job/scale-down-check",
+		"NetworkPolicy/coordinator", "NetworkPolicy/jobs", "NetworkPolicy/storage", "PodDisruptionBudget/coordinator", "PodDisruptionBudget/storage",
 		"Service/coordinator", "Service/coordinator-pods", "Service/storage", "ServiceAccount/coordinator", "ServiceAccount/storage", "StatefulSet/storage",
 	}
 	if got := names(render(t, "")); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	// What can be left out, and what can be added.
+	// What can be left out.
 	less := names(render(t, "{tls: {certManager: false}, networkPolicy: {enabled: false}}"))
 	if want := slices.DeleteFunc(want, func(name string) bool {
 		return strings.HasPrefix(name, "Certificate/") || strings.HasPrefix(name, "Issuer/") || strings.HasPrefix(name, "NetworkPolicy/")
 	}); !slices.Equal(less, want) {
 		t.Errorf("got %q, want %q", less, want)
 	}
-	more := names(render(t, allMonitoring))
-	for _, name := range []string{"ServiceMonitor/pairdb", "PrometheusRule/pairdb", "ConfigMap/pairdb-dashboard"} {
-		if !slices.Contains(more, name) {
-			t.Errorf("%s is missing", name)
-		}
-	}
 }
 
 func TestValuesReachTheirObjects(t *testing.T) {
 	all := render(t, `
 image: registry.example.com/pairdb:1
-imagePullSecrets: [{name: registry}]
 secret: mine
-env: {DATABASE_HOST: db, DATABASE_PORT: 6432}
+env: {DATABASE_HOST: db, DATABASE_PORT: 6432, LARGE: 10000000, REDIS_PASSWORD: {secretKeyRef: {name: other, key: k}}}
 config: "node_id = \"auto\" # {{ mine }}"
 coordinator: {minReplicas: 3, maxReplicas: 4, files: [jwks.json], resources: {limits: {memory: 3Gi}}}
 storage: {replicas: 7, size: 1Ti, storageClass: fast, requireZones: true, args: [-watch-log=128], resources: {limits: {memory: 5Gi}}}
@@ -75,9 +75,8 @@ networkPolicy: {egressPorts: [6432]}
 		}
 	}
 	for what, values := range map[string][2]any{
-		"image":       {coordinator.Image + " " + storage.Image, "registry.example.com/pairdb:1 registry.example.com/pairdb:1"},
-		"pull secret": {get[*corev1.ServiceAccount](t, all, "ServiceAccount/storage").ImagePullSecrets[0].Name, "registry"},
-		"environment": {env, map[string]string{"DATABASE_PASSWORD": "mine", "REDIS_PASSWORD": "mine", "DATABASE_HOST": "db", "DATABASE_PORT": "6432",
+		"image": {coordinator.Image + " " + storage.Image, "registry.example.com/pairdb:1 registry.example.com/pairdb:1"},
+		"environment": {env, map[string]string{"DATABASE_PASSWORD": "mine", "REDIS_PASSWORD": "other", "LARGE": "10000000", "DATABASE_HOST": "db", "DATABASE_PORT": "6432",
 			"COORDINATOR_ZONE": "metadata.labels['topology.kubernetes.io/zone']"}},
 		"configuration": {get[*corev1.ConfigMap](t, all, "ConfigMap/coordinator").Data["coordinator.hcl"], "node_id = \"auto\" # {{ mine }}\n"},
 		"coordinators":  {[]int32{*scaling.MinReplicas, scaling.MaxReplicas}, []int32{3, 4}},
@@ -86,7 +85,7 @@ networkPolicy: {egressPorts: [6432]}
 		"volume":        {nodes.VolumeClaimTemplates[0].Spec.Resources.Requests.Storage().String() + " " + *nodes.VolumeClaimTemplates[0].Spec.StorageClassName, "1Ti fast"},
 		"zones":         {string(nodes.Template.Spec.TopologySpreadConstraints[0].WhenUnsatisfiable), "DoNotSchedule"},
 		"arguments":     {storage.Args[len(storage.Args)-1], "-watch-log=128"},
-		"egress":        {get[*networkingv1.NetworkPolicy](t, all, "NetworkPolicy/coordinator").Spec.Egress[1].Ports[0].Port.IntValue(), 6432},
+		"egress":        {get[*networkingv1.NetworkPolicy](t, all, "NetworkPolicy/coordinator").Spec.Egress[1].Ports[2].Port.IntValue(), 6432},
 	} {
 		if !reflect.DeepEqual(values[0], values[1]) {
 			t.Errorf("%s: got %v, want %v", what, values[0], values[1])
@@ -106,57 +105,61 @@ func TestConfigurationRestartsCoordinators(t *testing.T) {
 
 func TestInvalidValuesAreRejected(t *testing.T) {
 	for values, want := range map[string]string{
-		"storage: {replica: 5}":                "at '/storage': additional properties 'replica' not allowed",
-		"storage: {replicas: 0}":               "at '/storage/replicas': minimum: got 0, want 1",
-		"storage: {replicas: three}":           "at '/storage/replicas': got string, want integer",
-		"storage: {size: 50GB}":                "at '/storage/size': '50GB' does not match pattern",
-		"image: ''":                            "at '/image': minLength: got 0, want 1",
-		"env: {database-host: x}":              "'database-host' does not match pattern",
-		"tls: {issuerRef: {kind: Issuer}}":     "at '/tls/issuerRef': properties 'name' required, if 'kind' exists",
-		"tls: {secrets: {server: Upper Case}}": "at '/tls/secrets/server': 'Upper Case' does not match pattern",
-		"networkPolicy: {egressPorts: [0]}":    "at '/networkPolicy/egressPorts/0': minimum: got 0, want 1",
-		"monitoring: {alerts: 'yes'}":          "at '/monitoring/alerts': got string, want boolean",
+		"storage: {replica: 5}":                    "at '/storage': additional properties 'replica' not allowed",
+		"storage: {replicas: 0}":                   "at '/storage/replicas': minimum: got 0, want 1",
+		"storage: {replicas: three}":               "at '/storage/replicas': got string, want integer",
+		"storage: {size: 50GB}":                    "at '/storage/size': '50GB' does not match pattern",
+		"backup: {url: /backups}":                  "at '/backup/url'",
+		"backup: {keep: a month}":                  "at '/backup/keep'",
+		"backup: {recipients: [AGE-SECRET-KEY-1]}": "at '/backup/recipients/0'",
+		"pods: {nodeselector: {}}":                 "additional properties 'nodeselector' not allowed",
+		"coordinator: {minReplicas: 11}":           "greater than coordinator.maxReplicas",
+		"monitoring: {alerts: true}":               "need monitoring.serviceMonitor",
+		"env: {database-host: x}":                  "'database-host' does not match pattern",
+		"tls: {issuerRef: {kind: Issuer}}":         "at '/tls/issuerRef': properties 'name' required, if 'kind' exists",
+		"tls: {secrets: {server: Upper Case}}":     "at '/tls/secrets/server': 'Upper Case' does not match pattern",
+		"networkPolicy: {egressPorts: [0]}":        "at '/networkPolicy/egressPorts/0': minimum: got 0, want 1",
+		"monitoring: {alerts: 'yes'}":              "at '/monitoring/alerts': got string, want boolean",
 	} {
-		if _, err := manifests(t, chart, values); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := manifests(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", values, err, want)
 		}
 	}
 }
 
-func TestMonitoring(t *testing.T) {
-	all := render(t, allMonitoring)
-	text, err := os.ReadFile("../../deploy/helm/prometheus/alerts.yml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var want monitoringv1.PrometheusRuleSpec
-	if err := yaml.UnmarshalStrict(text, &want); err != nil {
-		t.Fatal(err)
-	}
-	rule := get[*monitoringv1.PrometheusRule](t, all, "PrometheusRule/pairdb")
-	if len(want.Groups) == 0 || !reflect.DeepEqual(rule.Spec, want) || rule.Labels["release"] != "prometheus" {
-		t.Errorf("the alerts differ from prometheus/alerts.yml: %+v", rule)
-	}
-	if text, err = os.ReadFile("../../deploy/helm/grafana/dashboard.json"); err != nil {
-		t.Fatal(err)
-	}
-	if got := get[*corev1.ConfigMap](t, all, "ConfigMap/pairdb-dashboard").Data["pairdb.json"]; strings.TrimSpace(got) != strings.TrimSpace(string(text)) {
-		t.Error("the dashboard differs from grafana/dashboard.json")
-	}
-	// The alerts expect jobs that are named like the apps.
-	monitor := get[*monitoringv1.ServiceMonitor](t, all, "ServiceMonitor/pairdb").Spec
-	jobs := map[string]int{}
-	for _, object := range all {
-		if s, ok := object.(*corev1.Service); ok && slices.Contains(monitor.Selector.MatchExpressions[0].Values, s.Labels[monitor.Selector.MatchExpressions[0].Key]) {
-			for _, port := range s.Spec.Ports {
-				if port.Name == monitor.Endpoints[0].Port {
-					jobs[s.Labels[monitor.JobLabel]]++
-				}
-			}
+func TestSettingsOfPodsReachAllPods(t *testing.T) {
+	values := strings.Replace(everything, "storage: {", `storage: {pods: {nodeSelector: {disk: ssd}, labels: {app.kubernetes.io/component: x},
+  affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: rack}]}}}, `, 1)
+	for app, pod := range allTemplates(t, render(t, values)) {
+		spec := pod.Spec
+		got := fmt.Sprintln(pod.Labels["team"], pod.Labels["app.kubernetes.io/component"], pod.Annotations["prometheus.io/scrape"], spec.NodeSelector["pool"],
+			spec.Tolerations[0].Key, spec.PriorityClassName, spec.ImagePullSecrets[0].Name, spec.Containers[0].VolumeMounts[0].MountPath,
+			slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == "extra" }))
+		if want := "data " + app + " false data data system-cluster-critical registry /extra true\n"; got != want {
+			t.Errorf("got %swant %s", got, want)
+		}
+		if own := app == "storage"; (spec.NodeSelector["disk"] == "ssd") != own || (spec.Affinity != nil) != own ||
+			own && len(spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) != 2 {
+			t.Errorf("%s has %v and %v", app, spec.NodeSelector, spec.Affinity)
 		}
 	}
-	if !reflect.DeepEqual(jobs, map[string]int{"coordinator": 1, "storage": 1}) {
-		t.Errorf("scraped are %v", jobs)
+}
+
+func TestProgramAcceptsEveryConfiguration(t *testing.T) {
+	trial, err := os.ReadFile(chart + "/values-trial.yaml")
+	check(t, err)
+	for values, want := range map[string]string{
+		string(trial):                          `idempotency "postgres"`,
+		"stores: {postgresCA: postgres.pem}":   "/postgres.pem",
+		"stores: {redisCA: redis.pem}":         "/redis.pem",
+		"service: {redis: false, http: false}": "}\n\nstorage {",
+		`auth: 'jwt { jwks_file = "jwks" }'`:   "jwks_file",
+	} {
+		text, file := get[*corev1.ConfigMap](t, render(t, values), "ConfigMap/coordinator").Data["coordinator.hcl"], filepath.Join(t.TempDir(), "c.hcl")
+		check(t, os.WriteFile(file, []byte(text), 0o600))
+		if _, said, code := harness.RunCommand(t, nil, "validate", file); code != 0 || !strings.Contains(text, want) {
+			t.Errorf("%s: %s\n%s", values, said, text)
+		}
 	}
 }
 
@@ -164,9 +167,9 @@ func TestMonitoring(t *testing.T) {
 func TestCertificates(t *testing.T) {
 	all := render(t, "tls: {hosts: [db.example.com], secrets: {server: other}, issuerRef: {name: vault, kind: ClusterIssuer}}")
 	for name, hosts := range map[string][]string{
-		"server":      {"localhost", "coordinator", "coordinator.pairdb.svc", "db.example.com"},
+		"server":      {"localhost", "db-coordinator", "db-coordinator.pairdb.svc", "db.example.com"},
 		"coordinator": {"coordinator"},
-		"storage":     {"*.storage.pairdb.svc"},
+		"storage":     {"*.db-storage.pairdb.svc"},
 	} {
 		c := get[*certmanagerv1.Certificate](t, all, "Certificate/"+name).Spec
 		for _, host := range hosts {
@@ -189,7 +192,7 @@ func TestCertificates(t *testing.T) {
 			t.Errorf("no pod uses the Secret %s", c.SecretName)
 		}
 	}
-	if all["Issuer/pairdb"] != nil {
+	if all["Issuer/authority"] != nil {
 		t.Error("there are two issuers")
 	}
 }

@@ -1,52 +1,65 @@
-{{/* Fields of every pod. Neither process uses the Kubernetes API. */}}
-{{- define "pod" -}}
-automountServiceAccountToken: false
-enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+{{/* Templates with several arguments take a list. Its first element is the chart's context. */}}
+
+{{/* The beginning of every object's name. Kubernetes limits the whole name, so a long one ends in a hash. */}}
+{{- define "pairdb.name" -}}
+{{- $name := .Values.fullnameOverride | default .Release.Name }}
+{{- if gt (len $name) 40 }}{{ trunc 31 $name }}-{{ sha256sum $name | trunc 8 }}{{ else }}{{ $name }}{{ end }}
 {{- end }}
 
-{{- define "container" -}}
-image: {{ .Values.image | quote }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: ["ALL"]
+{{/* The labels that select the pods of a component. They must never change. */}}
+{{- define "pairdb.selector" -}}
+app.kubernetes.io/name: pairdb
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
-{{/* A Secret's certificate, under the names that the configuration uses. */}}
-{{- define "certificate" -}}
+{{/* Name and labels of an object. Arguments: its component, and the end of its name if that differs. The caller may add labels. */}}
+{{- define "pairdb.metadata" -}}
+{{- $ := first . -}}
+name: {{ include "pairdb.name" $ }}-{{ last . }}
+namespace: {{ $.Release.Namespace | quote }}
+labels:
+  {{- include "pairdb.selector" (list $ (index . 1)) | nindent 2 }}
+  app.kubernetes.io/version: {{ $.Chart.AppVersion | quote }}
+  app.kubernetes.io/managed-by: {{ $.Release.Service }}
+{{- end }}
+
+{{- define "pairdb.secret" -}}
+{{ .Values.secret | default (include "pairdb.name" .) | quote }}
+{{- end }}
+
+{{/* The name of the Secret with a certificate: server, coordinator or storage. */}}
+{{- define "pairdb.tlsSecret" -}}
+{{- $ := first . -}}
+{{ get $.Values.tls.secrets (last .) | default (printf "%s-%s-tls" (include "pairdb.name" $) (last .)) | quote }}
+{{- end }}
+
+{{/* A source of a projected volume: a certificate and its key, under the names that the configuration uses. */}}
+{{- define "pairdb.certificate" -}}
 - secret:
-    name: {{ index .secrets .name }}
+    name: {{ include "pairdb.tlsSecret" . }}
     items:
-      - {key: tls.crt, path: {{ .name }}.pem}
-      - {key: tls.key, path: {{ .name }}-key.pem}
-{{- if .ca }}
+      - {key: tls.crt, path: {{ last . }}.pem}
+      - {key: tls.key, path: {{ last . }}-key.pem}
+{{- end }}
+
+{{/* Likewise, the authority of a certificate. */}}
+{{- define "pairdb.authority" -}}
+- secret:
+    name: {{ include "pairdb.tlsSecret" . }}
+    items:
       - {key: ca.crt, path: ca.pem}
 {{- end }}
-{{- end }}
 
-{{/* The certificate of storage nodes, and the key "token" of the Secret. */}}
-{{- define "storage.secrets" -}}
-- name: secrets
-  projected:
-    defaultMode: 0440
-    sources:
-      {{- include "certificate" (dict "secrets" .values.tls.secrets "name" "storage" "ca" true) | nindent 6 }}
-      - secret:
-          name: {{ .values.secret }}
-          items:
-            - {key: {{ .token }}, path: {{ .token }} }
+{{/* Likewise, keys of the operator's Secret. A source without items would reveal all of them. */}}
+{{- define "pairdb.files" -}}
+{{- $ := first . }}
+{{- with rest . | compact | uniq -}}
+- secret:
+    name: {{ include "pairdb.secret" $ }}
+    items:
+      {{- range . }}
+      - {key: {{ quote . }}, path: {{ quote . }}}
+      {{- end }}
 {{- end }}
-
-{{/* The text of the configuration file. */}}
-{{- define "config" -}}
-{{ .Values.config | default (.Files.Get "coordinator.hcl") }}
 {{- end }}

@@ -1,46 +1,47 @@
 {{- if .Values.tls.certManager }}
-{{- $issuer := .Values.tls.issuerRef | default (dict "name" "pairdb") }}
+{{- $name := include "pairdb.name" . }}
+{{- $issuer := .Values.tls.issuerRef | default (dict "name" (print $name "-authority")) }}
 {{- $domain := printf "%s.svc" .Release.Namespace }}
 {{- if not .Values.tls.issuerRef }}
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
-  name: pairdb-self-signed
+  {{- include "pairdb.metadata" (list . "authority" "self-signed") | nindent 2 }}
 spec:
   selfSigned: {}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: pairdb-authority
+  {{- include "pairdb.metadata" (list . "authority") | nindent 2 }}
 spec:
   isCA: true
-  commonName: pairdb
-  secretName: pairdb-authority
+  commonName: {{ $name }}-authority
+  secretName: {{ $name }}-authority
   duration: 87600h
   # With the same key, certificates remain valid when the authority's is renewed.
   privateKey:
     algorithm: ECDSA
     rotationPolicy: Never
   issuerRef:
-    name: pairdb-self-signed
+    name: {{ $name }}-self-signed
 ---
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
-  name: pairdb
+  {{- include "pairdb.metadata" (list . "authority") | nindent 2 }}
 spec:
   ca:
-    secretName: pairdb-authority
+    secretName: {{ $name }}-authority
 {{- end }}
 ---
 # For clients. localhost is for kubectl port-forward.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: server
+  {{- include "pairdb.metadata" (list . "coordinator" "server") | nindent 2 }}
 spec:
-  secretName: {{ .Values.tls.secrets.server }}
+  secretName: {{ include "pairdb.tlsSecret" (list . "server") }}
   privateKey:
     algorithm: ECDSA
     rotationPolicy: Always
@@ -50,8 +51,8 @@ spec:
   dnsNames:
     - localhost
     {{- range $service := list "coordinator" "coordinator-pods" }}
-    - {{ $service }}
-    - {{ $service }}.{{ $domain }}
+    - {{ $name }}-{{ $service }}
+    - {{ $name }}-{{ $service }}.{{ $domain }}
     {{- end }}
     {{- range .Values.tls.hosts }}
     - {{ . | quote }}
@@ -61,9 +62,9 @@ spec:
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: coordinator
+  {{- include "pairdb.metadata" (list . "coordinator") | nindent 2 }}
 spec:
-  secretName: {{ .Values.tls.secrets.coordinator }}
+  secretName: {{ include "pairdb.tlsSecret" (list . "coordinator") }}
   privateKey:
     algorithm: ECDSA
     rotationPolicy: Always
@@ -75,14 +76,14 @@ spec:
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: storage
+  {{- include "pairdb.metadata" (list . "storage") | nindent 2 }}
 spec:
-  secretName: {{ .Values.tls.secrets.storage }}
+  secretName: {{ include "pairdb.tlsSecret" (list . "storage") }}
   privateKey:
     algorithm: ECDSA
     rotationPolicy: Always
   issuerRef:
     {{- toYaml $issuer | nindent 4 }}
   usages: [digital signature, server auth]
-  dnsNames: ["*.storage.{{ $domain }}"]
+  dnsNames: ["*.{{ $name }}-storage.{{ $domain }}"]
 {{- end }}

@@ -1,88 +1,74 @@
 {{- if .Values.networkPolicy.enabled }}
-# Only the connections listed here are allowed, to and from the pods.
+{{- $coordinators := dict "matchLabels" (include "pairdb.selector" (list . "coordinator") | fromYaml) }}
+{{- $storage := dict "matchLabels" (include "pairdb.selector" (list . "storage") | fromYaml) }}
+{{- $release := dict "matchLabels" (omit $storage.matchLabels "app.kubernetes.io/component") }}
+{{- $prometheus := dict "matchLabels" (dict "kubernetes.io/metadata.name" .Values.monitoring.namespace) -}}
+# Only the connections listed here are allowed, to and from the pods. Probes come from the
+# machine itself and need no rule. The name server may be on the machine, or in any pod.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: coordinator
+  {{- include "pairdb.metadata" (list . "coordinator") | nindent 2 }}
 spec:
-  podSelector:
-    matchLabels:
-      app: coordinator
-  policyTypes: ["Ingress", "Egress"]
+  podSelector: {{ toJson $coordinators }}
+  policyTypes: [Ingress, Egress]
   ingress:
-    # Clients: all pods of the cluster. Restrict it to yours.
-    - from:
-        - namespaceSelector: {}
-      ports:
-        - port: grpc
-    # Prometheus. Probes come from the node itself and need no rule.
-    - from:
-        - namespaceSelector:
-            matchLabels:
-              kubernetes.io/metadata.name: {{ .Values.monitoring.namespace }}
-      ports:
-        - port: ops
-  egress:
-    - to:
-        - podSelector:
-            matchLabels:
-              app: storage
-      ports:
-        - port: 7000
-    # Postgres and Redis at any address.
     - ports:
+        {{- range $name, $_ := include "pairdb.clientPorts" . | fromYaml }}
+        - port: {{ $name }}
+        {{- end }}
+      {{- with .Values.networkPolicy.clients }}
+      from:
+        - podSelector: {{ toJson $release }}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    - ports: [{port: ops}]
+      from:
+        - namespaceSelector: {{ toJson $prometheus }}
+  egress:
+    - ports: [{port: 7000}]
+      to:
+        - podSelector: {{ toJson $storage }}
+    - ports:
+        - {port: 53, protocol: UDP}
+        - {port: 53, protocol: TCP}
         {{- range .Values.networkPolicy.egressPorts }}
         - port: {{ . }}
         {{- end }}
-    - to:
-        - namespaceSelector: {}
-          podSelector:
-            matchLabels:
-              k8s-app: kube-dns
-      ports:
-        - port: 53
-          protocol: UDP
-        - port: 53
-          protocol: TCP
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: storage
+  {{- include "pairdb.metadata" (list . "storage") | nindent 2 }}
 spec:
-  podSelector:
-    matchLabels:
-      app: storage
-  policyTypes: ["Ingress", "Egress"]
+  podSelector: {{ toJson $storage }}
+  policyTypes: [Ingress, Egress]
   ingress:
-    - from:
-        - podSelector:
-            matchLabels:
-              app: coordinator
-      ports:
-        - port: grpc
-    - from:
-        - namespaceSelector:
-            matchLabels:
-              kubernetes.io/metadata.name: {{ .Values.monitoring.namespace }}
-      ports:
-        - port: ops
+    - ports: [{port: grpc}]
+      from:
+        - podSelector: {{ toJson $coordinators }}
+    - ports: [{port: ops}]
+      from:
+        - namespaceSelector: {{ toJson $prometheus }}
   egress:
     # Storage nodes register with coordinators.
-    - to:
-        - podSelector:
-            matchLabels:
-              app: coordinator
-      ports:
-        - port: 50051
-    - to:
-        - namespaceSelector: {}
-          podSelector:
-            matchLabels:
-              k8s-app: kube-dns
-      ports:
-        - port: 53
-          protocol: UDP
-        - port: 53
-          protocol: TCP
+    - ports: [{port: 50051}]
+      to:
+        - podSelector: {{ toJson $coordinators }}
+    - ports:
+        - {port: 53, protocol: UDP}
+        - {port: 53, protocol: TCP}
+---
+# Jobs reach coordinators and object storage, also in a namespace that denies everything else.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "pairdb.metadata" (list . "jobs") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{ toJson $release.matchLabels }}
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: In, values: [backup, scale-down-check]}
+  policyTypes: [Ingress, Egress]
+  egress: [{}]
 {{- end }}

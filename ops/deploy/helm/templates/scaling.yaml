@@ -1,12 +1,15 @@
+{{- if gt (int .Values.coordinator.minReplicas) (int .Values.coordinator.maxReplicas) }}
+{{- fail "coordinator.minReplicas is greater than coordinator.maxReplicas" }}
+{{- end -}}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
-  name: coordinator
+  {{- include "pairdb.metadata" (list . "coordinator") | nindent 2 }}
 spec:
   scaleTargetRef:
     apiVersion: apps/v1
     kind: Deployment
-    name: coordinator
+    name: {{ include "pairdb.name" . }}-coordinator
   minReplicas: {{ .Values.coordinator.minReplicas }}
   maxReplicas: {{ .Values.coordinator.maxReplicas }}
   metrics:
@@ -26,13 +29,16 @@ spec:
         - type: Pods
           value: 1
           periodSeconds: 60
+{{- /* A majority of three replicas must remain, and a coordinator. */}}
+{{- range list "coordinator" "storage" }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: coordinator
+  {{- include "pairdb.metadata" (list $ .) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
-      app: coordinator
+      {{- include "pairdb.selector" (list $ .) | nindent 6 }}
+{{- end }}

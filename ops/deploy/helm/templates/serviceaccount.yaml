@@ -3,8 +3,6 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ . }}
+  {{- include "pairdb.metadata" (list $ .) | nindent 2 }}
 automountServiceAccountToken: false
-imagePullSecrets:
-  {{- toYaml $.Values.imagePullSecrets | nindent 2 }}
 {{- end }}

@@ -1,0 +1,88 @@
+{{/* The configuration of coordinators. coordinator.hcl at the top of the repository explains all settings. */}}
+{{- define "pairdb.config" -}}
+{{- if .Values.config -}}
+{{ .Values.config }}
+{{- else -}}
+# Pods are replaced often. Each takes the lowest free name coordinator-N.
+node_id  = "auto"
+data_dir = "/var/lib/pairdb"
+{{- range $name, $port := include "pairdb.clientPorts" . | fromYaml }}
+
+{{ eq $name "grpc" | ternary "server" $name }} {
+  listen = "0.0.0.0:{{ $port }}"
+  {{- if eq $name "grpc" }}
+
+  # Shorter than the pod's terminationGracePeriodSeconds.
+  shutdown_timeout = "30s"
+  {{- end }}
+
+  tls {
+    cert_file = "/run/secrets/pairdb/server.pem"
+    key_file  = "/run/secrets/pairdb/server-key.pem"
+  }
+}
+{{- end }}
+
+storage {
+  tls {
+    ca_file   = "/run/secrets/pairdb/ca.pem"
+    cert_file = "/run/secrets/pairdb/coordinator.pem"
+    key_file  = "/run/secrets/pairdb/coordinator-key.pem"
+  }
+}
+
+auth {
+  {{- trim .Values.auth | nindent 2 }}
+}
+
+# Environment variables override the addresses, and give the passwords.
+metadata "postgres" {
+  host     = "postgres"
+  database = "pairdb_metadata"
+  user     = "coordinator"
+
+  # Per coordinator. The database must allow this number, plus one, for each
+  # replica that the HorizontalPodAutoscaler may start.
+  max_connections = 20
+  min_connections = 2
+  {{- include "pairdb.storeTLS" .Values.stores.postgresCA }}
+}
+
+{{ if eq .Values.stores.idempotency "redis" -}}
+idempotency "redis" {
+  address = "redis:6379"
+  {{- include "pairdb.storeTLS" .Values.stores.redisCA }}
+}
+{{- else -}}
+idempotency "postgres" {}
+{{- end }}
+
+metrics {
+  listen = "0.0.0.0:9090"
+}
+{{- end }}
+{{- with .Values.extraConfig }}
+
+{{ . }}
+{{- end }}
+{{- end }}
+
+{{- define "pairdb.storeTLS" -}}
+{{- with . }}
+
+  tls {
+    ca_file = "/run/secrets/pairdb/{{ . }}"
+  }
+{{- end }}
+{{- end }}
+
+{{/* The ports of coordinators for clients, by name. */}}
+{{- define "pairdb.clientPorts" -}}
+grpc: 50051
+{{- if .Values.service.redis }}
+redis: 6379
+{{- end }}
+{{- if .Values.service.http }}
+http: 8080
+{{- end }}
+{{- end }}

@@ -1,0 +1,98 @@
+package helm
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/yaml"
+)
+
+const allMonitoring = "monitoring: {serviceMonitor: true, alerts: true, dashboard: true, labels: {release: prometheus}}"
+
+// The alerts expect jobs that are named like the components, and each pod once.
+func TestPodsAreScraped(t *testing.T) {
+	all := render(t, allMonitoring)
+	monitor := get[*monitoringv1.ServiceMonitor](t, all, "ServiceMonitor/monitoring")
+	jobs := map[string]int{}
+	for _, object := range all {
+		if s, ok := object.(*corev1.Service); ok && selects(monitor.Spec.Selector.MatchLabels, s.Labels) {
+			for _, port := range s.Spec.Ports {
+				if port.Name == monitor.Spec.Endpoints[0].Port {
+					jobs[s.Labels[monitor.Spec.JobLabel]]++
+				}
+			}
+		}
+	}
+	if !maps.Equal(jobs, map[string]int{"coordinator": 1, "storage": 1}) || monitor.Labels["release"] != "prometheus" {
+		t.Errorf("%v scrapes %v", monitor.Labels, jobs)
+	}
+}
+
+// Every metric in an alert is restricted to the label that the ServiceMonitor adds. Nothing else changes.
+func TestAlertsWatchOnlyTheirRelease(t *testing.T) {
+	all := render(t, allMonitoring)
+	label := get[*monitoringv1.ServiceMonitor](t, all, "ServiceMonitor/monitoring").Spec.Endpoints[0].RelabelConfigs[0]
+	matcher := fmt.Sprintf("%s=%q", label.TargetLabel, *label.Replacement)
+	got := get[*monitoringv1.PrometheusRule](t, all, "PrometheusRule/monitoring").Spec
+	rules, err := json.Marshal(got)
+	check(t, err)
+
+	// In these queries, an underscore outside of quotes belongs to a metric or a function.
+	unrestricted := regexp.MustCompile(`\b(up|\w+_\w+)($|[^\w({])|\{[^*]`)
+	for _, group := range got.Groups {
+		for i := range group.Rules {
+			rule := &group.Rules[i]
+			bare := regexp.MustCompile(`group_left|"[^"]*"`).ReplaceAllString(strings.ReplaceAll(rule.Expr.StrVal, matcher, "*"), "")
+			if unrestricted.MatchString(bare) || rule.Labels[label.TargetLabel] != *label.Replacement {
+				t.Errorf("%s is not restricted: %s", rule.Alert, rule.Expr.StrVal)
+			}
+			rule.Expr.StrVal = strings.NewReplacer("{"+matcher+"}", "", matcher+", ", "").Replace(rule.Expr.StrVal)
+			delete(rule.Labels, label.TargetLabel)
+			delete(rule.Labels, "namespace")
+		}
+	}
+	text, err := os.ReadFile(chart + "/prometheus/alerts.yml")
+	check(t, err)
+	var want monitoringv1.PrometheusRuleSpec
+	check(t, yaml.UnmarshalStrict(text, &want))
+	if len(want.Groups) == 0 || !reflect.DeepEqual(got, want) {
+		t.Errorf("the alerts differ from prometheus/alerts.yml: %+v", got)
+	}
+
+	need(t, "promtool", "prometheus")
+	promtool := exec.Command("promtool", "check", "rules", "/dev/stdin")
+	promtool.Stdin = bytes.NewReader(rules)
+	if out, err := promtool.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+func TestDashboardShowsOnlyItsRelease(t *testing.T) {
+	original, err := os.ReadFile(chart + "/grafana/dashboard.json")
+	check(t, err)
+	dashboard := get[*corev1.ConfigMap](t, render(t, allMonitoring), "ConfigMap/dashboard")
+	if len(dashboard.Data) != 1 || dashboard.Labels["grafana_dashboard"] != "1" {
+		t.Fatalf("got %+v", dashboard.ObjectMeta)
+	}
+	for _, text := range dashboard.Data {
+		queries := regexp.MustCompile(`"expr":"(?:[^"\\]|\\.)*"`).FindAllString(text, -1)
+		if want := strings.Count(string(original), `"expr"`); len(queries) != want || !json.Valid([]byte(text)) {
+			t.Errorf("%d of %d queries are left", len(queries), want)
+		}
+		for _, query := range queries {
+			if n := strings.Count(query, "{"); n == 0 || n != strings.Count(query, `{pairdb=\"pairdb/db\"`) {
+				t.Errorf("got %s", query)
+			}
+		}
+	}
+}
