@@ -76,7 +76,7 @@ var processMetrics = []string{
 	"coordinator_idempotency_losses_total",
 }
 
-func TestProcessMetricsExist(t *testing.T) {
+func TestProcessMetricsExistAndAreDocumented(t *testing.T) {
 	files, err := filepath.Glob("../process/*.go")
 	if err != nil {
 		t.Fatal(err)
@@ -88,6 +88,12 @@ func TestProcessMetricsExist(t *testing.T) {
 	for _, name := range processMetrics {
 		if !strings.Contains(source, `"`+name+`"`) {
 			t.Errorf("package process does not register %s", name)
+		}
+	}
+	page := read(t, "../docs/operations/metrics.md")
+	for _, m := range regexp.MustCompile(`"((?:coordinator|storage)_[a-z_]+)"`).FindAllStringSubmatch(source, -1) {
+		if !strings.Contains(page, "`"+m[1]+"`") {
+			t.Errorf("metrics.md does not mention %s", m[1])
 		}
 	}
 }
