@@ -101,7 +101,6 @@ func (o *Options) settings() settings {
 type Store struct {
 	*sqlstore.Store
 	db      *database
-	schema  sqlstore.Schema
 	session *session
 }
 
@@ -160,7 +159,7 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 			LockHints: fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", session.store, "")),
 			Rejected:  isRejected,
 		}, opts.MaxHints, opts.MaxHintBytes),
-		db: db, schema: schema, session: session,
+		db: db, session: session,
 	}, nil
 }
 
