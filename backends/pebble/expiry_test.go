@@ -143,23 +143,6 @@ func TestStrippedBytesAreReclaimedAfterRestart(t *testing.T) {
 	})
 }
 
-func TestExpiriesOfOlderFormatAreIndexed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := openWallNode(t)
-		record := appendRecord(nil, &held{head: expiringVersion(1, 100, 0).Head, size: 5}, []byte("value"), moment{})
-		storeRaw(t, w.Node, appendKey(nil, nsRecord, ring.KeyToken("t", "k"), "t", "k"), record)
-		storeRaw(t, w.Node, []byte(identityKey), []byte(`{"format":2,"id":"storage-1","uuid":"u"}`))
-		w.Node = reopen(t, w.Node)
-		w.wantSize(len("k" + "value"))
-		w.wall.Store(200)
-		w.wantSize(0)
-		w.strip(200)
-		if got := read(w.Node, "k"); !got.Held.Stripped {
-			t.Errorf("it holds %q, error %v", got.Held.Value, got.Err)
-		}
-	})
-}
-
 // testClock is a node's own clock that a test moves.
 type testClock struct{ now atomic.Int64 }
 

@@ -43,7 +43,7 @@ func saved(t *testing.T, id string, keys ...string) []byte {
 		block.Versions = append(block.Versions, v)
 	}
 	for _, err := range []error{
-		w.Contents(&backup.Contents{ID: id, CreatedAt: 1_700_000_000, Version: "v1", Tenants: []string{"shop"}}),
+		w.Contents(&backup.Contents{ID: id, CreatedAt: 1_700_000_000, Version: "v1", Cluster: "c1", Tenants: []string{"shop"}}),
 		w.Tenant(&backup.Tenant{ID: "shop", ReplicationFactor: 3}), w.Versions(block), w.TenantEnd(false), w.End(),
 	} {
 		if err != nil {
@@ -196,6 +196,7 @@ func TestCheckDescribesTenants(t *testing.T) {
 	stored(t, "a", saved(t, "1", "k", "l"))
 	run(t, "", "", "restore", "-check", "a").expect(t, ExitDone, `a is complete: 2 versions of 1 tenant, 22 bytes
 backed up at 2023-11-14T22:13:20Z by coordinator v1 from 0 storage nodes
+of cluster c1
 
 TENANT  VERSIONS  SIZE
 shop    2         22 bytes
