@@ -20,7 +20,7 @@ DOCS    = ./ops/test/docs
 CLIENTS = ./ops/test/clients
 
 .PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln golden proto fuzz sim cluster faults \
-	planted mutants overload hostile scale bench many image clean
+	planted mutants overload hostile scale upgrade-test bench many image clean
 
 build: ## one static binary, ./coordinator
 	$(GO) build -buildvcs=true -trimpath -o coordinator .
@@ -154,6 +154,12 @@ hostile: build ## hostile clients, at full size: a minute against each protocol
 scale: build ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes
 	$(PROCESS) -tags soak ./ops/test/topology -parallel 1 -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
 		-run 'TestTopologyUnderLoad|TestReplacedDiskIsRebuilt|TestReplicasConverge|TestEqualReplicas|TestTombstonesAreForgotten'
+
+upgrade-test: build ## upgrade a cluster under load from the commit FROM to this tree, roll back, and finish; without FROM, or with NEXT=1, to a made-up successor with a new cluster version; OPERATIONS=n, SEED=n
+	old=$$(mktemp -d) && trap 'rm -rf "$$old"' EXIT && \
+	$(if $(FROM),git archive -o "$$old/tree.tar" "$(FROM)" && (cd "$$old" && tar xf tree.tar && $(GO) build -buildvcs=false -o coordinator .) &&) \
+	$(PROCESS) -tags soak ./ops/test/upgrade -count=1 -v -timeout 0 -run 'TestUpgrade$$' $(if $(FROM),-upgrade.old="$$old/coordinator") \
+		$(if $(NEXT),-upgrade.next) $(if $(OPERATIONS),-upgrade.operations=$(OPERATIONS)) $(if $(SEED),-upgrade.seed=$(SEED))
 
 bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another build, BENCH=-h lists all flags
 	$(GO) run ./ops/test/bench $(BENCH)

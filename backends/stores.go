@@ -139,6 +139,15 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	return nil
 }
 
+// Migrate adapts the idempotency store to a cluster version. The metadata store does that
+// itself, in the transaction that raises the version.
+func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) error {
+	if store, ok := s.Idempotency.(*postgres.Idempotency); ok {
+		return store.Migrate(ctx, version)
+	}
+	return nil
+}
+
 // Retry calls a function until it does not fail because a store is unavailable, or until ctx
 // ends. Waiting receives each such failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/repair"
 	"github.com/pairdb/coordinator/coord/internal/txn"
+	"github.com/pairdb/coordinator/coord/internal/upgrade"
 	"github.com/pairdb/coordinator/coord/internal/watch"
 )
 
@@ -94,6 +95,9 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
+	if o.Migrate != nil {
+		c.background.Go(func() { upgrade.Follow(running, state, o.Migrate) })
+	}
 	return c, nil
 }
 

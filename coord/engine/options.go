@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -22,6 +23,9 @@ type Options struct {
 	// Hints stores the versions that replicas have missed. Without it,
 	// replicas catch up only by reads and comparisons.
 	Hints coord.Hints
+	// Migrate receives the cluster version in the background: at the start, and when it has
+	// risen. It is for stores that do not hold the topology, and may be nil.
+	Migrate func(context.Context, coord.ClusterVersion) error
 	// Connect opens a storage node without waiting for its response. The
 	// Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)

@@ -40,6 +40,7 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 		Metadata:         k.stores.Metadata,
 		Idempotency:      k.stores.Watched,
 		Hints:            k.stores.Metadata,
+		Migrate:          k.stores.Migrate,
 		Connect:          func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) },
 		Zone:             c.cfg.Zone,
 		Version:          Version(),
