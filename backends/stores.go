@@ -214,7 +214,7 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 		} else if o.IdempotencyDatabase == nil {
 			return nil, fmt.Errorf("%w: idempotency records in Postgres need a database", ErrNoStore)
 		} else {
-			store, err = o.openIdempotencyDatabase(ctx, metadata)
+			store, err = postgres.OpenIdempotency(ctx, *o.IdempotencyDatabase, *o.PostgresIdempotency)
 		}
 		if err == nil {
 			return store, nil
@@ -223,18 +223,6 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 		err = ErrNoStore
 	}
 	return nil, err
-}
-
-// openIdempotencyDatabase opens a database that has only idempotency records. It has no
-// topology, so its schema follows the cluster version only when a coordinator starts.
-func (o *Options) openIdempotencyDatabase(ctx context.Context, metadata Metadata) (*postgres.Idempotency, error) {
-	topology, err := metadata.Topology(ctx)
-	if err != nil {
-		return nil, err
-	}
-	records := *o.PostgresIdempotency
-	records.ClusterVersion = topology.ClusterVersion()
-	return postgres.OpenIdempotency(ctx, *o.IdempotencyDatabase, records)
 }
 
 var errNotOpen = errors.New("not open yet")

@@ -27,8 +27,6 @@ const (
 // IdempotencyOptions are the options of Idempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
 	TTL time.Duration // of records from RecordAssigned on; default coord.DefaultIdempotencyTTL
-	// ClusterVersion decides which schema migrations OpenIdempotency applies; default 1.
-	ClusterVersion coord.ClusterVersion
 	// Warn is called with each failure in the background, from any goroutine.
 	Warn func(message string)
 }
@@ -39,11 +37,12 @@ type IdempotencyOptions struct {
 // clock. Concurrent calls share a round trip and a transaction, which works through any
 // connection pooler. Idempotency is safe for concurrent use.
 type Idempotency struct {
-	db    *database
-	own   bool // whether Close closes the pool
-	ttl   time.Duration
-	warn  func(string)
-	group *groupCommit
+	db     *database
+	schema sqlstore.Schema
+	own    bool // whether Close closes the pool
+	ttl    time.Duration
+	warn   func(string)
+	group  *groupCommit
 
 	stop      context.CancelFunc
 	cleanup   sync.WaitGroup
@@ -55,7 +54,7 @@ var _ coord.Idempotency = (*Idempotency)(nil)
 // Idempotency returns the idempotency records in the store's database. They use the
 // store's pool and must be closed before the store.
 func (s *Store) Idempotency(opts IdempotencyOptions) (*Idempotency, error) {
-	return newIdempotency(s.db, false, opts)
+	return newIdempotency(s.db, s.schema, false, opts)
 }
 
 // OpenIdempotency opens the idempotency records of a database with a pool of their own,
@@ -70,7 +69,7 @@ func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptio
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	found, err := prepareTables(ctx, config.ConnConfig, opts.settings(), records.ClusterVersion)
+	found, err := prepareTables(ctx, config.ConnConfig, opts.settings())
 	switch {
 	case err != nil && (isMisdirected(err) || isRejected(err) || errors.Is(err, errUnsuitable) || errors.Is(err, sqlstore.ErrUnsupportedSchema)):
 		return nil, fmt.Errorf("%s: %w", doing, err)
@@ -81,7 +80,7 @@ func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptio
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	c, err := newIdempotency(db, true, records)
+	c, err := newIdempotency(db, opts.settings().schema(found.namespace), true, records)
 	if err != nil {
 		db.pool.Close()
 		return nil, err
@@ -90,16 +89,16 @@ func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptio
 }
 
 // prepareTables creates or migrates the tables, and describes the server.
-func prepareTables(ctx context.Context, config *pgx.ConnConfig, s settings, version coord.ClusterVersion) (server, error) {
+func prepareTables(ctx context.Context, config *pgx.ConnConfig, s settings) (server, error) {
 	conn, found, err := s.dial(ctx, config)
 	if err != nil {
 		return server{}, err
 	}
 	defer hangUp(conn)
-	return found, s.openSchema(ctx, conn, found.namespace, version)
+	return found, s.openSchema(ctx, conn, found.namespace)
 }
 
-func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempotency, error) {
+func newIdempotency(db *database, schema sqlstore.Schema, own bool, opts IdempotencyOptions) (*Idempotency, error) {
 	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
 	if opts.TTL < 0 {
 		return nil, fmt.Errorf("open idempotency store in Postgres: TTL %v is negative", opts.TTL)
@@ -108,7 +107,7 @@ func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempoten
 		opts.Warn = func(string) {}
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	c := &Idempotency{db: db, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
+	c := &Idempotency{db: db, schema: schema, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
 	c.cleanup.Go(func() { c.cleanUp(ctx) })
 	return c, nil
 }

@@ -101,6 +101,7 @@ func (o *Options) settings() settings {
 type Store struct {
 	*sqlstore.Store
 	db      *database
+	schema  sqlstore.Schema
 	session *session
 }
 
@@ -159,7 +160,7 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 			LockHints: fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", session.store, "")),
 			Rejected:  isRejected,
 		}, opts.MaxHints, opts.MaxHintBytes),
-		db: db, session: session,
+		db: db, schema: schema, session: session,
 	}, nil
 }
 

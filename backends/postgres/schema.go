@@ -47,13 +47,16 @@ func limitTransaction(tx sqlstore.Tx, s settings) error {
 }
 
 // openSchema creates or migrates the tables in one transaction, so it works through a pooler.
-// The cluster version is at least the given one.
-func (s settings) openSchema(ctx context.Context, conn *pgx.Conn, namespace uint32, least coord.ClusterVersion) error {
+func (s settings) openSchema(ctx context.Context, conn *pgx.Conn, namespace uint32) error {
 	schema := s.schema(namespace)
-	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-		if err := schema.Open(runner(ctx, tx)); err != nil {
-			return err
-		}
-		return schema.Migrate(runner(ctx, tx), least)
-	})
+	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return schema.Open(runner(ctx, tx)) })
+}
+
+// Migrate applies the schema migrations that a cluster version allows. A database that has only
+// idempotency records needs this call, because no topology tells it the cluster version.
+func (c *Idempotency) Migrate(ctx context.Context, version coord.ClusterVersion) error {
+	if err := c.db.Update(ctx, func(tx sqlstore.Tx) error { return c.schema.Migrate(tx, version) }); err != nil {
+		return fmt.Errorf("migrate the idempotency store in Postgres: %w", err)
+	}
+	return nil
 }

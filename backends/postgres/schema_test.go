@@ -48,9 +48,11 @@ func TestIdempotencyMigrations(t *testing.T) {
 func testIdempotencyMigrations(t *testing.T, address string) {
 	const next = coord.NewestClusterVersion + 1
 	later := []sqlstore.Migration{{ClusterVersion: next, Script: "ALTER TABLE idempotency_records RENAME COLUMN assigned TO head"}}
-	openedIdempotency(t, Options{URL: address, later: later}, IdempotencyOptions{})
+	newer := openedIdempotency(t, Options{URL: address, later: later}, IdempotencyOptions{})
 	openedIdempotency(t, Options{URL: address}, IdempotencyOptions{})
-	newer := openedIdempotency(t, Options{URL: address, later: later}, IdempotencyOptions{ClusterVersion: next})
+	if err := newer.Migrate(t.Context(), next); err != nil {
+		t.Fatal(err)
+	}
 	must(newer.db.pool.Exec(t.Context(), "SELECT head FROM idempotency_records"))(t)
 	_, err := OpenIdempotency(t.Context(), Options{URL: address}, IdempotencyOptions{})
 	if !errors.Is(err, sqlstore.ErrUnsupportedSchema) || errors.Is(err, coord.ErrIdempotencyUnavailable) {

@@ -98,7 +98,7 @@ func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*s
 	}
 	err = found.wantDirect()
 	if err == nil {
-		err = s.openSchema(ctx, conn, found.namespace, 1)
+		err = s.openSchema(ctx, conn, found.namespace)
 	}
 	var store string
 	if err == nil {
