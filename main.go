@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/mattn/go-isatty"
+	_ "golang.org/x/crypto/x509roots/fallback" // for systems without certificate authorities, such as the image
 
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/config"

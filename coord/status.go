@@ -17,6 +17,7 @@ type Counters struct {
 	Catalog        CatalogStats
 	WatchResyncs   uint64 // watches that sent all keys again, because changes may have been missed
 	Transactions   TransactionStats
+	LastBackup     int64 // when the last verified backup of all tenants began, in Unix seconds; 0 if none is known
 }
 
 // MaintenanceStats counts the maintenance work of this coordinator.

@@ -82,6 +82,12 @@ func (c *Coordinator) BeginBackup(ctx context.Context, previous *coord.BackupMar
 	return c.backups.BeginBackup(ctx, previous)
 }
 
+// RecordBackup records a verified backup of a cluster, which began age ago. It fails with
+// ErrInvalidRequest if this is another cluster.
+func (c *Coordinator) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
+	return c.backups.Record(ctx, cluster, age)
+}
+
 // Export passes everything that is held for a tenant to send, page by page.
 func (c *Coordinator) Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error {
 	return c.backups.Export(ctx, req, send)

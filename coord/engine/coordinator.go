@@ -81,7 +81,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})
 	c.watches = watch.New(state, c.kv, c.txns)
-	c.backups = backup.New(state, c.kv, c.txns, backup.Options{CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
+	c.backups = backup.New(state, c.kv, c.txns, backup.Options{Metadata: o.Metadata, CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
@@ -91,7 +91,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, c.kv.Run, c.txns.Run, c.watches.Run, detector.Run, c.lease.run} {
+	for _, run := range []task{state.Run, hints.Run, c.kv.Run, c.txns.Run, c.watches.Run, c.backups.Run, detector.Run, c.lease.run} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })

@@ -14,7 +14,7 @@ func (c *Coordinator) Counters() coord.Counters {
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
 		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
 		Catalog: c.cluster.Catalog().Stats(), Watches: watches.Open, WatchResyncs: watches.Resyncs,
-		Transactions: c.txns.Stats(),
+		Transactions: c.txns.Stats(), LastBackup: c.backups.Last(),
 	}
 }
 

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v3"
 
@@ -16,53 +18,133 @@ import (
 
 func (in *invocation) backupCommand() *cli.Command {
 	var opts backup.Options
+	var policy backup.Policy
 	var out string
 	return &cli.Command{
-		Name: "backup", Usage: "Write the data of tenants to a file, including versions",
+		Name: "backup", Usage: "Back up tenants to a bucket, a directory or a file",
+		UsageText: "coordinator backup -out s3://BUCKET/PREFIX/|DIR/|FILE [flags]",
 		Description: `Contains all tenants unless -tenant names one, with their settings, deleted keys
 and expiry times. A backup is not a snapshot: each key is read from a quorum at
-some time during the backup. The file is named FILE.partial until it is
-complete. If a backup was interrupted, run the command again to continue it; six
-hours after its beginning, it starts again instead. Needs the admin role if
-tokens are required. The command restore reads the file.
+some time during the backup. Needs the admin role if tokens are required.
 
-With -since, the backup is incremental: it contains only what has changed since
-the backup in another file began, full or incremental. A restore needs both. If
-that backup is too old, or storage nodes were added or removed since, the
-command says so and makes a full backup.
+A bucket or a directory gets a full backup or the next incremental one, as
+needed. The command reads it back before it counts. S3's credentials, region
+and endpoint come from the usual AWS_* variables.
 
-  coordinator backup -out tuesday.backup -since monday.backup
+  coordinator backup -out s3://backups/pairdb/ -keep 30d -recipient age1...
 
-With -out -, the backup is written to standard output, and cannot be continued:
-
-  coordinator backup -out - | zstd > all.backup.zst
+A file is named FILE.partial until it is complete. If it was interrupted, run
+the command again within six hours to continue it. With -since, it contains only
+what has changed since the backup in another file, if that is possible. With
+-out -, the backup is written to standard output.
 
 If too many storage nodes are lost for a quorum, -accept-data-loss saves what
-the others have. The file says so, and the next backup must be a full one.`,
-		Flags: in.flags("", onlyTenant(&opts.Tenant), &cli.StringFlag{Name: "out", Destination: &out, Usage: "`FILE` to write, which must not exist, or -"},
-			&cli.StringFlag{Name: "since", Destination: &opts.Since, Usage: "write only what has changed since the backup in `FILE`"}, salvageFlag(&opts.AcceptDataLoss)),
+the others have in a file.`,
+		Commands: []*cli.Command{in.backupListCommand()},
+		Flags: in.flags("", onlyTenant(&opts.Tenant),
+			&cli.StringFlag{Name: "out", Local: true, Destination: &out, Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -"},
+			&cli.GenericFlag{Name: "keep", Local: true, Value: (*period)(&policy.Keep), HideDefault: true, Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; never the last chain"},
+			&cli.GenericFlag{Name: "recipient", Local: true, Value: (*texts)(&policy.Recipients), Usage: "encrypt for this public `KEY` of age; can be repeated, or several with commas between"},
+			&cli.BoolFlag{Name: "full", Local: true, Destination: &policy.Full, Usage: "begin a new chain with a full backup"},
+			&cli.StringFlag{Name: "since", Local: true, Destination: &opts.Since, Usage: "write only what has changed since the backup in `FILE`"}, salvageFlag(&opts.AcceptDataLoss)),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
-			if out == "" {
-				return wrongUsage("backup needs -out FILE")
-			}
-			if opts.AcceptDataLoss && opts.Since != "" {
+			switch location := backup.IsLocation(out); {
+			case out == "":
+				return wrongUsage("backup needs -out FILE, -out DIR/ or -out s3://BUCKET/PREFIX/")
+			case opts.AcceptDataLoss && opts.Since != "":
 				return wrongUsage("a backup with -accept-data-loss cannot be incremental: leave out -since")
+			case location && opts.Since != "":
+				return wrongUsage("a bucket or a directory knows its previous backup: leave out -since")
+			case location && opts.AcceptDataLoss:
+				return wrongUsage("a backup with -accept-data-loss must not hide the complete ones: write it to a file")
+			case !location && (policy.Keep > 0 || policy.Full || len(policy.Recipients) > 0):
+				return wrongUsage("-keep, -recipient and -full need -out DIR/ or -out s3://BUCKET/PREFIX/")
+			}
+			if err := policy.Check(); err != nil {
+				return wrongUsage("-recipient: %w", err)
 			}
 			opts.Stdin = in.Stdin
-			return in.withConn(ctx, func(ctx context.Context, conn *remote.Conn) error { return in.backUp(ctx, conn, out, opts) })
+			return in.withConn(ctx, func(ctx context.Context, conn *remote.Conn) error { return in.backUp(ctx, conn, out, opts, policy) })
 		}),
 	}
 }
+
+func (in *invocation) backupListCommand() *cli.Command {
+	return &cli.Command{
+		Name: "list", ArgsUsage: "s3://BUCKET/PREFIX/|DIR", Usage: "List the backups that can be restored",
+		Description: `Needs neither a coordinator nor an identity. TIME is when a backup ended, as
+restore -at wants it. The command notices missing and truncated objects;
+restore -check reads every byte.`,
+		Flags: []cli.Flag{in.jsonFlag()},
+		Action: in.does(func(ctx context.Context, in *invocation) error {
+			store, err := backup.OpenStore(ctx, in.args[0], in.timeout)
+			if err != nil {
+				return err
+			}
+			all, err := backup.List(ctx, store)
+			if err != nil {
+				return err
+			}
+			return in.outputObject(map[string]any{"backups": all}, func(w io.Writer) error { return printBackups(w, all) })
+		}),
+	}
+}
+
+// printBackups prints the backups of a store. It names their clusters if there are several.
+func printBackups(w io.Writer, all []*backup.Entry) error {
+	if len(all) == 0 {
+		return paragraphs(w, "There are no backups.")
+	}
+	rows, clusters := [][]string{{"TIME", "KIND", "TENANTS", "VERSIONS", "SIZE", "ENCRYPTED", "RESTORABLE", "CLUSTER"}}, map[string]bool{}
+	var problems []string
+	for _, e := range all {
+		at := human.Time(e.Time.Unix())
+		if e.Problem != "" {
+			problems = append(problems, at+" cannot be restored: "+e.Problem)
+		}
+		if e.Kind != "" { // the manifest is readable
+			answer := map[bool]string{true: "yes", false: "no"}
+			clusters[e.Cluster] = true
+			rows = append(rows, []string{
+				at, e.Kind, cmp.Or(e.Only, "(all)"), fmt.Sprint(e.Versions), human.Size(e.Size), answer[len(e.Recipients) > 0], answer[e.Problem == ""], e.Cluster,
+			})
+		}
+	}
+	for i := 0; i < len(rows) && len(clusters) < 2; i++ {
+		rows[i] = rows[i][:len(rows[i])-1]
+	}
+	if err := table(w, rows); err != nil || len(problems) == 0 {
+		return err
+	}
+	return paragraphs(w, problems...)
+}
+
+// period is the value of a flag for a positive duration, which may be in days.
+type period time.Duration
+
+func (p *period) Set(text string) (err error) {
+	*(*time.Duration)(p), err = human.ParsePeriod(text)
+	return err
+}
+
+func (p *period) String() string { return time.Duration(*p).String() }
+
+func (p *period) Get() any { return time.Duration(*p) }
 
 func salvageFlag(accept *bool) cli.Flag {
 	return &cli.BoolFlag{Name: "accept-data-loss", Destination: accept, Usage: "read without a quorum, from whichever replicas respond"}
 }
 
-func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string, opts backup.Options) (err error) {
+func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string, opts backup.Options, policy backup.Policy) (err error) {
 	var r *backup.Result
 	if out == "-" {
 		r, err = backup.WriteStream(ctx, conn, in.Stdout, opts, in.reporter())
 		in.Stdout = in.Stderr // the result must not become part of the backup
+	} else if backup.IsLocation(out) {
+		var store backup.Store
+		if store, err = backup.OpenStore(ctx, out, in.timeout); err == nil {
+			r, err = backup.WriteStore(ctx, conn, store, opts.Tenant, policy, in.reporter())
+		}
 	} else {
 		r, err = backup.WriteFile(ctx, conn, out, opts, in.reporter())
 	}
@@ -76,24 +158,31 @@ func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string,
 	if r.Incremental {
 		since = ", changed since " + human.Time(r.Since)
 	}
-	return in.outputObject(r, printf("backed up %s of %s, %s%s, to %s\n",
-		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), human.Size(r.Bytes), since, r.File))
+	removed := ""
+	if r.Removed > 0 {
+		removed = "; removed " + human.Count(int64(r.Removed), "old backup")
+	}
+	return in.outputObject(r, printf("backed up %s of %s, %s%s, to %s%s\n",
+		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), human.Size(r.Bytes), since, r.File, removed))
 }
 
 func (in *invocation) restoreCommand() *cli.Command {
 	var opts backup.RestoreOptions
 	var check bool
+	var at string
 	return &cli.Command{
-		Name: "restore", ArgsUsage: "FILE...", Usage: "Restore a backup",
-		Description: `Checks the whole file before it changes anything. FILE can be - for standard
-input, which is first copied to a temporary file. Restores all tenants in the
-file unless -tenant names one, and creates missing tenants with their
-replication factor and limits. Needs the admin role if tokens are required.
+		Name: "restore", ArgsUsage: "s3://BUCKET/PREFIX/|DIR|FILE...", Usage: "Restore a backup",
+		Description: `Checks the whole backup before it changes anything. Restores all its tenants
+unless -tenant names one, and creates missing tenants with their replication
+factor and limits. Needs the admin role if tokens are required.
 
-For an incremental backup, name the full one and all incremental ones up to it,
-oldest first. The result is the state of the last one:
+From a bucket or a directory, it restores the last backup, or the last one that
+had ended at the time of -at:
 
-  coordinator restore full.backup monday.backup tuesday.backup
+  coordinator restore s3://backups/pairdb/ -identity key.txt
+
+Of files, name the full backup and the incremental ones after it, oldest first.
+One FILE can be - for standard input, which is first copied to a temporary file.
 
 Without -as-new, restore rebuilds lost data: each version is written to a quorum
 of its replicas, and a newer version is never replaced.
@@ -109,6 +198,9 @@ With -deleted, keys that exist now are left alone, whatever their value is.
 
 If a restore was interrupted, run the command again to continue it.`,
 		Flags: in.flags("", onlyTenant(&opts.Tenant),
+			&cli.StringFlag{Name: "at", Destination: &at, Usage: "restore the last backup that had ended at this `TIME`, such as 2026-03-01T04:00:00Z"},
+			&cli.StringFlag{Name: "identity", Destination: &opts.IdentityFile, Usage: "`FILE` with the secret key of age, for encrypted backups"},
+			&cli.StringFlag{Name: "cluster", Destination: &opts.Cluster, Usage: "choose among the backups of the cluster with this `ID`"},
 			&cli.GenericFlag{Name: "prefix", Value: (*texts)(&opts.Prefixes), Usage: "restore only keys that begin with `TEXT`; can be repeated"},
 			&cli.BoolFlag{Name: "as-new", Destination: &opts.AsNew, Usage: "write old values as new versions, which replace newer ones"},
 			&cli.BoolFlag{Name: "plan", Destination: &opts.Plan, Usage: "with -as-new: show what would change, and change nothing"},
@@ -125,7 +217,15 @@ If a restore was interrupted, run the command again to continue it.`,
 			if i := slices.Index(in.args, "-"); i >= 0 && slices.Contains(in.args[i+1:], "-") {
 				return wrongUsage("only one FILE can be standard input")
 			}
-			opts.Stdin = in.Stdin
+			switch location := slices.ContainsFunc(in.args, backup.IsLocation); {
+			case location && len(in.args) > 1:
+				return wrongUsage("a bucket or a directory must be the only argument")
+			case !location && (at != "" || opts.Cluster != ""):
+				return wrongUsage("-at and -cluster need a bucket or a directory")
+			case at != "" && opts.At.UnmarshalText([]byte(at)) != nil, at != "" && opts.At.IsZero():
+				return wrongUsage("-at %q is not a time with a zone, such as 2026-03-01T04:00:00Z", at)
+			}
+			opts.Stdin, opts.Timeout = in.Stdin, in.timeout
 			if check {
 				return in.checkBackups(ctx, opts)
 			}

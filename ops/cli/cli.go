@@ -162,7 +162,8 @@ func (in *invocation) accept(_ context.Context, c *cli.Command) error {
 	if err := in.rejectEmptyFlags(c); err != nil {
 		return err
 	}
-	if len(c.Commands) > 1 {
+	// A command with subcommands also runs by itself if it has its own usage text.
+	if len(c.Commands) > 1 && (c.Root() == c || c.UsageText == "" || len(in.args) > 0) {
 		if len(in.args) == 0 && c.Root() != c {
 			return wrongUsage("%s needs a command", c.Name)
 		}

@@ -3,8 +3,9 @@
 #
 #     make build && docker build -f ops/deploy/Dockerfile -t pairdb-coordinator .
 #
-# It needs no registry, and buildah can build it, too. For TLS connections to stores with
-# public certificates, mount the certificate authorities at /etc/ssl/certs.
+# It needs no registry, and buildah can build it, too. The binary contains Mozilla's certificate
+# authorities, for S3 and other stores with public certificates. Those that are mounted at
+# /etc/ssl/certs replace them.
 FROM scratch
 
 COPY coordinator /coordinator

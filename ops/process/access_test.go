@@ -75,6 +75,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"PlanNodeChange":          {admin: true},
 	"RepairReplicas":          {admin: true},
 	"BeginBackup":             {admin: true},
+	"RecordBackup":            {admin: true},
 	"ExportVersions":          {admin: true},
 	"ImportVersions":          {admin: true},
 	"GetStatus":               {admin: true},
@@ -137,6 +138,7 @@ func (e *countingEngine) Watch(context.Context, coord.WatchRequest, func(coord.W
 func (e *countingEngine) BeginBackup(context.Context, *coord.BackupMark) (coord.BackupStart, error) {
 	return coord.BackupStart{}, e.note()
 }
+func (e *countingEngine) RecordBackup(context.Context, string, time.Duration) error { return e.note() }
 func (e *countingEngine) Export(context.Context, coord.ExportRequest, func(coord.ExportPage) error) error {
 	return e.note()
 }

@@ -110,6 +110,7 @@ func goodRequests() map[string]proto.Message {
 		"GetUpgradeStatus":        &coordinatorpb.GetUpgradeStatusRequest{},
 		"FinishUpgrade":           &coordinatorpb.FinishUpgradeRequest{},
 		"BeginBackup":             &coordinatorpb.BeginBackupRequest{},
+		"RecordBackup":            &coordinatorpb.RecordBackupRequest{ClusterId: "c"},
 		"ExportVersions":          &coordinatorpb.ExportVersionsRequest{TenantId: "t"},
 		"ImportVersions":          &coordinatorpb.ImportVersionsRequest{TenantId: "t", Versions: []*coordinatorpb.StoredVersion{storedExample()}},
 	}

@@ -177,6 +177,7 @@ func (s *script) CancelMigration(_ context.Context, id string) error { return s.
 func (s *script) BeginBackup(_ context.Context, previous *coord.BackupMark) (coord.BackupStart, error) {
 	return s.mark(previous)
 }
+func (s *script) RecordBackup(context.Context, string, time.Duration) error { return nil }
 func (s *script) Export(_ context.Context, r coord.ExportRequest, send func(coord.ExportPage) error) error {
 	return s.export(r, send)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -19,6 +20,14 @@ func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBacku
 		return nil, err
 	}
 	return &coordinatorpb.BeginBackupResponse{Mark: mark, FullReason: start.Full, ClusterId: start.Cluster}, nil
+}
+
+// RecordBackup records a verified backup.
+func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBackupRequest) (*coordinatorpb.RecordBackupResponse, error) {
+	if err := s.gate.RecordBackup(ctx, req.ClusterId, time.Duration(req.AgeSeconds)*time.Second); err != nil {
+		return nil, err
+	}
+	return &coordinatorpb.RecordBackupResponse{}, nil
 }
 
 // ExportVersions sends all versions of a tenant. The engine reads them only as fast

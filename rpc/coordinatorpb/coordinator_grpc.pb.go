@@ -69,6 +69,7 @@ const (
 	CoordinatorService_FinishUpgrade_FullMethodName           = "/pairdb.coordinator.v1.CoordinatorService/FinishUpgrade"
 	CoordinatorService_Explain_FullMethodName                 = "/pairdb.coordinator.v1.CoordinatorService/Explain"
 	CoordinatorService_BeginBackup_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/BeginBackup"
+	CoordinatorService_RecordBackup_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/RecordBackup"
 	CoordinatorService_ExportVersions_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ExportVersions"
 	CoordinatorService_ImportVersions_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ImportVersions"
 )
@@ -182,6 +183,9 @@ type CoordinatorServiceClient interface {
 	// BeginBackup returns a mark of the current state. Exports with this mark in since
 	// contain only what has changed after it.
 	BeginBackup(ctx context.Context, in *BeginBackupRequest, opts ...grpc.CallOption) (*BeginBackupResponse, error)
+	// RecordBackup reports that a backup of all tenants is stored and verified. The metrics
+	// of all coordinators show the time of the last one.
+	RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error)
 	// ExportVersions sends all versions of a tenant's keys, in the order of tokens,
 	// including deletions and expired values. A quorum held each version at some time
 	// during the export, but together they are not a snapshot. If the stream breaks,
@@ -612,6 +616,16 @@ func (c *coordinatorServiceClient) BeginBackup(ctx context.Context, in *BeginBac
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecordBackupResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_RecordBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) ExportVersions(ctx context.Context, in *ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVersionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[4], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
@@ -750,6 +764,9 @@ type CoordinatorServiceServer interface {
 	// BeginBackup returns a mark of the current state. Exports with this mark in since
 	// contain only what has changed after it.
 	BeginBackup(context.Context, *BeginBackupRequest) (*BeginBackupResponse, error)
+	// RecordBackup reports that a backup of all tenants is stored and verified. The metrics
+	// of all coordinators show the time of the last one.
+	RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error)
 	// ExportVersions sends all versions of a tenant's keys, in the order of tokens,
 	// including deletions and expired values. A quorum held each version at some time
 	// during the export, but together they are not a snapshot. If the stream breaks,
@@ -882,6 +899,9 @@ func (UnimplementedCoordinatorServiceServer) Explain(context.Context, *ExplainRe
 }
 func (UnimplementedCoordinatorServiceServer) BeginBackup(context.Context, *BeginBackupRequest) (*BeginBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginBackup not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordBackup not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) ExportVersions(*ExportVersionsRequest, grpc.ServerStreamingServer[ExportVersionsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ExportVersions not implemented")
@@ -1561,6 +1581,24 @@ func _CoordinatorService_BeginBackup_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_RecordBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordBackupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).RecordBackup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_RecordBackup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).RecordBackup(ctx, req.(*RecordBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_ExportVersions_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ExportVersionsRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -1732,6 +1770,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BeginBackup",
 			Handler:    _CoordinatorService_BeginBackup_Handler,
+		},
+		{
+			MethodName: "RecordBackup",
+			Handler:    _CoordinatorService_RecordBackup_Handler,
 		},
 		{
 			MethodName: "ImportVersions",

@@ -78,6 +78,8 @@ type Engine interface {
 	// BeginBackup takes the mark for the next backup, and checks the mark of the previous one,
 	// which may be nil.
 	BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error)
+	// RecordBackup records a verified backup of a cluster, which began age ago.
+	RecordBackup(ctx context.Context, cluster string, age time.Duration) error
 	// Export passes all versions of a tenant to send, page by page.
 	Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error
 	// Import writes versions to a quorum of their replicas. A replica keeps the

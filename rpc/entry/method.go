@@ -71,6 +71,7 @@ var methods = []*Method{
 	{Name: "CancelMigration", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, long: true},
 	{Name: "BeginBackup", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
+	{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, long: true},
 	importVersions,
 	{Name: "GetStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},

@@ -49,6 +49,14 @@ func (g *Gate) BeginBackup(ctx context.Context, previous []byte) (mark []byte, s
 	return mark, start, err
 }
 
+// RecordBackup records a verified backup of a cluster, which began age ago.
+func (g *Gate) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
+	if err := checkText("cluster_id", cluster, 1, coord.MaxIDBytes); err != nil {
+		return err
+	}
+	return g.engine().RecordBackup(ctx, cluster, age)
+}
+
 // ExportRequest is a coord.ExportRequest as a client sends it.
 type ExportRequest struct {
 	Tenant            string

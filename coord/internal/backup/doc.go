@@ -8,6 +8,5 @@
 // why an incremental export misses nothing. Only an export that accepts data loss
 // promises less (salvage.go).
 //
-// Unlike the other parts, a Service has no Run and no Stats: all its work happens in
-// the calls of clients, which receive the counts.
+// Only the client knows whether a backup has reached its storage, so it reports that (last.go).
 package backup

@@ -17,7 +17,7 @@ import (
 // backupFile is a backup that was read completely and is valid.
 type backupFile struct {
 	path     string
-	file     *os.File
+	again    func() (io.Reader, error) // reads it from the start; set for a restore
 	contents *Contents
 	end      *End
 	tenants  map[string]*TenantEnd
@@ -57,11 +57,7 @@ func (l *checkLine) String() string {
 func checkBackup(ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block)) (*backupFile, error) {
 	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
 	var line checkLine
-	if f, ok := source.(*os.File); ok {
-		if info, err := f.Stat(); err == nil {
-			line.all.Store(info.Size())
-		}
-	}
+	line.all.Store(sizeOf(source))
 	defer reporter.Show(&line)()
 	reader, err := NewReader(source)
 	for err == nil && ctx.Err() == nil {
@@ -84,7 +80,7 @@ func checkBackup(ctx context.Context, reporter progress.Reporter, path string, s
 			each(block)
 		}
 	}
-	if damage := (*DamageError)(nil); errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, ".partial") {
+	if damage := (*DamageError)(nil); errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, partialSuffix) {
 		err = fmt.Errorf("%w: the backup was interrupted; run it again to complete it", err)
 	}
 	if err == nil {
@@ -106,6 +102,21 @@ func checkBackup(ctx context.Context, reporter progress.Reporter, path string, s
 	return b, nil
 }
 
+// sizeOf returns the size of a backup in bytes, or 0 if it is unknown.
+func sizeOf(source io.Reader) int64 {
+	switch s := source.(type) {
+	case *os.File:
+		if info, err := s.Stat(); err == nil {
+			return info.Size()
+		}
+	case *plaintext:
+		return s.size
+	case *verifiedObject:
+		return s.manifest.Size
+	}
+	return 0
+}
+
 // unpackers are the programs that decompress a format to standard output.
 var unpackers = map[string]string{"gzip": "zcat", "zstd": "zstd -dc"}
 
@@ -114,7 +125,7 @@ const standardInput = "standard input"
 
 // read opens and checks a file, and counts its versions.
 func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error) {
-	f, source, err := open(path, r.opts.Stdin)
+	source, again, err := r.open(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -137,9 +148,9 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 		}
 	})
 	if err != nil {
-		return nil, errors.Join(err, f.Close())
+		return nil, err
 	}
-	b.file = f
+	b.again = again
 	return b, nil
 }
 

@@ -1,5 +1,6 @@
 // Package backup backs up and restores tenants. Backup files contain their data
-// version by version, and can be checked, resumed and restored.
+// version by version, and can be checked, resumed and restored. A Store keeps chains of
+// such files, each with a Manifest.
 //
 // A file consists of a header and blocks. Integers are little-endian. Checksums are CRC-32C.
 //
@@ -41,9 +42,10 @@ const (
 	blockHeader = 4 + 4 + 8 + 1
 	// maxPayload limits the size of a block. A block contains one message of an export, which is
 	// at most 11 MiB.
-	maxPayload = 16 << 20
-	maxToken   = 8 << 10
-	maxHead    = 64 << 10
+	maxPayload   = 16 << 20
+	usualPayload = 2 << 20 // only blocks with large values exceed it
+	maxToken     = 8 << 10
+	maxHead      = 64 << 10
 )
 
 // Kind is the type of a block.

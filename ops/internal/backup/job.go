@@ -34,7 +34,8 @@ type Result struct {
 	Versions    int64  `json:"versions"`
 	Bytes       int64  `json:"bytes"`
 	Incremental bool   `json:"incremental"`
-	Since       int64  `json:"-"` // when the previous backup began, in Unix seconds
+	Since       int64  `json:"-"`                 // when the previous backup began, in Unix seconds
+	Removed     int    `json:"removed,omitempty"` // old backups in a store
 
 	DataLoss     bool                `json:"data_loss,omitempty"` // it was read without a quorum
 	MissingNodes remote.MissingNodes `json:"missing_nodes,omitempty"`
@@ -48,6 +49,7 @@ func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options
 	if err := b.run(ctx, path); err != nil {
 		return nil, err
 	}
+	b.record(ctx)
 	return b.result(path), nil
 }
 
@@ -55,6 +57,9 @@ func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options
 // reaches a coordinator.
 func WriteStream(ctx context.Context, conn *remote.Conn, stdout io.Writer, opts Options, reporter progress.Reporter) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
+	if err := b.readPrevious(ctx, "-"); err != nil {
+		return nil, err
+	}
 	if err := b.stream(ctx, stdout); err != nil {
 		return nil, err
 	}
@@ -98,6 +103,11 @@ func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 	if path == "-" {
 		path = standardInput
 	}
+	if source, err = decrypt(source, nil); errors.Is(err, errNoIdentity) {
+		return fmt.Errorf("%s is encrypted; for incremental backups with encryption, give -out a directory or a bucket", path)
+	} else if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
 	previous, err := checkBackup(ctx, b.reporter, path, source, human.ShellLine(again...), nil)
 	if err != nil {
 		return err
@@ -120,7 +130,7 @@ func (b *backupJob) run(ctx context.Context, path string) (err error) {
 		return err
 	}
 
-	partial := path + ".partial"
+	partial := path + partialSuffix
 	f, err := os.OpenFile(partial, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -209,9 +219,6 @@ func (b *backupJob) write(ctx context.Context, f *os.File) error {
 }
 
 func (b *backupJob) stream(ctx context.Context, w io.Writer) error {
-	if err := b.readPrevious(ctx, "-"); err != nil {
-		return err
-	}
 	c, err := b.describe(ctx)
 	if err == nil {
 		err = b.start(ctx, w, c)

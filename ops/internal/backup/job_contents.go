@@ -114,6 +114,22 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 	})
 }
 
+// record tells the cluster of a verified backup, if it could restore everything. A failure
+// does not make the backup worse, and the alert for old backups reveals a lasting one.
+func (b *backupJob) record(ctx context.Context) {
+	c := b.contents
+	if c.Only != "" || c.DataLoss || c.Cluster == "" {
+		return
+	}
+	err := b.conn.Retry(ctx, func(ctx context.Context) error {
+		_, err := b.conn.RecordBackup(ctx, &pb.RecordBackupRequest{ClusterId: c.Cluster, AgeSeconds: uint32(max(0, time.Now().Unix()-c.CreatedAt))})
+		return err
+	})
+	if err != nil {
+		b.reporter.Printf("warning: the backup is complete, but the metrics will not show it: %s", b.conn.Describe(err))
+	}
+}
+
 // obsolete returns why an interrupted backup must be replaced by one that begins now, or ""
 // if it can be continued. It fails if the interrupted one is not this job's to replace.
 // Since is the id of the backup that the options name as the previous one.

@@ -148,8 +148,9 @@ func (b *Reader) read() (payload []byte, kind Kind, err error) {
 	if size > maxPayload {
 		return nil, 0, b.damaged(fmt.Sprintf("a block of %d bytes", size), "at most %d", maxPayload)
 	}
-	// The buffer grows with the bytes read, because the length may be damaged.
+	// Beyond the usual size, the buffer grows with the bytes read, because the length may be damaged.
 	var rest bytes.Buffer
+	rest.Grow(blockHeader + min(int(size), usualPayload) + bytes.MinRead)
 	rest.Write(b.buffer)
 	n, err := io.CopyN(&rest, b.r, int64(size))
 	if err != nil {

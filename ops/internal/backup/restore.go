@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"filippo.io/age"
+
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -29,6 +31,12 @@ type RestoreOptions struct {
 	Create   bool      // create missing tenants instead of failing
 	Stdin    io.Reader // read for the path "-"
 
+	IdentityFile string // has the age identities for encrypted backups
+	// A location (see IsLocation) has many backups. These choose one.
+	At      time.Time     // the last one that ended at or before it; zero: the last one
+	Cluster string        // the id of its cluster; empty: any
+	Timeout time.Duration // see OpenStore
+
 	check bool // set by Check
 }
 
@@ -46,6 +54,15 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 	if o.Tenant != "" {
 		words = append(words, "-tenant", o.Tenant)
 	}
+	if o.IdentityFile != "" {
+		words = append(words, "-identity", o.IdentityFile)
+	}
+	if !o.At.IsZero() {
+		words = append(words, "-at", o.At.Format(time.RFC3339Nano))
+	}
+	if o.Cluster != "" {
+		words = append(words, "-cluster", o.Cluster)
+	}
 	for _, prefix := range o.Prefixes {
 		words = append(words, "-prefix", prefix)
 	}
@@ -55,18 +72,22 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 // restoreJob is a restore in progress.
 type restoreJob struct {
 	progress.Tally
-	opts     RestoreOptions
-	paths    []string
-	conn     *remote.Conn
-	reporter progress.Reporter
-	files    []*backupFile // oldest first
-	versions int64         // to be restored; at most, if there are several files
-	restored int           // tenants
-	written  atomic.Int64
-	kept     atomic.Int64
-	newer    atomic.Int64 // of kept
-	skipped  atomic.Int64
-	listed   atomic.Int64 // keys of a plan, including some that it is too full for
+	opts       RestoreOptions
+	paths      []string
+	identities []age.Identity
+	store      Store                // nil if the paths are files
+	manifests  map[string]*Manifest // of the store's backups, by path
+	opened     []io.Closer
+	conn       *remote.Conn
+	reporter   progress.Reporter
+	files      []*backupFile // oldest first
+	versions   int64         // to be restored; at most, if there are several files
+	restored   int           // tenants
+	written    atomic.Int64
+	kept       atomic.Int64
+	newer      atomic.Int64 // of kept
+	skipped    atomic.Int64
+	listed     atomic.Int64 // keys of a plan, including some that it is too full for
 
 	mu      sync.Mutex
 	changes []Change // the first ones of a plan
@@ -122,6 +143,7 @@ func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter pr
 
 // Restore restores a full backup and the incremental ones that follow it, oldest
 // first. It verifies all files before it changes anything. At most one path may be "-".
+// If the only path is a location, the options choose the files.
 func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter) (*RestoreResult, error) {
 	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
 	defer r.close()
@@ -138,11 +160,19 @@ func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts Restor
 }
 
 // readAll opens and verifies the files.
-func (r *restoreJob) readAll(ctx context.Context) error {
+func (r *restoreJob) readAll(ctx context.Context) (err error) {
+	if r.identities, err = readIdentities(r.opts.IdentityFile); err != nil {
+		return err
+	}
+	if len(r.paths) == 1 && IsLocation(r.paths[0]) {
+		if err := r.locate(ctx, r.paths[0]); err != nil {
+			return err
+		}
+	}
 	for _, path := range r.paths {
 		b, err := r.read(ctx, path)
 		if err != nil {
-			return err
+			return r.suggestEarlier(err)
 		}
 		r.files = append(r.files, b)
 	}
@@ -153,8 +183,8 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 }
 
 func (r *restoreJob) close() {
-	for _, b := range r.files {
-		_ = b.file.Close() // it was only read
+	for _, f := range r.opened {
+		_ = f.Close() // it was only read
 	}
 }
 
@@ -227,13 +257,12 @@ func (r *restoreJob) selected(versions []Version) []Version {
 }
 
 // send restores one tenant after another.
-func (r *restoreJob) send(ctx context.Context) error {
+func (r *restoreJob) send(ctx context.Context) (err error) {
 	files := make([]io.Reader, len(r.files))
 	for i, b := range r.files {
-		if _, err := b.file.Seek(0, io.SeekStart); err != nil {
+		if files[i], err = b.again(); err != nil {
 			return err
 		}
-		files[i] = b.file
 	}
 	chain, err := NewChain(files...)
 	if err != nil {

@@ -2,7 +2,9 @@
 package human
 
 import (
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -61,6 +63,19 @@ func Time(unix int64) string {
 		return "-"
 	}
 	return time.Unix(unix, 0).UTC().Format(time.RFC3339)
+}
+
+// ParsePeriod parses a positive duration. Unlike time.ParseDuration, it accepts days, as in 30d.
+func ParsePeriod(text string) (time.Duration, error) {
+	unit := time.Duration(1)
+	if days, ok := strings.CutSuffix(text, "d"); ok && strings.Trim(days, "0123456789") == "" {
+		text, unit = days+"h", 24
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil || d <= 0 || d > math.MaxInt64/unit {
+		return 0, errors.New("want a positive duration such as 36h or 30d")
+	}
+	return d * unit, nil
 }
 
 // Quote prefers backquotes to a text full of backslashes.

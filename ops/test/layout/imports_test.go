@@ -51,6 +51,8 @@ func TestArrowsPointOneWay(t *testing.T) {
 		"github.com/yuin/gopher-lua":         "rpc/redis/internal/script/lua",
 		"github.com/hashicorp/hcl":           "ops/config",
 		"github.com/hashicorp/go-hclog":      "ops/process ops/internal/telemetry/logging",
+		"github.com/minio/minio-go":          "ops/internal/backup ops/test",
+		"filippo.io/age":                     "ops/internal/backup ops/test",
 		"github.com/urfave/cli":              "ops/cli",
 		"github.com/VictoriaMetrics/metrics": "ops/internal/telemetry/metrics",
 		"go.opentelemetry.io":                "ops/internal/telemetry/tracing rpc/client", // the client only reads the span of its caller

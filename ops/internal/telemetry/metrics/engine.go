@@ -24,6 +24,8 @@ func (p *Page) Engine(read func() coord.Counters) {
 	})
 	p.Gauge("coordinator_unrecorded_keyspaces", "Keyspaces on storage nodes that have neither a tenant nor a recorded deletion.",
 		func() float64 { return float64(len(read().Catalog.Unrecorded)) })
+	p.Gauge("coordinator_last_backup_timestamp_seconds", "When the last verified backup of all tenants began, in Unix time; 0 if none is known.",
+		func() float64 { return float64(read().LastBackup) })
 	p.add(family{"coordinator_cache_entries", "gauge", "Entries in a cache.", func(w *writer) {
 		w.sample("coordinator_cache_entries", `cache="tenant"`, float64(read().CachedTenants))
 	}})

@@ -1,0 +1,70 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+)
+
+const (
+	// lastCheckpoint holds the time of the last backup, in Unix seconds as a decimal number.
+	lastCheckpoint = "last-backup"
+	// lastInterval is how often a coordinator reads it.
+	lastInterval = 15 * time.Second
+)
+
+// Last returns when the last recorded backup began, in Unix seconds, or 0 if none is known.
+// It does no I/O. A metadata store that goes back in time makes the backup look older, never newer.
+func (s *Service) Last() int64 { return s.last.Load() }
+
+// Record notes for all coordinators that a backup, which began age ago, is stored and verified.
+// The time is that of the cluster, so the clock of the client does not matter.
+func (s *Service) Record(ctx context.Context, clusterID string, age time.Duration) error {
+	if own := s.cluster.View().Topology.Cluster; clusterID != own {
+		return fmt.Errorf("%w: the backup is of cluster %s, but this is cluster %s", coord.ErrInvalidRequest, clusterID, own)
+	}
+	last, err := s.readLast(ctx)
+	if err != nil {
+		return err
+	}
+	now := s.cluster.Wall()
+	if last > now.Unix() { // it would hide the age of all later backups
+		last = 0
+	}
+	last = max(last, now.Add(-age).Unix())
+	if err := s.options.Metadata.SaveCheckpoint(ctx, lastCheckpoint, strconv.AppendInt(nil, last, 10)); err != nil {
+		return err
+	}
+	s.last.Store(last)
+	return nil
+}
+
+// Run learns of the backups that other coordinators record, until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	const what = "read the time of the last backup"
+	s.cluster.Report(ctx, what, s.refresh(ctx))
+	s.cluster.Repeat(ctx, lastInterval, what, s.refresh)
+}
+
+func (s *Service) refresh(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	known := s.last.Load()
+	last, err := s.readLast(ctx)
+	if err == nil {
+		s.last.CompareAndSwap(known, last) // unless Record was faster
+	}
+	return err
+}
+
+func (s *Service) readLast(ctx context.Context) (int64, error) {
+	saved, err := s.options.Metadata.Checkpoint(ctx, lastCheckpoint)
+	if last, invalid := strconv.ParseInt(string(saved), 10, 64); invalid == nil {
+		return last, err
+	}
+	return 0, err // the next backup replaces a damaged record
+}

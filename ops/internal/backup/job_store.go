@@ -1,0 +1,205 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+)
+
+// WriteStore adds a backup of one tenant, or of all if tenant is empty, to a store. It is
+// incremental if possible. Old backups are removed only after the new one was verified.
+// An interrupted backup is not resumed.
+func WriteStore(ctx context.Context, conn *remote.Conn, store Store, tenant string, policy Policy, reporter progress.Reporter) (*Result, error) {
+	s := &storeJob{backupJob: backupJob{conn: conn, opts: Options{Tenant: tenant}, reporter: reporter}, store: store, policy: policy}
+	before, err := list(ctx, store)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the first backup creates a directory
+		return nil, err
+	}
+	// This comes first, because the leftovers may be why there is no room.
+	if err == nil {
+		s.abortAbandoned(ctx)
+	}
+	if err := s.choosePrevious(ctx, before); err != nil {
+		return nil, err
+	}
+	m, err := s.upload(ctx)
+	if full := (*mustBeFullError)(nil); errors.As(err, &full) {
+		s.makeFull(full)
+		m, err = s.upload(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.date(m, before)
+	if err := s.verify(ctx, m); err != nil {
+		return nil, err
+	}
+	if err := writeManifest(ctx, store, m); err != nil {
+		return nil, err
+	}
+	return s.finish(ctx, m)
+}
+
+// storeJob is a backup to a Store in progress.
+type storeJob struct {
+	backupJob
+	store  Store
+	policy Policy
+	last   *Entry // describes previous
+}
+
+// abortAbandoned removes the uploads of commands that were killed. They are invisible in a
+// bucket, but cost money.
+func (s *storeJob) abortAbandoned(ctx context.Context) {
+	limit := time.Now().Add(-abandonedAfter)
+	if err := s.store.Abort(ctx, func(name string) bool { return beganBefore(name, limit) }); err != nil {
+		s.reporter.Printf("warning: %v", err)
+	}
+}
+
+// choosePrevious finds the backup to continue, if there is one.
+func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
+	begun, _, err := s.mark(ctx)
+	if err != nil {
+		return err
+	}
+	cluster := begun.GetClusterId()
+	s.last = l.last(func(e *Entry) bool { return e.readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
+	if other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != cluster }); other != nil {
+		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed", s.store.Path(""), other.Cluster)
+	}
+	if s.last == nil || s.policy.Full {
+		return nil
+	}
+	if reason := s.policy.newChainReason(s.last, time.Now()); reason != "" {
+		s.reporter.Printf("making a full backup, because %s", reason)
+		return nil
+	}
+	m, err := readManifest(ctx, s.store, s.last.Name)
+	if errors.Is(err, fs.ErrNotExist) { // another command has begun a new chain, and removed this one
+		return nil
+	} else if err != nil {
+		return err
+	}
+	s.previous = &backupFile{
+		contents: &Contents{ID: m.Base.ID, CreatedAt: m.Base.CreatedAt, Mark: m.Base.Mark, Cluster: m.Cluster},
+		tenants:  map[string]*TenantEnd{}, settings: map[string]*Tenant{},
+	}
+	for _, t := range m.Base.Tenants {
+		s.previous.settings[t.ID], s.previous.tenants[t.ID] = t, &TenantEnd{ID: t.ID}
+	}
+	return nil
+}
+
+// upload writes the object of a backup, and returns its manifest without a time.
+func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
+	s.Records.Store(0)
+	s.Bytes.Store(0)
+	m, stored := &Manifest{Name: newName(), Recipients: publicKeys(s.policy.Recipients)}, newDigest()
+	var written *backupFile
+	err := s.store.Put(ctx, m.object(), func(object io.Writer) error {
+		w, err := encrypt(io.MultiWriter(object, stored), m.Recipients)
+		if err != nil {
+			return err
+		}
+		if written, err = s.streamChecked(ctx, w); err != nil {
+			return err
+		}
+		return w.Close()
+	})
+	if err != nil {
+		return nil, err
+	}
+	c := written.contents
+	m.Cluster, m.Only, m.Versions, m.Size, m.SHA256 = c.Cluster, c.Only, written.end.Versions, stored.size, stored.String()
+	if m.Chain = m.Name; c.Previous != nil {
+		m.Chain, m.Previous = s.last.Chain, s.last.Name
+	}
+	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt, Mark: c.Mark}
+	for _, id := range c.Tenants {
+		if !written.tenants[id].Gone {
+			m.Base.Tenants = append(m.Base.Tenants, written.settings[id])
+		}
+	}
+	return m, nil
+}
+
+// streamChecked writes the backup, and checks it as a restore would. That is not possible later,
+// without the secret key.
+func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *backupFile, err error) {
+	out, in := io.Pipe()
+	var check errgroup.Group
+	check.Go(func() (err error) {
+		written, err = checkBackup(ctx, unreported{}, "the new backup", out, "", nil)
+		out.CloseWithError(err)
+		return err
+	})
+	err = s.stream(ctx, io.MultiWriter(w, in))
+	in.CloseWithError(err)
+	if invalid := check.Wait(); err == nil {
+		err = invalid
+	}
+	return written, err
+}
+
+// unreported is a progress.Reporter that shows nothing.
+type unreported struct{}
+
+func (unreported) Show(fmt.Stringer) func() { return func() {} }
+func (unreported) Printf(string, ...any)    {}
+
+// date gives a backup its time. Even after a clock went back, it must be the newest one.
+func (s *storeJob) date(m *Manifest, before listing) {
+	m.Time = time.Now().UTC().Truncate(time.Millisecond)
+	if last := before.last((*Entry).readable); last != nil && !last.Time.Before(m.Time) {
+		s.reporter.Printf("warning: the last backup is of %s, which is ahead of this machine's clock", human.Time(last.Time.Unix()))
+		m.Time = last.Time.Add(time.Millisecond)
+	}
+}
+
+// verify reads the object back.
+func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
+	defer s.reporter.Show(progress.Func(func() string { return "verifying " + human.Size(m.Size) }))()
+	r, err := openVerified(ctx, s.store, m)
+	if err == nil {
+		defer r.Close()
+		_, err = io.Copy(io.Discard, r)
+	}
+	if err != nil {
+		return fmt.Errorf("%s was written, but cannot be read back: %w", s.store.Path(m.object()), err)
+	}
+	return nil
+}
+
+// finish makes sure that a restore would find the backup with its whole chain. Only then does it
+// count, and make others obsolete.
+func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
+	path := s.store.Path(m.object())
+	l, err := list(ctx, s.store)
+	if err != nil {
+		return nil, err
+	}
+	own := l.last(func(e *Entry) bool { return e.Name == m.Name })
+	if own == nil {
+		return nil, fmt.Errorf("%s was written, but its manifest is not listed", path)
+	}
+	if own.Problem != "" {
+		err := fmt.Errorf("%s was written, but cannot be restored: %s; run the command again", path, own.Problem)
+		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // it must not hide a good backup
+	}
+	s.record(ctx)
+	r := s.result(path)
+	if r.Removed, err = s.policy.prune(ctx, s.store, l, own, time.Now()); err != nil {
+		return nil, fmt.Errorf("%s is complete, but old backups were not removed: %w", path, err)
+	}
+	return r, nil
+}

@@ -1,0 +1,130 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// manifestsAtOnce is the number of manifests that are read at the same time.
+const manifestsAtOnce = 4
+
+// Entry is a backup in a Store. If its manifest is unreadable, it has only a name, a time and a problem.
+type Entry struct {
+	Manifest
+	Kind    string `json:"kind"`              // full or incremental
+	Problem string `json:"problem,omitempty"` // why it cannot be restored
+
+	previous *Entry
+	touched  bool // its object was modified after its manifest
+}
+
+func (e *Entry) readable() bool { return e.Kind != "" }
+
+// chain returns the backups that restore e, oldest first.
+func (e *Entry) chain() (all []*Entry) {
+	for ; e != nil; e = e.previous {
+		all = append(all, e)
+	}
+	slices.Reverse(all)
+	return all
+}
+
+// listing is what a Store contains.
+type listing struct {
+	entries []*Entry // oldest first
+	orphans []string // objects of backups without a manifest
+}
+
+// List returns the backups in a store, oldest first. It reads only their manifests.
+func List(ctx context.Context, store Store) ([]*Entry, error) {
+	l, err := list(ctx, store)
+	return l.entries, err
+}
+
+func list(ctx context.Context, store Store) (listing, error) {
+	all, err := store.List(ctx)
+	if err != nil {
+		return listing{}, err
+	}
+	objects := make(map[string]Object, len(all))
+	for _, o := range all {
+		objects[o.Name] = o
+	}
+	l := listing{entries: []*Entry{}}
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(manifestsAtOnce)
+	for _, o := range all {
+		switch name, began, ok := parseName(o.Name); {
+		case !ok:
+		case strings.HasSuffix(o.Name, manifestSuffix):
+			e := &Entry{Manifest: Manifest{Name: name, Time: began}}
+			l.entries = append(l.entries, e)
+			reads.Go(func() error { return e.read(ctx, store) })
+		case objects[name+manifestSuffix].Name == "":
+			l.orphans = append(l.orphans, o.Name)
+		}
+	}
+	if err := reads.Wait(); err != nil {
+		return listing{}, err
+	}
+	l.entries = slices.DeleteFunc(l.entries, func(e *Entry) bool { return !e.readable() && e.Problem == "" })
+	slices.SortFunc(l.entries, func(a, b *Entry) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Name, b.Name)) })
+	earlier := map[string]*Entry{}
+	for _, e := range l.entries {
+		if e.readable() {
+			e.link(earlier[e.Previous], objects)
+		}
+		earlier[e.Name] = e
+	}
+	return l, nil
+}
+
+// read reads the manifest. It changes nothing if another command has just removed that.
+func (e *Entry) read(ctx context.Context, store Store) error {
+	switch m, err := readManifest(ctx, store, e.Name); {
+	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, errUnreadable):
+		e.Problem = err.Error()
+	case err != nil:
+		return err
+	default:
+		e.Manifest, e.Kind = *m, "full"
+		if e.Base = nil; e.Previous != "" {
+			e.Kind = "incremental"
+		}
+	}
+	return nil
+}
+
+// link connects e to the backup that it continues, and finds out whether it can be restored.
+func (e *Entry) link(previous *Entry, objects map[string]Object) {
+	data, exists := objects[e.object()]
+	e.previous, e.touched = previous, data.Modified.After(objects[e.Name+manifestSuffix].Modified)
+	switch {
+	case !exists:
+		e.Problem = e.object() + " is missing"
+	case data.Size != e.Size:
+		e.Problem = fmt.Sprintf("%s has %d bytes instead of %d", e.object(), data.Size, e.Size)
+	case previous != nil:
+		e.Problem = previous.Problem
+	case e.Previous != "":
+		e.Problem = e.Previous + manifestSuffix + " is missing"
+	}
+}
+
+// last returns the newest entry that matches, or nil.
+func (l listing) last(matches func(*Entry) bool) *Entry {
+	for _, e := range slices.Backward(l.entries) {
+		if matches(e) {
+			return e
+		}
+	}
+	return nil
+}

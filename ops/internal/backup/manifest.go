@@ -1,0 +1,184 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	manifestFormat = 1
+	manifestSuffix = ".json"
+	maxManifest    = 64 << 20 // bytes
+
+	nameTime = "20060102T150405Z"
+)
+
+// Manifest describes a backup in a Store. It is not encrypted, and contains neither keys nor values.
+//
+// A backup is two objects: NAME.backup (NAME.backup.age if it is encrypted) and the manifest
+// NAME.json. The invariant: a manifest is written only after its backup was read back, and no
+// name is written twice. So a backup that fails leaves the others as they were. Two commands
+// that run at once continue the same backup, and both results can be restored.
+type Manifest struct {
+	Name     string    `json:"name"`
+	Time     time.Time `json:"time"`               // when it ended; later than that of all earlier backups in the store
+	Chain    string    `json:"chain"`              // name of the full backup
+	Previous string    `json:"previous,omitempty"` // name of the backup that it continues
+
+	Cluster  string `json:"cluster"`
+	Only     string `json:"only,omitempty"` // the only tenant
+	Versions int64  `json:"versions"`
+
+	Recipients []string `json:"recipients,omitempty"` // sorted public keys
+	Size       int64    `json:"size"`                 // of the object, in bytes
+	SHA256     string   `json:"sha256"`               // of the object, in hexadecimal
+
+	Base *Base `json:"base,omitempty"` // nil in an Entry, because it may be large
+}
+
+// Base is what the next incremental backup needs to know of a backup.
+type Base struct {
+	ID        string    `json:"id"` // as in Contents, like the next two
+	CreatedAt int64     `json:"created_at"`
+	Mark      []byte    `json:"mark"`
+	Tenants   []*Tenant `json:"tenants"` // without those that were deleted during the backup
+}
+
+// storedManifest has a checksum, because a damaged mark could make the next backup miss keys.
+type storedManifest struct {
+	Format   int             `json:"format"`
+	Checksum string          `json:"checksum"` // SHA-256 of Backup without white space, in hexadecimal
+	Backup   json.RawMessage `json:"backup"`
+}
+
+// object returns the name of the object with the data.
+func (m *Manifest) object() string {
+	if len(m.Recipients) > 0 {
+		return m.Name + ".backup.age"
+	}
+	return m.Name + ".backup"
+}
+
+// newName returns a unique name for a backup that begins now.
+func newName() string {
+	return time.Now().UTC().Format(nameTime) + "-" + strings.ToLower(rand.Text()[:12])
+}
+
+var objectName = regexp.MustCompile(`^((\d{8}T\d{6}Z)-[a-z2-7]{12})\.(json|backup|backup\.age)$`)
+
+// parseName returns the backup that an object belongs to, and when that began. Objects with
+// other names belong to somebody else.
+func parseName(object string) (name string, began time.Time, ok bool) {
+	parts := objectName.FindStringSubmatch(object)
+	if parts == nil {
+		return "", began, false
+	}
+	began, err := time.Parse(nameTime, parts[2])
+	return parts[1], began, err == nil
+}
+
+func writeManifest(ctx context.Context, store Store, m *Manifest) error {
+	body, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return store.Put(ctx, m.Name+manifestSuffix, func(w io.Writer) error {
+		return json.NewEncoder(w).Encode(storedManifest{manifestFormat, fmt.Sprintf("%x", sha256.Sum256(body)), body})
+	})
+}
+
+// errUnreadable means that a manifest is damaged, or of a newer release.
+var errUnreadable = errors.New("cannot be read")
+
+func readManifest(ctx context.Context, store Store, name string) (*Manifest, error) {
+	r, err := store.Get(ctx, name+manifestSuffix)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	text, err := io.ReadAll(io.LimitReader(r, maxManifest))
+	if err != nil {
+		return nil, err
+	}
+	m, err := decodeManifest(text)
+	if err == nil && m.Name != name {
+		err = fmt.Errorf("it describes %q", m.Name)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s%s %w: %w", name, manifestSuffix, errUnreadable, err)
+	}
+	return m, nil
+}
+
+func decodeManifest(text []byte) (*Manifest, error) {
+	var stored storedManifest
+	if err := json.Unmarshal(text, &stored); err != nil {
+		return nil, err
+	}
+	if stored.Format != manifestFormat {
+		return nil, fmt.Errorf("it has format %d, and this release knows format %d", stored.Format, manifestFormat)
+	}
+	var body bytes.Buffer
+	if json.Compact(&body, stored.Backup) != nil || fmt.Sprintf("%x", sha256.Sum256(body.Bytes())) != stored.Checksum {
+		return nil, errors.New("its checksum is wrong")
+	}
+	m := new(Manifest)
+	if err := json.Unmarshal(stored.Backup, m); err != nil {
+		return nil, err
+	}
+	if m.Base == nil || slices.Contains(m.Base.Tenants, nil) {
+		return nil, errors.New("it is incomplete")
+	}
+	return m, nil
+}
+
+// digest is the size and checksum of what was written to it.
+type digest struct {
+	sum  hash.Hash
+	size int64
+}
+
+func newDigest() *digest { return &digest{sum: sha256.New()} }
+
+func (d *digest) Write(p []byte) (int, error) {
+	d.size += int64(len(p))
+	return d.sum.Write(p)
+}
+
+func (d *digest) String() string { return hex.EncodeToString(d.sum.Sum(nil)) }
+
+// verifiedObject reads a backup's object. It fails at the end, unless that matches the manifest.
+type verifiedObject struct {
+	io.ReadCloser
+	manifest *Manifest
+	read     *digest
+}
+
+func openVerified(ctx context.Context, store Store, m *Manifest) (*verifiedObject, error) {
+	r, err := store.Get(ctx, m.object())
+	if err != nil {
+		return nil, err
+	}
+	return &verifiedObject{r, m, newDigest()}, nil
+}
+
+func (v *verifiedObject) Read(p []byte) (int, error) {
+	n, err := v.ReadCloser.Read(p)
+	_, _ = v.read.Write(p[:n]) // a hash does not fail
+	if m := v.manifest; err == io.EOF && v.read.String() != m.SHA256 {
+		err = fmt.Errorf("found %d bytes with the SHA-256 checksum %s, expected %d with %s", v.read.size, v.read, m.Size, m.SHA256)
+	}
+	return n, err
+}

@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+)
+
+// open returns a backup for its check, and a function that reads it again. An object is
+// downloaded twice, so that a restore needs no room on a disk.
+func (r *restoreJob) open(ctx context.Context, path string) (first io.Reader, again func() (io.Reader, error), err error) {
+	plain := func(source io.Reader) (io.Reader, error) {
+		p, err := decrypt(source, r.identities)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		return p, nil
+	}
+	if m := r.manifests[path]; m != nil {
+		again = func() (io.Reader, error) {
+			object, err := openVerified(ctx, r.store, m)
+			if err != nil {
+				return nil, err
+			}
+			r.opened = append(r.opened, object)
+			return plain(object)
+		}
+		first, err = again()
+		return first, again, err
+	}
+	f, source, err := open(path, r.opts.Stdin)
+	if err != nil {
+		return nil, nil, err
+	}
+	r.opened = append(r.opened, f)
+	first, err = plain(source)
+	return first, func() (io.Reader, error) {
+		if _, err := f.Seek(0, io.SeekStart); err != nil {
+			return nil, err
+		}
+		return plain(f)
+	}, err
+}
+
+// locate replaces the paths by those of the chain that the options choose in a store.
+func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
+	if r.store, err = OpenStore(ctx, location, r.opts.Timeout); err != nil {
+		return err
+	}
+	l, err := list(ctx, r.store)
+	if err != nil {
+		return err
+	}
+	chosen, err := l.choose(&r.opts)
+	if err != nil {
+		return fmt.Errorf("%s: %w; see: %s", location, err, human.ShellLine("coordinator", "backup", "list", location))
+	}
+	r.reporter.Printf("using the backup of %s", human.Time(chosen.Time.Unix()))
+	if other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster }); other != nil && r.opts.Cluster == "" {
+		r.reporter.Printf("it is of cluster %s; for the backups of another one, add: -cluster %s", chosen.Cluster, other.Cluster)
+	}
+	r.paths, r.manifests = nil, map[string]*Manifest{}
+	for _, e := range chosen.chain() {
+		path := r.store.Path(e.object())
+		r.paths, r.manifests[path] = append(r.paths, path), &e.Manifest
+	}
+	return nil
+}
+
+// choose returns the backup to restore. It never takes an older one in place of a broken one,
+// because only the user can accept that loss.
+func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
+	if len(l.entries) == 0 {
+		return nil, errors.New("there are no backups")
+	}
+	at := opts.At
+	if !at.IsZero() && at.Nanosecond() == 0 { // a time as the list prints it stands for its whole second
+		at = at.Add(time.Second - 1)
+	}
+	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
+		return !at.IsZero() && e.Time.After(at) ||
+			e.readable() && (opts.Cluster != "" && e.Cluster != opts.Cluster || opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)
+	})}
+	// The backup of one tenant must not hide that of all.
+	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
+		matching.entries = slices.DeleteFunc(matching.entries, func(e *Entry) bool { return e.Only != "" })
+	}
+	chosen := matching.last(func(*Entry) bool { return true })
+	switch {
+	case chosen == nil:
+		return nil, fmt.Errorf("no backup matches; the oldest one is of %s", human.Time(l.entries[0].Time.Unix()))
+	case chosen.Problem != "":
+		err := fmt.Errorf("the backup of %s cannot be restored: %s", human.Time(chosen.Time.Unix()), chosen.Problem)
+		if good := matching.last(func(e *Entry) bool { return e.Problem == "" }); good != nil {
+			err = withEarlier(err, &good.Manifest)
+		}
+		return nil, err
+	case opts.Tenant == "" && matching.last(func(e *Entry) bool { return e.readable() && e.Only != chosen.Only }) != nil:
+		return nil, errors.New("each backup has only one tenant; choose one with -tenant")
+	}
+	return chosen, matching.checkSuccession(chosen)
+}
+
+// checkSuccession fails unless the cluster of chosen has evidently replaced all others. It has not if
+// both were backed up in turn, or if a new cluster was backed up while it was still empty.
+func (l listing) checkSuccession(chosen *Entry) error {
+	other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster })
+	if other == nil {
+		return nil
+	}
+	empty := !slices.ContainsFunc(chosen.chain(), func(e *Entry) bool { return e.Versions > 0 })
+	if empty || l.last(func(e *Entry) bool { return e.Cluster == chosen.Cluster && e.Time.Before(other.Time) }) != nil {
+		return fmt.Errorf("there are backups of several clusters; choose -cluster %s (last at %s) or -cluster %s (last at %s)",
+			chosen.Cluster, human.Time(chosen.Time.Unix()), other.Cluster, human.Time(other.Time.Unix()))
+	}
+	return nil
+}
+
+// suggestEarlier adds to the error of a store's backup that the ones before it have passed their check.
+func (r *restoreJob) suggestEarlier(err error) error {
+	if r.store == nil || len(r.files) == 0 {
+		return err
+	}
+	return withEarlier(err, r.manifests[r.last().path])
+}
+
+func withEarlier(err error, good *Manifest) error {
+	return fmt.Errorf("%w; for the last backup before that, use -at %s", err, good.Time.Format(time.RFC3339Nano))
+}

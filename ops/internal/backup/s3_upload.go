@@ -1,0 +1,141 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"io"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// One part of an upload is in memory. S3 allows 10,000 parts, and the size of a backup is not
+// known in advance. So after the first evenParts, their size doubles with every thousand.
+const (
+	firstPartBytes = 16 << 20
+	evenParts      = 4000
+)
+
+// partSize returns the size of a part that has so many before it.
+func partSize(before int) int {
+	if before < evenParts {
+		return firstPartBytes
+	}
+	return firstPartBytes << (1 + (before-evenParts)/1000)
+}
+
+// Put sends the parts itself. The library's upload of a stream would take some errors of
+// the source for its end, and store a truncated object.
+func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) error) error {
+	u := &upload{ctx: ctx, bucket: b, name: name}
+	err := write(u)
+	if err == nil {
+		err = u.complete()
+	}
+	if err != nil && u.id != "" {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.timeout)
+		defer cancel()
+		_ = b.client.AbortMultipartUpload(ctx, b.name, b.prefix+name, u.id) // otherwise a later backup calls Abort
+	}
+	return err
+}
+
+// upload is an object that is being written.
+type upload struct {
+	ctx    context.Context
+	bucket *bucket
+	name   string
+	id     string // empty until the object exceeds one part
+	parts  []minio.CompletePart
+	buffer []byte
+}
+
+func (u *upload) Write(p []byte) (written int, err error) {
+	for written < len(p) {
+		size := partSize(len(u.parts))
+		if len(u.buffer) == size {
+			if err := u.sendPart(); err != nil {
+				return written, err
+			}
+			continue
+		}
+		n := min(len(p)-written, size-len(u.buffer))
+		if len(u.buffer) > 0 && cap(u.buffer) < size { // only an object of one write stays small
+			u.buffer = append(make([]byte, 0, size), u.buffer...)
+		}
+		u.buffer = append(u.buffer, p[written:written+n]...)
+		written += n
+	}
+	return written, nil
+}
+
+// checksums returns those of the buffer: MD5 for buckets with Object Lock, and SHA-256 for the signature.
+func (u *upload) checksums() (md5Base64, sha256Hex string) {
+	m, s := md5.Sum(u.buffer), sha256.Sum256(u.buffer)
+	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])
+}
+
+func (u *upload) sendPart() error {
+	b, key := u.bucket, u.bucket.prefix+u.name
+	opts := minio.PutObjectPartOptions{DisableContentSha256: true} // the library need not compute it
+	opts.Md5Base64, opts.Sha256Hex = u.checksums()
+	return b.do(u.ctx, "write", u.name, func() (err error) {
+		if u.id == "" {
+			if u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, key, minio.PutObjectOptions{}); err != nil {
+				return err
+			}
+		}
+		number := len(u.parts) + 1
+		part, err := b.client.PutObjectPart(u.ctx, b.name, key, u.id, number, bytes.NewReader(u.buffer), int64(len(u.buffer)), opts)
+		if err == nil {
+			u.parts, u.buffer = append(u.parts, minio.CompletePart{PartNumber: number, ETag: part.ETag}), u.buffer[:0]
+		}
+		return err
+	})
+}
+
+// complete sends the rest, and makes the object appear.
+func (u *upload) complete() error {
+	b, key := u.bucket, u.bucket.prefix+u.name
+	if u.id == "" {
+		m, s := u.checksums()
+		return b.do(u.ctx, "write", u.name, func() error {
+			_, err := b.client.PutObject(u.ctx, b.name, key, bytes.NewReader(u.buffer), int64(len(u.buffer)), m, s, minio.PutObjectOptions{DisableContentSha256: true})
+			return err
+		})
+	}
+	if err := u.sendPart(); err != nil {
+		return err
+	}
+	return b.do(u.ctx, "write", u.name, func() error {
+		_, err := b.client.CompleteMultipartUpload(u.ctx, b.name, key, u.id, u.parts, minio.PutObjectOptions{})
+		if responseOf(err).Code == minio.NoSuchUpload { // an attempt whose response was lost may have completed it
+			if _, missing := b.client.StatObject(u.ctx, b.name, key, minio.StatObjectOptions{}); missing == nil {
+				return nil
+			}
+		}
+		return err
+	})
+}
+
+func (b *bucket) Abort(ctx context.Context, abandoned func(name string) bool) error {
+	return b.do(ctx, "remove interrupted uploads from", "", func() error {
+		// One page is enough, because every backup continues the work.
+		page, err := b.client.ListMultipartUploads(ctx, b.name, b.prefix, "", "", "", 1000)
+		if responseOf(err).Code == minio.NoSuchUpload { // how some servers say that there are none
+			return nil
+		}
+		for _, u := range page.Uploads {
+			if name, ok := strings.CutPrefix(u.Key, b.prefix); ok && abandoned(name) {
+				if err := b.client.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID); err != nil && responseOf(err).Code != minio.NoSuchUpload {
+					return err
+				}
+			}
+		}
+		return err
+	})
+}

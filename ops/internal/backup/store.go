@@ -1,0 +1,58 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+)
+
+// Store is a flat collection of objects: a directory, or a prefix in a bucket. Backups
+// need no locks and no conditional writes from it, because each name is written once
+// (see Manifest). Its methods are safe for concurrent use, and their errors name the object.
+type Store interface {
+	// Put stores what write writes. The object appears only as a whole, and only if write
+	// returns nil. If Put fails otherwise, it may have appeared.
+	Put(ctx context.Context, name string, write func(io.Writer) error) error
+	// Get reads an object. The error wraps fs.ErrNotExist if there is none.
+	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// List returns all objects, in any order.
+	List(ctx context.Context) ([]Object, error)
+	// Delete removes an object, if it exists.
+	Delete(ctx context.Context, name string) error
+	// Abort removes what interrupted calls of Put have left, for the names that abandoned accepts.
+	Abort(ctx context.Context, abandoned func(name string) bool) error
+	// Path returns how a user would name an object, or the store if name is empty.
+	Path(name string) string
+}
+
+// Object describes an object in a Store.
+type Object struct {
+	Name     string
+	Size     int64     // in bytes
+	Modified time.Time // by the store's clock
+}
+
+// IsLocation reports whether a path names a Store and not a file: it is a URL, ends with a
+// slash, or is a directory.
+func IsLocation(path string) bool {
+	if strings.Contains(path, "://") || strings.HasSuffix(path, "/") {
+		return true
+	}
+	info, err := os.Stat(path)
+	return path != "-" && err == nil && info.IsDir()
+}
+
+// OpenStore opens s3://BUCKET/PREFIX/ or a directory. A request to S3 fails if no byte moves
+// for timeout, and is then retried for as long again.
+func OpenStore(ctx context.Context, location string, timeout time.Duration) (Store, error) {
+	switch scheme, rest, isURL := strings.Cut(location, "://"); {
+	case location == "" || isURL && scheme != "s3":
+		return nil, fmt.Errorf("%q is neither s3://BUCKET/PREFIX/ nor a directory", location)
+	case isURL:
+		return openBucket(ctx, rest, timeout)
+	}
+	return directory(location), nil
+}
