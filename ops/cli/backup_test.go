@@ -244,6 +244,8 @@ func (o *origin) server() *server {
 			switch request.(type) {
 			case *pb.BeginBackupRequest:
 				return &pb.BeginBackupResponse{Mark: []byte("m"), ClusterId: o.cluster}, nil
+			case *pb.RecordBackupRequest:
+				return new(pb.RecordBackupResponse), nil
 			case *pb.ListTenantsRequest:
 				return &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant}}, nil
 			case *pb.GetTenantRequest:

@@ -118,7 +118,7 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 // does not make the backup worse, and the alert for old backups reveals a lasting one.
 func (b *backupJob) record(ctx context.Context) {
 	c := b.contents
-	if c.Only != "" || c.DataLoss || c.Cluster == "" {
+	if c.Only != "" || c.DataLoss {
 		return
 	}
 	err := b.conn.Retry(ctx, func(ctx context.Context) error {

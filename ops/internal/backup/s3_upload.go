@@ -124,8 +124,9 @@ func (u *upload) complete() error {
 
 func (b *bucket) Abort(ctx context.Context, abandoned func(name string) bool) error {
 	return b.do(ctx, "remove interrupted uploads from", "", func() error {
-		// One page is enough, because every backup continues the work.
-		page, err := b.client.ListMultipartUploads(ctx, b.name, b.prefix, "", "", "", 1000)
+		// One page is enough, because every backup continues the work. With an empty
+		// delimiter, rclone lists nothing.
+		page, err := b.client.ListMultipartUploads(ctx, b.name, b.prefix, "", "", "/", 1000)
 		if responseOf(err).Code == minio.NoSuchUpload { // how some servers say that there are none
 			return nil
 		}

@@ -263,6 +263,24 @@ groups:
           summary: "Coordinators do not agree on the ring"
           description: "One of them has not received a change for five minutes."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#ringdiffers
+      - alert: BackupTooOld
+        expr: time() - (max by (job) (coordinator_last_backup_timestamp_seconds) > 0) > 30 * 3600
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The last backup began {{ $value | humanizeDuration }} ago"
+          description: "The nightly backup fails, or does not run."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#backuptooold
+      - alert: BackupMissing
+        expr: max by (job) (coordinator_last_backup_timestamp_seconds) == 0
+        for: 30h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster knows of no backup"
+          description: "No backup of all tenants has succeeded yet."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#backupmissing
       - alert: MetadataWentBack
         expr: coordinator_metadata_restorations_total > 0 unless coordinator_metadata_restorations_total offset 1h == coordinator_metadata_restorations_total
         labels:

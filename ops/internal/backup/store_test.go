@@ -1,0 +1,186 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+const day = 24 * time.Hour
+
+// history is a directory of backups without contents.
+type history struct {
+	*testing.T
+	directory
+	now time.Time
+}
+
+func newHistory(t *testing.T) *history {
+	return &history{t, directory(t.TempDir()), time.Date(2026, 3, 1, 3, 0, 0, 5e8, time.UTC)}
+}
+
+func (h *history) must(err error) {
+	h.Helper()
+	if err != nil {
+		h.Fatal(err)
+	}
+}
+
+// add adds a backup a day after the last one. It continues previous, unless that is nil.
+func (h *history) add(m Manifest, previous *Manifest) *Manifest {
+	h.now = h.now.Add(day)
+	m.Name, m.Time, m.Base, m.Size, m.Cluster = newName(), h.now, new(Base), 1, cmp.Or(m.Cluster, "a")
+	if m.Chain = m.Name; previous != nil {
+		m.Chain, m.Previous = previous.Chain, previous.Name
+	}
+	h.must(os.WriteFile(h.Path(m.object()), []byte{0}, 0o600))
+	h.must(writeManifest(h.Context(), h.directory, &m))
+	return &m
+}
+
+func (h *history) list() listing {
+	l, err := list(h.Context(), h.directory)
+	h.must(err)
+	return l
+}
+
+// After every night, all backups of the period can be restored, and there are not many more.
+func TestRetention(t *testing.T) {
+	for keep, most := range map[time.Duration]int{time.Hour: 1, 3 * day: 7, 14 * day: 21} {
+		h, policy := newHistory(t), Policy{Keep: keep}
+		var l listing
+		for night := 1; night <= 25; night++ {
+			var previous *Manifest
+			if last := l.last((*Entry).readable); last != nil && policy.newChainReason(last, h.now.Add(day)) == "" {
+				previous = &last.Manifest
+			}
+			h.add(Manifest{}, previous)
+			l = h.list()
+			_, err := policy.prune(t.Context(), h.directory, l, l.entries[len(l.entries)-1], h.now)
+			h.must(err)
+			l = h.list()
+			if n := len(l.entries); n < min(night, int(keep/day)+1) || n > most || len(l.orphans) > 0 || l.last(func(e *Entry) bool { return e.Problem != "" }) != nil {
+				t.Fatalf("-keep %v leaves %d backups after night %d: %+v", keep, n, night, l)
+			}
+		}
+	}
+}
+
+func TestBackupsAtOnceDoNotRemoveEachOther(t *testing.T) {
+	h, policy := newHistory(t), Policy{Keep: 1}
+	h.add(Manifest{}, nil)
+	h.add(Manifest{}, nil)
+	l := h.list()
+	if old := policy.expired(l, l.entries[0], h.now.Add(day)); len(old) > 0 {
+		t.Errorf("the earlier one removes %+v", old[0])
+	}
+}
+
+func TestReasonsForANewChain(t *testing.T) {
+	h := newHistory(t)
+	full := h.add(Manifest{Recipients: []string{"a", "b"}}, nil)
+	last := h.add(Manifest{Recipients: full.Recipients}, full)
+	expect := func(want string, recipients ...string) {
+		t.Helper()
+		policy := Policy{Recipients: recipients}
+		if got := policy.newChainReason(h.list().last((*Entry).readable), h.now); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	expect("", "b, a", "a")
+	expect("recipients", "a")
+	for range maxChainLength - 2 {
+		last = h.add(Manifest{Recipients: full.Recipients}, last)
+	}
+	expect("has 25 backups", "a,b")
+	h.must(os.Chtimes(h.Path(full.object()), time.Time{}, time.Now().Add(time.Hour)))
+	expect("modified", "a,b")
+	h.must(os.Truncate(h.Path(full.object()), 0))
+	expect("has 0 bytes instead of 1", "a,b")
+	h.must(os.Remove(h.Path(full.Name + manifestSuffix)))
+	expect(".json is missing", "a,b")
+}
+
+func TestChoiceOfABackup(t *testing.T) {
+	h := newHistory(t)
+	expect := func(opts RestoreOptions, want *Manifest, problem string) {
+		t.Helper()
+		got, err := h.list().choose(&opts)
+		if want != nil && (err != nil || got.Name != want.Name) || want == nil && (err == nil || !strings.Contains(err.Error(), problem)) {
+			t.Errorf("got %+v, %v; want %+v %s", got, err, want, problem)
+		}
+	}
+	var latest RestoreOptions
+	expect(latest, nil, "no backups")
+	shop := h.add(Manifest{Only: "shop"}, nil)
+	expect(latest, shop, "")
+	h.add(Manifest{Only: "blog"}, nil)
+	expect(latest, nil, "-tenant")
+	expect(RestoreOptions{Tenant: "shop"}, shop, "")
+
+	full := h.add(Manifest{Versions: 1}, nil)
+	next := h.add(Manifest{}, full)
+	h.add(Manifest{Only: "blog"}, nil)
+	expect(latest, next, "")
+	expect(RestoreOptions{Tenant: "shop"}, next, "")
+	expect(RestoreOptions{At: next.Time.Truncate(time.Second)}, next, "")
+	expect(RestoreOptions{At: next.Time.Add(-time.Millisecond)}, full, "")
+
+	empty := h.add(Manifest{Cluster: "b"}, nil)
+	expect(latest, nil, "several clusters")
+	expect(RestoreOptions{Cluster: "a"}, next, "")
+	restored := h.add(Manifest{Cluster: "b", Versions: 1}, empty)
+	expect(latest, restored, "")
+	h.must(os.Remove(h.Path(empty.object())))
+	expect(latest, nil, "use -at "+next.Time.Format(time.RFC3339Nano))
+}
+
+func TestDamagedManifestsAreFound(t *testing.T) {
+	h := newHistory(t)
+	m := h.add(Manifest{}, nil)
+	path := h.Path(m.Name + manifestSuffix)
+	text, err := os.ReadFile(path)
+	h.must(err)
+	for i := range bytes.TrimSpace(text) {
+		damaged := slices.Clone(text)
+		damaged[i] ^= 1
+		if _, err := decodeManifest(damaged); err == nil {
+			t.Errorf("accepted %s", damaged)
+		}
+	}
+	// One of a later release is neither used nor removed.
+	h.must(os.WriteFile(path, bytes.Replace(text, []byte(`"format":1`), []byte(`"format":2`), 1), 0o600))
+	own, policy := h.add(Manifest{}, nil), Policy{Keep: 1}
+	l := h.list()
+	if len(l.orphans) > 0 || len(policy.expired(l, &Entry{Manifest: *own}, time.Now().Add(day))) > 0 ||
+		l.last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 2") }) == nil {
+		t.Errorf("%+v", l)
+	}
+}
+
+func TestFailedPutLeavesNothing(t *testing.T) {
+	h := newHistory(t)
+	err := h.Put(t.Context(), "a", func(w io.Writer) error {
+		io.WriteString(w, "half")
+		return io.ErrUnexpectedEOF
+	})
+	if left, _ := h.List(t.Context()); !errors.Is(err, io.ErrUnexpectedEOF) || len(left) > 0 {
+		t.Errorf("%v; left: %v", err, left)
+	}
+}
+
+func TestPartsFitS3(t *testing.T) {
+	total := int64(0)
+	for n := range 10_000 {
+		total += int64(partSize(n))
+	}
+	if total < 2000<<30 || partSize(9999) > 1<<30 {
+		t.Errorf("%d bytes in all, %d in the last part", total, partSize(9999))
+	}
+}

@@ -1,0 +1,119 @@
+//go:build ci || soak
+
+package backups
+
+import (
+	"bytes"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
+
+const lastBackup = "coordinator_last_backup_timestamp_seconds"
+
+func TestNightlyBackups(t *testing.T) {
+	t.Parallel()
+	const location = "s3://" + bucket + "/night ly/"
+	s := startServer(t)
+	source, target := s.at(harness.StartDev(t)), s.at(harness.StartDev(t))
+	recipient, identity := newKey(t)
+	spare, spareIdentity := newKey(t)
+	_, wrongIdentity := newKey(t)
+	nightly := []string{"backup", "-out", location, "-recipient", recipient + "," + spare, "-keep", "30d"}
+	s.expect(location, "")
+	source.run("tenant", "create", "shop")
+	for _, day := range []string{"sunday", "monday", "tuesday"} {
+		source.run("put", "-tenant", "shop", "weekday", day)
+		source.run(nightly...)
+	}
+	all := s.expect(location, "full incremental incremental")
+	for _, e := range all {
+		for _, suffix := range []string{".json", ".backup.age"} {
+			if data := s.get("night ly/" + e.Name + suffix); bytes.Contains(data, []byte("weekday")) || bytes.Contains(data, []byte("sunday")) {
+				t.Errorf("%s%s reveals a key or a value", e.Name, suffix)
+			}
+		}
+	}
+
+	target.fails("it is encrypted; name the file", "restore", location)
+	target.fails("encrypted for another key", "restore", location, "-identity", wrongIdentity)
+	target.fails("no backup matches", "restore", location, "-identity", identity, "-at", "2001-01-01T00:00:00Z")
+	middle := "night ly/" + all[1].Name + ".backup.age"
+	intact := s.get(middle)
+	damaged := bytes.Clone(intact)
+	damaged[len(damaged)-20] ^= 1
+	must(t, s.put(middle, damaged))
+	earlier := "use -at " + all[0].Time.Format(time.RFC3339Nano)
+	target.fails(earlier, "restore", location, "-identity", identity)
+	must(t, s.client.RemoveObject(t.Context(), bucket, middle, minio.RemoveObjectOptions{}))
+	target.fails(earlier, "restore", location, "-identity", identity)
+	target.fails("TENANT_NOT_FOUND", "get", "-tenant", "shop", "weekday") // nothing has changed so far
+	source.run(nightly...)
+	s.expect(location, "full broken broken full")
+
+	must(t, s.put(middle, intact))
+	for i, day := range []string{"sunday", "monday", "tuesday"} {
+		target.run("restore", location, "-identity", spareIdentity, "-at", all[i].Time.Add(time.Nanosecond).Format(time.RFC3339Nano))
+		if got := strings.TrimSpace(target.run("get", "-tenant", "shop", "weekday")); got != day {
+			t.Errorf("the backup of %s has %q", day, got)
+		}
+	}
+
+	// Retention leaves alone the backups of the restored cluster and of one tenant, and other objects.
+	target.run(nightly...)
+	source.run("backup", "-out", location, "-tenant", "shop")
+	must(t, s.put("night ly/notes.json", []byte("{}")))
+	source.run("backup", "-out", location, "-keep", "1ns")
+	left := s.expect(location, "full full full")
+	s.get("night ly/notes.json")
+	target.run("restore", location) // the last one is not encrypted
+	target.fails("it is encrypted", "restore", location, "-cluster", left[0].Cluster)
+}
+
+func TestBackupsAtOnce(t *testing.T) {
+	t.Parallel()
+	source, location := shell{T: t}.at(harness.StartDev(t)), filepath.Join(t.TempDir(), "new")+"/"
+	source.run("put", "k", "v")
+	source.run("backup", "-out", location)
+	var commands errgroup.Group
+	for range 3 {
+		commands.Go(source.command("backup", "-out", location, "-keep", "1h").Run)
+	}
+	must(t, commands.Wait())
+	for _, e := range source.expect(location, "full incremental incremental incremental") {
+		source.run("restore", "-check", location, "-at", e.Time.Format(time.RFC3339Nano))
+	}
+}
+
+func TestLastBackupMetric(t *testing.T) {
+	t.Parallel()
+	dir, location := t.TempDir(), t.TempDir()
+	first := harness.StartDev(t, "-data", dir)
+	source := shell{T: t}.at(first)
+	source.run("backup", "-out", "-")
+	source.run("backup", "-out", location, "-tenant", "default")
+	if at := harness.Metric(t, first, lastBackup); at != 0 {
+		t.Fatalf("a backup that is unverified or of one tenant has counted: %v", at)
+	}
+	before := time.Now().Unix()
+	source.run("backup", "-out", location)
+	at := harness.Metric(t, first, lastBackup)
+	if int64(at) < before-1 || int64(at) > time.Now().Unix() {
+		t.Fatalf("the metric is %v after a backup at %d", at, before)
+	}
+	first.Terminate()
+	second := harness.StartDev(t, "-data", dir)
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if got := harness.Metric(t, second, lastBackup); got != at {
+			return fmt.Errorf("the metric is %v after a restart, want %v", got, at)
+		}
+		return nil
+	})
+}
