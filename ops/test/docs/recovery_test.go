@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
+
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -35,9 +37,17 @@ func TestDisasterRecovery(t *testing.T) {
 	d.startCluster(4)
 	d.run("tenant create default")
 	d.run("put -consistency all sunday yes")
-	d.run("backup -out sunday.backup")
+	identity, err := age.GenerateX25519Identity()
+	if err == nil {
+		err = os.WriteFile(filepath.Join(d.backups, "key.txt"), []byte(identity.String()), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	nightly := "backup -out s3://backups/pairdb/ -recipient " + identity.Recipient().String()
+	d.run(nightly)
 	d.run("put -consistency all monday yes")
-	d.run("backup -out monday.backup -since sunday.backup")
+	d.run(nightly)
 
 	losses := map[string]func(){
 		"The metadata store went back in time": func() {
@@ -117,8 +127,10 @@ func (d *disaster) run(command string) {
 		var node int
 		if _, err := fmt.Sscanf(arg, "10.0.0.%d:7001", &node); err == nil {
 			args[i] = d.nodes[node-1].GRPC
-		} else if strings.HasSuffix(arg, ".backup") {
+		} else if strings.HasSuffix(arg, ".backup") || arg == "key.txt" {
 			args[i] = filepath.Join(d.backups, arg)
+		} else if strings.HasPrefix(arg, "s3://") { // ops/test/backups has a real bucket
+			args[i] = d.backups
 		}
 	}
 	if stdout, stderr, code := d.coordinator.Command(args...); code != 0 {
