@@ -15,8 +15,9 @@ const (
 	maxChainAge = 7*24*time.Hour - 12*time.Hour
 	// maxChainLength bounds the memory of a restore, which holds a block of each backup.
 	maxChainLength = 25
-	// abandonedAfter is how long after its beginning a backup without a manifest counts as failed.
-	abandonedAfter = 24 * time.Hour
+	// abandonedAfter is how long after its beginning a backup without a manifest counts as failed. It
+	// is well above a day, so that a nightly job never aborts a slow one of the night before.
+	abandonedAfter = 3 * 24 * time.Hour
 )
 
 // Policy says how backups are kept in a Store.
