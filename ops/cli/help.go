@@ -35,11 +35,11 @@ func printHelp(w io.Writer, _ string, data any) {
 	if c.Description != "" {
 		fmt.Fprintf(t, "\n%s\n", strings.TrimSpace(c.Description))
 	}
-	group := "none yet"
+	group := ""
 	line := func(of, heading, name, text string, width uint) {
-		if of != group {
+		if of = cmp.Or(of, heading); of != group {
 			group = of
-			fmt.Fprintf(t, "\n%s:\n", cmp.Or(of, heading))
+			fmt.Fprintf(t, "\n%s:\n", group)
 		}
 		fmt.Fprintf(t, "  %s\t%s\n", name, strings.ReplaceAll(wordwrap.WrapString(text, width), "\n", "\n\t"))
 	}
