@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -131,11 +132,19 @@ func (p *period) String() string { return time.Duration(*p).String() }
 
 func (p *period) Get() any { return time.Duration(*p) }
 
+// saveMemory collects garbage early, until undo is called. Backups hold a few large buffers,
+// which are cheap to collect, and often run with a tight limit of memory.
+func saveMemory() (undo func()) {
+	before := debug.SetGCPercent(25)
+	return func() { debug.SetGCPercent(before) }
+}
+
 func salvageFlag(accept *bool) cli.Flag {
 	return &cli.BoolFlag{Name: "accept-data-loss", Destination: accept, Usage: "read without a quorum, from whichever replicas respond"}
 }
 
 func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string, opts backup.Options, policy backup.Policy) (err error) {
+	defer saveMemory()()
 	var r *backup.Result
 	if out == "-" {
 		r, err = backup.WriteStream(ctx, conn, in.Stdout, opts, in.reporter())
@@ -248,6 +257,7 @@ func (in *invocation) checkBackups(ctx context.Context, opts backup.RestoreOptio
 }
 
 func (in *invocation) restore(ctx context.Context, conn *remote.Conn, opts backup.RestoreOptions) error {
+	defer saveMemory()()
 	result, err := backup.Restore(ctx, conn, in.args, opts, in.reporter())
 	if err != nil {
 		return err
