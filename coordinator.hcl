@@ -42,8 +42,8 @@ server {
 
   # Maximum number of client connections of each protocol, 1 to 1000000. Others are
   # rejected, or take the place of one of the tenant that has the most. It is lowered
-  # to half of the files that the process may open (ulimit -n). With several
-  # protocols, allow twice as many files as all of them have connections.
+  # so that all protocols together take at most half of the files that the process
+  # may open (ulimit -n).
   max_connections = 1000
 
   # Timeout of a read, and of a write or delete, 1ms to 1h. A shorter

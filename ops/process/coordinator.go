@@ -151,10 +151,11 @@ func (c *coordinator) start(ctx context.Context) error {
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
 	})
 	c.serveOps(operators, c.opsOptions())
-	if c.server, err = c.serveClients(clients); err != nil {
+	connections := c.maxConnections(c.cfg.Server.MaxConnections, 1+others.count())
+	if c.server, err = c.serveClients(clients, connections); err != nil {
 		return err
 	}
-	if c.stopOthers, err = c.serveOthers(others); err != nil {
+	if c.stopOthers, err = c.serveOthers(others, connections); err != nil {
 		return err
 	}
 	c.onClose("state", c.closeCore)
@@ -235,9 +236,9 @@ func (c *coordinator) opsOptions() opsOptions {
 
 // serveClients starts the gRPC server. The gate rejects requests until the engine
 // is ready, so that clients learn at once why they have to wait.
-func (c *coordinator) serveClients(l net.Listener) (*api.Server, error) {
+func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
-	o := api.Options{Gate: c.gate, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: c.maxConnections(c.cfg.Server.MaxConnections)}
+	o := api.Options{Gate: c.gate, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: connections}
 	if c.traces != nil {
 		o.Spans = c.traces.Handler()
 	}

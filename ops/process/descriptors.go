@@ -32,14 +32,15 @@ func divide(limit int) descriptors {
 	return descriptors{limit: limit, clients: limit / 2, operators: limit / 8, tables: limit / 4}
 }
 
-// maxConnections returns how many of the wanted client connections are possible.
-func (p *process) maxConnections(wanted int) int {
-	if wanted <= p.descriptors.clients {
+// maxConnections returns how many of the wanted client connections are possible for each of some protocols.
+func (p *process) maxConnections(wanted, protocols int) int {
+	possible := p.descriptors.clients / protocols
+	if wanted <= possible {
 		return wanted
 	}
 	p.log.Warn("fewer connections are accepted than configured, because the process may open few files; raise its limit (ulimit -n, LimitNOFILE)",
-		"connections", p.descriptors.clients, "configured", wanted, "files", p.descriptors.limit)
-	return p.descriptors.clients
+		"connections", possible, "configured", wanted, "files", p.descriptors.limit)
+	return possible
 }
 
 // listener logs failures to accept a connection, which servers only repeat. It must

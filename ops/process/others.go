@@ -15,6 +15,15 @@ import (
 // can connect.
 type others struct{ redis, http net.Listener }
 
+func (o others) count() (n int) {
+	for _, l := range []net.Listener{o.redis, o.http} {
+		if l != nil {
+			n++
+		}
+	}
+	return n
+}
+
 func (c *coordinator) listenOthers() (o others, err error) {
 	if o.redis, err = c.listenOther(c.cfg.Redis.Listen, config.DevRedis, "-redis-listen"); err == nil {
 		o.http, err = c.listenOther(c.cfg.HTTP.Listen, config.DevHTTP, "-http-listen")
@@ -37,9 +46,8 @@ func (c *coordinator) listenOther(address, dev, flag string) (net.Listener, erro
 
 // serveOthers starts the servers of other protocols than gRPC. Their requests pass the same
 // gate. The returned function stops them after the gate has drained.
-func (c *coordinator) serveOthers(o others) (stop func(context.Context) error, err error) {
+func (c *coordinator) serveOthers(o others, connections int) (stop func(context.Context) error, err error) {
 	var stops []func(context.Context) error
-	connections := c.maxConnections(c.cfg.Server.MaxConnections)
 	if o.redis != nil {
 		server, err := redis.New(redis.Options{
 			Gate: c.gate, Version: Version(), Secure: c.guard.Redis, MaxConnections: connections,

@@ -106,7 +106,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	serving := storage.ServerOptions{Replica: node, TLS: protection.Clients, MaxConnections: s.maxConnections(maxCoordinators)}
+	serving := storage.ServerOptions{Replica: node, TLS: protection.Clients, MaxConnections: s.maxConnections(maxCoordinators, 1)}
 	if traces != nil {
 		serving.Tracing = traces
 	}

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"fmt"
 	"net"
 	"strings"
 	"testing"
@@ -55,6 +56,9 @@ func TestClientsCannotTakeAllDescriptors(t *testing.T) {
 			}
 			disconnect()
 		}
+	}
+	if share := fmt.Sprintf(`"connections":%d,`, 256/2/3); !strings.Contains(dev.Output(), share) {
+		t.Errorf("the three protocols do not share half of the descriptors: the log lacks %s", share)
 	}
 	if _, errs, code := dev.Command("put", "k", "v"); code != 0 {
 		t.Errorf("after the clients have left: %s", errs)
