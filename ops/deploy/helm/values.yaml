@@ -168,6 +168,8 @@ networkPolicy:
   clients: []
   # What coordinators can reach besides storage nodes: Postgres and Redis.
   egressPorts: [5432, 6379]
+  # What storage nodes can reach besides coordinators, such as a collector of traces.
+  storageEgressPorts: []
 
 monitoring:
   # The namespace of Prometheus, which may scrape the pods.

@@ -66,7 +66,7 @@ current-context: test`, c.url, cert("ca"), c.token), 0o600))
 	start := func(program string, args ...string) {
 		harness.StartProgram(t, program, func(*harness.Process, string) bool { return true }, args...)
 	}
-	start("etcd", "--data-dir="+filepath.Join(dir, "etcd"), "--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
+	start("etcd", "--unsafe-no-fsync", "--data-dir="+filepath.Join(dir, "etcd"), "--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
 		"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster=default="+peer)
 	_, port := harness.SplitAddress(t, address)
 	start("kube-apiserver", "--etcd-servers="+etcd, "--bind-address=127.0.0.1", fmt.Sprint("--secure-port=", port),
@@ -74,6 +74,7 @@ current-context: test`, c.url, cert("ca"), c.token), 0o600))
 		"--tls-cert-file="+cert("server"), "--tls-private-key-file="+cert("server-key"),
 		"--token-auth-file="+filepath.Join(dir, "tokens"), "--authorization-mode=RBAC", "--service-account-issuer="+c.url,
 		"--service-account-key-file="+cert("server"), "--service-account-signing-key-file="+cert("server-key"),
+		"--watch-cache=false",                               // with an older etcd, reads from it wait for seconds
 		"--disable-admission-plugins=TaintNodesByCondition") // no kubelet reports that a machine is ready
 	c.await(t, "/readyz")
 	c.define(t)

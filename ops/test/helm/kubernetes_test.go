@@ -42,7 +42,7 @@ pods:
 service: {type: LoadBalancer, annotations: {internal: "true"}, loadBalancerSourceRanges: [10.0.0.0/8]}
 storage: {env: {STORAGE_ZONE: a}}
 backup: {url: "s3://bucket/prefix/", secret: s3, env: {AWS_REGION: here}, serviceAccountAnnotations: {role: backup}}
-networkPolicy: {clients: [{ipBlock: {cidr: 10.0.0.0/8}}]}
+networkPolicy: {storageEgressPorts: [4317], clients: [{ipBlock: {cidr: 10.0.0.0/8}}]}
 ` + allMonitoring
 
 func testTwoReleases(n *namespace) {

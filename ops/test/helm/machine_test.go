@@ -57,7 +57,8 @@ func (m *machine) command(pod corev1.Pod) []string {
 			check(m.t, os.WriteFile(filepath.Join(dirs[volume.Name], name), []byte(local.Replace(text)), 0o600))
 		}
 	}
-	command := []string{"-i", "TMPDIR=" + local.Replace("/tmp")}
+	// The rest of a pod's file system is read-only.
+	command := []string{"-i", "TMPDIR=" + cmp.Or(dirs["tmp"], os.DevNull)}
 	for name, value := range variables {
 		command = append(command, name+"="+value)
 	}

@@ -33,6 +33,7 @@ func testRealProgram(n *namespace) {
 	r.operate("tenant", "create", "shop")
 	r.operate("put", "-tenant", "shop", "cart", "apples")
 	r.checkExpiries()
+	r.backUp()
 
 	// Revision 2 is refused, and 3 is made after the node has been removed.
 	smaller := func() error { return r.upgrade("db", r.values, "--set", "storage.replicas=3") }
@@ -90,6 +91,7 @@ extraConfig: %q
 coordinator: {minReplicas: 1}
 storage: {replicas: 4, args: [-sync=false, -memory=256MiB]}`,
 		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), redisHost, redisPort, harness.QuickMaintenance)}
+	r.values += n.startBucket()
 	check(t, n.upgrade("db", r.values))
 	coordinator, nodes := n.pods("db", "coordinator", 1)[0], n.pods("db", "storage", 4)
 	r.coordinator = r.serve(coordinator)
@@ -137,18 +139,18 @@ func (r *running) awaitNodes(count int) {
 // expectCheck calls Helm, and runs the pod of its hook. If that fails, nothing may change.
 func (r *running) expectCheck(helm func() error, passes bool) {
 	r.t.Helper()
-	state := func() string {
-		return fmt.Sprint(*fetch[appsv1.StatefulSet](r.namespace, "apps:statefulsets/db-storage").Spec.Replicas, " pods")
+	replicas := func() int32 {
+		return *fetch[appsv1.StatefulSet](r.namespace, "apps:statefulsets/db-storage").Spec.Replicas
 	}
-	before, nodes := state(), strings.Count(r.operate("node", "list"), " active ")
+	before, nodes := replicas(), strings.Count(r.operate("node", "list"), " active ")
 	done := make(chan error, 1)
 	go func() { done <- helm() }()
 	out, err := r.finish(r.pods("db", "scale-down-check", 1, func(pod corev1.Pod) bool { return pod.Status.Phase == corev1.PodPending })[0])
 	if (err == nil) != passes || !passes && !strings.Contains(out, "first run: coordinator node scale-down db-storage 3") {
 		r.t.Errorf("the check: %v\n%s", err, out)
 	}
-	if err := <-done; (err == nil) != passes || (state() != before) != passes {
-		r.t.Fatalf("from %s to %s: %v", before, state(), err)
+	if err := <-done; (err == nil) != passes || (replicas() != before) != passes {
+		r.t.Fatalf("from %d to %d replicas: %v", before, replicas(), err)
 	}
 	r.awaitNodes(nodes)
 }

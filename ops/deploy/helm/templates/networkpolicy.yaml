@@ -58,6 +58,9 @@ spec:
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
+        {{- range .Values.networkPolicy.storageEgressPorts }}
+        - port: {{ . }}
+        {{- end }}
 ---
 # Jobs reach coordinators and object storage, also in a namespace that denies everything else.
 apiVersion: networking.k8s.io/v1

@@ -1,0 +1,30 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+func TestFilesOfPostgresAreListed(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "coordinator.hcl")
+	if err := os.WriteFile(file, []byte(`
+node_id = "auto"
+metadata "postgres" {
+  url = "postgres://user@db/metadata"
+  tls { ca_file = "/ca.pem" }
+}
+idempotency "postgres" {
+  url = "postgres://user@db/idempotency?sslcert=/client.pem&sslkey=/key.pem"
+}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, err := Load(Source{Path: file, Env: func(string) (string, bool) { return "", false }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := c.PostgresTLS(); !slices.Contains(got, ClientTLS{CAFile: "/ca.pem"}) || !slices.Contains(got, ClientTLS{CertFile: "/client.pem", KeyFile: "/key.pem"}) {
+		t.Errorf("got %+v", got)
+	}
+}
