@@ -39,3 +39,45 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="UpgradeUnfinished", alertstate="firing"}))
         eval_time: 73h
         exp_samples: []
+  - name: BackupTooOld fires
+    interval: 5m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x384'
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c2:9090", job="coordinator"}'
+        values: '0x384'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
+        eval_time: 32h
+        exp_samples: [{value: 1}]
+  - name: BackupTooOld is quiet
+    interval: 5m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '60x300 86400x84'
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c2:9090", job="coordinator"}'
+        values: '60x384'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
+        eval_time: 32h
+        exp_samples: []
+  - name: BackupMissing fires
+    interval: 5m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '0x384'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupMissing", alertstate="firing"}))
+        eval_time: 32h
+        exp_samples: [{value: 1}]
+  - name: BackupMissing is quiet
+    interval: 5m
+    input_series:
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
+        values: '0x384'
+      - series: 'coordinator_last_backup_timestamp_seconds{instance="c2:9090", job="coordinator"}'
+        values: '0x200 60000x184'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="BackupMissing", alertstate="firing"}))
+        eval_time: 32h
+        exp_samples: []

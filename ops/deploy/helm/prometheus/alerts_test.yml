@@ -583,48 +583,6 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="RingDiffers", alertstate="firing"}))
         eval_time: 9m
         exp_samples: []
-  - name: BackupTooOld fires
-    interval: 5m
-    input_series:
-      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
-        values: '60x372'
-      - series: 'coordinator_last_backup_timestamp_seconds{instance="c2:9090", job="coordinator"}'
-        values: '0x372'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
-        eval_time: 31h
-        exp_samples: [{value: 1}]
-  - name: BackupTooOld is quiet
-    interval: 5m
-    input_series:
-      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
-        values: '60x300 86400x72'
-      - series: 'coordinator_last_backup_timestamp_seconds{instance="c2:9090", job="coordinator"}'
-        values: '60x372'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="BackupTooOld", alertstate="firing"}))
-        eval_time: 31h
-        exp_samples: []
-  - name: BackupMissing fires
-    interval: 5m
-    input_series:
-      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
-        values: '0x372'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="BackupMissing", alertstate="firing"}))
-        eval_time: 31h
-        exp_samples: [{value: 1}]
-  - name: BackupMissing is quiet
-    interval: 5m
-    input_series:
-      - series: 'coordinator_last_backup_timestamp_seconds{instance="c1:9090", job="coordinator"}'
-        values: '0x372'
-      - series: 'coordinator_last_backup_timestamp_seconds{instance="c2:9090", job="coordinator"}'
-        values: '0x200 60000x172'
-    promql_expr_test:
-      - expr: count(count by (alertname) (ALERTS{alertname="BackupMissing", alertstate="firing"}))
-        eval_time: 31h
-        exp_samples: []
   - name: MetadataWentBack fires
     interval: 1m
     input_series:
