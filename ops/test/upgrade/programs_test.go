@@ -174,6 +174,12 @@ func (d *deployment) finish(through *harness.Process) {
 // must exit when it continues.
 func (d *deployment) finishDespite(program string) {
 	old := harness.StartProgram(d.T, program, harness.ServingLine, d.configure("paused", "127.0.0.1:0")...)
+	harness.Eventually(d.T, harness.StartTimeout, func() error {
+		if s := d.status(); len(s.GetProcesses()) == processes {
+			return fmt.Errorf("the old coordinator is not listed: %v", s)
+		}
+		return nil
+	})
 	old.Pause()
 	d.finish(d.Coordinators[0])
 	old.Resume()
