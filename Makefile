@@ -19,7 +19,7 @@ TXN     = ./ops/test/transactions
 DOCS    = ./ops/test/docs
 CLIENTS = ./ops/test/clients
 
-.PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln golden proto fuzz sim cluster faults \
+.PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln freeze golden proto fuzz sim cluster faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
 
 build: ## one static binary, ./coordinator
@@ -100,12 +100,15 @@ race: build ## the quick tests of the packages RACE, with the race detector; nee
 
 lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
-	$(GO) vet -tags soak,overload,hostile ./...
+	$(GO) vet -tags soak,overload,hostile,freeze ./...
 	$(GO) vet -tags mutant ./coord/... $(CLUSTER) $(TXN)
 	$(GO) run $(STATICCHECK) -tags soak ./...
 
 vuln: ## known vulnerabilities in dependencies; needs the network
 	$(GO) run $(GOVULNCHECK) ./...
+
+freeze: build ## record the formats of a new release in testdata/releases; needs Postgres and Redis
+	$(PROCESS) -tags freeze -count=1 -run TestFreeze ./ops/test/frozen
 
 golden: ## rewrite the expected output of the scenarios, and the page of Redis commands; review the diff as code
 	$(TEST) $(SIM) -run TestScenarios -rewrite
