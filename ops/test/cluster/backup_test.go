@@ -202,6 +202,22 @@ func TestExportIsOfOneCluster(t *testing.T) {
 	}}.run(t)
 }
 
+func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		e, id := c.Engine(), c.Topology().Cluster
+		other := c.AddCoordinator(nil).Engine()
+		expectError(c, "backup of another cluster", e.RecordBackup(c.Context(), "other", 0), coord.ErrInvalidRequest)
+		expect(c, "last backup", e.Counters().LastBackup, 0)
+		began := time.Now().Add(-time.Hour).Unix()
+		c.Must(e.RecordBackup(c.Context(), id, time.Hour))
+		last := e.Counters().LastBackup
+		expect(c, "it is dated by its beginning", last >= began-2 && last <= began+2, true)
+		c.Until("the other coordinator knows it", func() bool { return other.Counters().LastBackup == last })
+		c.Must(other.RecordBackup(c.Context(), id, 2*time.Hour))
+		expect(c, "last backup after a slower one", other.Counters().LastBackup, last)
+	}}.run(t)
+}
+
 // The engine never looks into a value, so any bytes serve as a collection.
 func TestTypesAndDatabasesSurvive(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
