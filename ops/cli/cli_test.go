@@ -99,6 +99,9 @@ func (s *server) ExportVersions(q *pb.ExportVersionsRequest, stream grpc.ServerS
 
 // Pipeline gives the same responses as unary calls.
 func (s *server) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb.PipelineResponse]) error {
+	if err := stream.SendHeader(nil); err != nil {
+		return err
+	}
 	var sending sync.Mutex
 	var answering sync.WaitGroup
 	defer answering.Wait()
@@ -146,14 +149,8 @@ func (s *server) start(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := grpc.NewServer(grpc.MaxRecvMsgSize(remote.MaxMessageBytes), grpc.UnaryInterceptor(
-		func(ctx context.Context, q any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-			if s.other != nil {
-				return s.other(q)
-			}
-			return next(ctx, q)
-		}))
-	pb.RegisterCoordinatorServiceServer(g, s)
+	g := grpc.NewServer(grpc.MaxRecvMsgSize(remote.MaxMessageBytes))
+	s.register(g)
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(l) }()
 	t.Cleanup(func() {
@@ -163,6 +160,32 @@ func (s *server) start(t *testing.T) string {
 		}
 	})
 	return l.Addr().String()
+}
+
+// register serves the API. Like a coordinator, it accepts a unary RPC if its client waits for that.
+func (s *server) register(g *grpc.Server) {
+	intercept := func(ctx context.Context, q any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		if s.other != nil {
+			return s.other(q)
+		}
+		return next(ctx, q)
+	}
+	desc := pb.CoordinatorService_ServiceDesc
+	desc.Streams = slices.Clone(desc.Streams)
+	for _, m := range desc.Methods {
+		desc.Streams = append(desc.Streams, grpc.StreamDesc{StreamName: m.MethodName, Handler: func(_ any, stream grpc.ServerStream) error {
+			if metadata.ValueFromIncomingContext(stream.Context(), "pairdb-expect") != nil {
+				_ = stream.SendMsg(new(pb.PipelineResponse)) // RecvMsg fails, too
+			}
+			response, err := m.Handler(s, stream.Context(), stream.RecvMsg, intercept)
+			if err != nil {
+				return err
+			}
+			return stream.SendMsg(response)
+		}})
+	}
+	desc.Methods = nil
+	g.RegisterService(&desc, s)
 }
 
 // outcome is the result of a command.

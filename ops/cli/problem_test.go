@@ -60,7 +60,7 @@ func secureServer(t *testing.T) (addr string, files certs.Dev) {
 		t.Fatal(err)
 	}
 	g := grpc.NewServer(grpc.Creds(transport))
-	pb.RegisterCoordinatorServiceServer(g, newStore("k", "v").server())
+	newStore("k", "v").server().register(g)
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(l) }()
 	t.Cleanup(func() {

@@ -84,6 +84,9 @@ func (p *pipeline) run() (err error) {
 		gate.Rejections().Add(rejections.GRPC, rejections.Unauthenticated)
 		return p.reject(err)
 	}
+	if err := accept(p.stream); err != nil {
+		return err
+	}
 	age := time.NewTimer(p.service.opts.MaxPipelineAge)
 	defer age.Stop()
 	received := make(chan error, 2)

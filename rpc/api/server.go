@@ -200,14 +200,15 @@ func (s *Server) register(desc grpc.ServiceDesc) error {
 			return fmt.Errorf("no access rule for the stream %s", d.StreamName)
 		}
 	}
-	desc.Methods = slices.Clone(desc.Methods)
-	for i, d := range desc.Methods {
+	desc.Streams = slices.Clone(desc.Streams)
+	for _, d := range desc.Methods {
 		m := entry.MethodNamed(d.MethodName)
 		if m == nil {
 			return fmt.Errorf("no access rule for %s", d.MethodName)
 		}
-		desc.Methods[i].Handler = s.service.unary(m, d.Handler)
+		desc.Streams = append(desc.Streams, grpc.StreamDesc{StreamName: d.MethodName, Handler: accepting(s.service.unary(m, d.Handler))})
 	}
+	desc.Methods = nil
 	s.grpc.RegisterService(&desc, s.service)
 	return nil
 }

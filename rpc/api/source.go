@@ -4,13 +4,16 @@ import (
 	"context"
 	"strings"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Metadata that clients send with an RPC.
@@ -51,6 +54,19 @@ func tokenOf(ctx context.Context) entry.Token {
 		}
 	}
 	return token
+}
+
+// expects reports whether the client of an RPC has sent stream.ExpectHeader.
+func expects(ctx context.Context) bool {
+	return metadata.ValueFromIncomingContext(ctx, stream.ExpectHeader) != nil
+}
+
+// accept tells a client that it has reached a coordinator, and not only a proxy.
+func accept(s grpc.ServerStream) error {
+	if expects(s.Context()) {
+		return s.SendMsg(new(emptypb.Empty))
+	}
+	return s.SendHeader(nil)
 }
 
 // describe sets the subject of a request.

@@ -38,6 +38,25 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 	}
 }
 
+// accepting adapts a unary handler to the stream of its RPC, on which it can accept the RPC before
+// the request arrives.
+func accepting(handle grpc.MethodHandler) grpc.StreamHandler {
+	return func(srv any, s grpc.ServerStream) error {
+		response, err := handle(srv, s.Context(), func(request any) error {
+			if expects(s.Context()) {
+				if err := accept(s); err != nil {
+					return err
+				}
+			}
+			return s.RecvMsg(request)
+		}, nil)
+		if err != nil {
+			return err
+		}
+		return s.SendMsg(response)
+	}
+}
+
 // unaryRequest is an RPC with one response.
 type unaryRequest struct {
 	entry.Call

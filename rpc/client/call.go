@@ -37,6 +37,7 @@ type call struct {
 	increment      *IncrementRequest // nil for other kinds of operations
 	unary          request           // sent instead of all this if it is not nil
 	traceparent    string            // W3C trace context of the caller; may be empty
+	sentOn         *pipeline         // of the current attempt; nil while the call is queued
 
 	written WriteResult
 	found   ReadResult

@@ -2,10 +2,8 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"runtime"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -34,12 +32,11 @@ const (
 // the read is repeated as a unary RPC.
 var errOmitted = &Error{Message: "value omitted"}
 
-// conn is one connection with a stream, and the calls in flight on it.
+// conn is one connection, and the calls in flight on it.
 //
-// Two goroutines serve a conn: run opens the stream and receives responses, and send
-// sends the queue. The stream is first opened when there is something to send, so
-// that unused connections can be closed. After a failure it is opened again as soon
-// as possible, and until then the conn rejects calls, because another one may work.
+// The goroutine run sends the queue on one pipeline at a time. A pipeline is opened only when
+// there is something to send, so that unused connections can be closed. After a failure one is
+// opened as soon as possible, and until then the conn rejects calls, because another one may work.
 type conn struct {
 	inFlight
 	cc       *grpc.ClientConn
@@ -50,9 +47,11 @@ type conn struct {
 	cancel   context.CancelFunc
 	ctx      context.Context // of the conn
 	ended    chan struct{}   // closed when run has returned
-	wake     chan struct{}   // holds a token when there is work for send or, without a stream, for run
+	wake     chan struct{}   // holds a token when there is work for run
+	draining sync.WaitGroup  // pipelines that are spent, and may still bring responses
+	message  outgoing        // only run uses it
 	redial   *stream.Redial
-	onEnd    func() // called when a stream has ended
+	onEnd    func() // called when a stream has failed, has aged, or was ended by the coordinator
 }
 
 // newConn returns a conn that ends with ctx.
@@ -61,7 +60,7 @@ func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, m *monitor,
 	cn := &conn{
 		cc:       cc,
 		onEnd:    onEnd,
-		stub:     coordinatorpb.NewCoordinatorServiceClient(cc),
+		stub:     coordinatorpb.NewCoordinatorServiceClient(expectingConn{cc}),
 		size:     int64(maxBytes),
 		capacity: semaphore.NewWeighted(int64(maxBytes)),
 		ctx:      ctx,
@@ -124,41 +123,55 @@ func (cn *conn) signal() {
 	}
 }
 
-// run keeps a stream open while there is something to send.
+// run sends the queue on one stream after another.
 func (cn *conn) run() {
 	defer close(cn.ended)
-	for {
-		if cn.down.Load() == nil {
-			select {
-			case <-cn.wake:
-			case <-cn.ctx.Done():
-			}
-		}
-		if cn.ctx.Err() != nil {
-			cn.end()
-			return
-		}
-		if !cn.pending() && cn.down.Load() == nil {
+	for cn.awaitWork() {
+		p, err := cn.open()
+		if err != nil {
+			cn.fail(err, nil)
 			continue
 		}
-		cn.signal() // for send
-		lasted, err := cn.session()
-		cn.onEnd()
-		switch {
-		case cn.ctx.Err() != nil:
-		case err == nil:
-			cn.abandon(func(c *call, _ bool) *Error {
-				return lost(c.mutates(), false, "the coordinator has ended the stream")
-			})
-		default:
-			cn.fail(callError(err, false))
-			cn.redial.Pause(cn.ctx, lasted)
+		cn.down.Store(nil)
+		if spent := cn.send(p); spent {
+			cn.draining.Go(func() { cn.drain(p) })
+			if p.aged(time.Now()) {
+				cn.onEnd()
+			}
+			continue
 		}
+		if <-p.ended; p.err != nil {
+			cn.fail(p.err, p)
+			continue
+		}
+		cn.onEnd()
+		cn.settle(p)
 	}
+	cn.draining.Wait()
+	cn.end()
 }
 
-// fail rejects new calls until there is another stream, and finishes those in flight.
-func (cn *conn) fail(e *Error) {
+// awaitWork waits until the conn needs a stream. It returns false if the conn is closed.
+func (cn *conn) awaitWork() bool {
+	for cn.ctx.Err() == nil {
+		if cn.pending() || cn.down.Load() != nil {
+			return true
+		}
+		select {
+		case <-cn.wake:
+		case <-cn.ctx.Done():
+		}
+	}
+	return false
+}
+
+// fail rejects calls until there is another stream, and waits until it is time to open one.
+// Broken is the stream that has failed with e, or nil if none could be opened.
+func (cn *conn) fail(e *Error, broken *pipeline) {
+	if cn.ctx.Err() != nil {
+		return
+	}
+	cn.onEnd()
 	reason := Cause(e.Message)
 	if e.Code != codes.Unavailable {
 		reason = e.Code.String() + ": " + reason
@@ -169,95 +182,13 @@ func (cn *conn) fail(e *Error) {
 		down.Code, down.kind = e.Code, nil
 	}
 	cn.down.Store(down)
-	rejected := e.Reason == "SHUTTING_DOWN" || e.Reason == "STARTING" || e.Code == codes.Unimplemented
-	cn.abandon(func(c *call, sent bool) *Error {
-		// Before it shuts down, a coordinator responds to all calls that it has started.
-		if !sent || rejected {
-			return down.unsentBy(c)
-		}
-		return lost(c.mutates(), true, "the stream ended before the response: "+e.Message)
-	})
-}
-
-// session opens a stream and serves it until it ends. It returns how long the stream
-// lasted, and no error if the coordinator has ended it gracefully.
-func (cn *conn) session() (lasted time.Duration, err error) {
-	ctx, cancel := context.WithCancel(cn.ctx)
-	defer cancel()
-	pipeline, err := cn.stub.Pipeline(ctx, callOptions...)
-	if err != nil {
-		return 0, err
+	cn.abandon(nil, down.unsentBy)
+	var lasted time.Duration
+	if broken != nil {
+		cn.settle(broken)
+		lasted = time.Since(broken.opened)
 	}
-	cn.down.Store(nil)
-	opened := time.Now()
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		// If the stream has ended, sending fails with io.EOF, and receive returns the reason.
-		if err := cn.send(ctx, pipeline); err != nil && !errors.Is(err, io.EOF) {
-			cancel()
-		}
-	}()
-	err = cn.receive(pipeline)
-	cancel()
-	<-sent
-	return time.Since(opened), err
-}
-
-// send sends the queue. Calls that arrive while a message is being sent share the
-// next one.
-func (cn *conn) send(ctx context.Context, pipeline grpc.ClientStream) error {
-	var m outgoing
-	var encoded codec.Encoded
-	for {
-		select {
-		case <-cn.wake:
-		case <-ctx.Done():
-			return nil
-		}
-		for {
-			// Goroutines that are ready to run may add calls to this message.
-			runtime.Gosched()
-			some, err := cn.encode(&m, &encoded)
-			if err != nil {
-				return err
-			}
-			if !some {
-				break
-			}
-			if err := pipeline.SendMsg(&encoded); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// receive finishes calls with their responses until the stream ends.
-func (cn *conn) receive(pipeline grpc.ClientStream) error {
-	response := coordinatorpb.PipelineResponseFromVTPool()
-	defer response.ReturnToVTPool()
-	in := codec.Inbound{Message: response}
-	defer in.Free()
-	known := new(stream.Strings)
-	var calls []*call
-	for {
-		if err := pipeline.RecvMsg(&in); err != nil {
-			if errors.Is(err, io.EOF) {
-				return nil
-			}
-			return err
-		}
-		calls = cn.takeCalls(response, calls[:0])
-		for i, call := range calls {
-			if call != nil {
-				call.finish(call.decode(response.Answers[i], &in, known))
-			}
-			response.Answers[i].Value = nil
-		}
-		clear(calls)
-		response.ResetVT()
-		in.Free()
-	}
+	cn.redial.Pause(cn.ctx, lasted)
 }
 
 // close closes the conn. Calls in flight fail.

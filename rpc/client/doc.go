@@ -34,6 +34,13 @@
 // requests. A retry budget limits the retries after overload to a fraction of the successful
 // operations, so that retries do not keep a coordinator overloaded.
 //
+// # Proxies
+//
+// The client works behind reverse proxies with their default limits. It replaces a stream after
+// 1 MB or 20 s, and sends a write only after the coordinator has accepted its stream or RPC. So a
+// write that a proxy could not deliver is not in doubt, and is retried. A value above the proxy's
+// limit for a request fails with ErrInvalidRequest, and has no effect.
+//
 // # Silent coordinators
 //
 // If an operation finds no quorum or has no response after 300 ms, a client with several

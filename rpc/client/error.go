@@ -230,6 +230,9 @@ func callError(err error, mutation bool) *Error {
 			e.RetryDelay = d.RetryDelay.AsDuration()
 		}
 	}
+	if e.Reason == "" {
+		e.interpretProxy(mutation)
+	}
 	if mutation && e.Outcome == "" {
 		e.Outcome = InDoubt
 	}

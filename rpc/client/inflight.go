@@ -52,6 +52,7 @@ func (f *inFlight) add(call *call) (id uint64, first bool, err *Error) {
 	if down := f.down.Load(); down != nil {
 		return 0, false, down.unsentBy(call)
 	}
+	call.sentOn = nil
 	id = f.table.Add(call, call.due, len(call.key)+len(call.value), false)
 	if !f.expiring {
 		f.expiring = true
@@ -87,37 +88,39 @@ func (f *inFlight) pending() bool {
 	return f.sending
 }
 
-// abandon finishes all calls in flight. Why returns the error of a call.
-func (f *inFlight) abandon(why func(c *call, sent bool) *Error) {
+// abandon finishes the calls that were sent on p or, if p is nil, those that are queued. Why
+// returns the error of a call.
+func (f *inFlight) abandon(p *pipeline, why func(*call) *Error) {
 	f.mu.Lock()
-	sent, unsent := f.table.TakeAll()
-	f.sending = false
+	sent, unsent := f.table.TakeIf(func(c *call, _ bool) bool { return c.sentOn == p })
 	f.mu.Unlock()
-	for _, call := range sent {
-		call.finish(why(call, true))
-	}
-	for _, call := range unsent {
-		call.finish(why(call, false))
+	for _, call := range append(sent, unsent...) {
+		call.finish(why(call))
 	}
 }
 
-// encode encodes the oldest queued calls, and reports whether there are any.
-func (f *inFlight) encode(m *outgoing, to *codec.Encoded) (some bool, err error) {
+// encode encodes the oldest queued calls that fit into p, and reports whether there are any.
+func (f *inFlight) encode(p *pipeline, m *outgoing, to *codec.Encoded) (some bool, err error) {
 	f.encoding.Lock()
 	defer f.encoding.Unlock()
-	if some = f.gather(m); some {
+	if some = f.gather(p, m); some {
 		err = to.Encode(&m.message)
 		m.clear()
 	}
 	return some, err
 }
 
-// gather fills m with the oldest queued calls, and reports whether there are any.
-func (f *inFlight) gather(m *outgoing) bool {
+// gather fills m with the oldest queued calls that fit into p, and reports whether there are any.
+func (f *inFlight) gather(p *pipeline, m *outgoing) bool {
 	now := time.Now()
+	p.spent = p.spent || p.aged(now)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.table.Gather(now, func(id uint64, c *call, left time.Duration) bool {
+		if !p.admit(c) {
+			return false
+		}
+		c.sentOn = p
 		m.add(id, c, left)
 		return true
 	})
@@ -172,7 +175,10 @@ func (f *inFlight) expire() {
 func (f *inFlight) end() {
 	f.mu.Lock()
 	f.closed = true
+	sent, unsent := f.table.TakeAll()
 	f.mu.Unlock()
 	f.timer.Stop()
-	f.abandon(func(c *call, sent bool) *Error { return closed(c.mutates(), sent) })
+	for _, call := range append(sent, unsent...) {
+		call.finish(closed(call.mutates(), call.sentOn != nil))
+	}
 }

@@ -43,6 +43,16 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 	m.message.Operations = m.operations[:n+1]
 }
 
+// operationOverhead bounds the bytes of an encoded operation apart from its strings: numbers,
+// tags, lengths, and the prefix of a message.
+const operationOverhead = 160
+
+// encodedBytes returns an upper bound of what add adds to a stream.
+func (c *call) encodedBytes() int {
+	return operationOverhead + len(c.tenant) + len(c.key) + len(c.value) + len(c.level) + len(c.idempotencyKey) +
+		len(c.traceparent) + len(c.valueType) + c.condition.SizeVT()
+}
+
 // clear drops values that would otherwise stay in memory.
 func (m *outgoing) clear() {
 	for _, op := range m.message.Operations {

@@ -46,7 +46,7 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 			limit = guarded
 		}
 		var to peer.Peer
-		err = cn.cc.Invoke(limit, method, request, response, slices.Concat(sizeLimits, options, []grpc.CallOption{grpc.Peer(&to)})...)
+		err = expectingConn{cn.cc}.Invoke(limit, method, request, response, slices.Concat(sizeLimits, options, []grpc.CallOption{grpc.Peer(&to)})...)
 		if status.Code(err) == codes.Canceled && context.Cause(limit) == errAvoided {
 			err = left(false, true).GRPCStatus().Err()
 		}

@@ -32,12 +32,13 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	}
 	failed := callError(err, c.mutates())
 	if failed.Code == codes.Canceled && context.Cause(ctx) == errAvoided {
-		return left(c.mutates(), to.Addr != nil)
+		return left(c.mutates(), to.Addr != nil && failed.Outcome != NotApplied)
 	}
 	if to.Addr == nil { // there was no connection
 		failed.unsent = true
 		return failed.unsentBy(c)
 	}
+	failed.unsent = failed.Reason == "" && failed.Outcome == NotApplied // a proxy had none
 	return failed
 }
 

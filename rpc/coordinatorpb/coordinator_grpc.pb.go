@@ -104,6 +104,10 @@ type CoordinatorServiceClient interface {
 	// effect in any order. To end the stream, close its sending side: the
 	// coordinator responds to the requests in flight first.
 	//
+	// The coordinator sends its response headers as soon as it accepts the stream. Behind a proxy,
+	// wait for them before the first request: an earlier error then leaves no write in doubt.
+	// With the metadata "pairdb-expect: accept", an empty response follows, so that proxies flush them.
+	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
 	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.
 	// After any other end, the outcome of a write without a response is unknown.
@@ -684,6 +688,10 @@ type CoordinatorServiceServer interface {
 	// the requests end. Requests for the same key that are in flight together take
 	// effect in any order. To end the stream, close its sending side: the
 	// coordinator responds to the requests in flight first.
+	//
+	// The coordinator sends its response headers as soon as it accepts the stream. Behind a proxy,
+	// wait for them before the first request: an earlier error then leaves no write in doubt.
+	// With the metadata "pairdb-expect: accept", an empty response follows, so that proxies flush them.
 	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
 	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.

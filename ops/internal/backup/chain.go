@@ -14,7 +14,7 @@ import (
 // partBytes, unless one version is larger.
 const (
 	partVersions = 256
-	partBytes    = 1 << 20
+	partBytes    = 512 << 10 // with the heads, a request stays below the 1 MiB that proxies accept
 )
 
 // Chain reads a full backup and the incremental ones after it like one backup of the time

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -46,11 +47,11 @@ func (e *Endpoint) Describe(err error) Problem {
 	p.Reason = CodeName(s.Code())
 	switch {
 	case s.Code() == codes.Unavailable && strings.Contains(p.Message, "error reading from server"):
-		p.Message, p.Outcome = fmt.Sprintf("the connection to %s broke: %s", e.Addr, p.Message), "in_doubt"
+		p.Message, p.Outcome = fmt.Sprintf("the connection to %s broke: %s", e.Addr, p.Message), cmp.Or(p.Outcome, "in_doubt")
 	case s.Code() == codes.Unavailable:
 		p.Message = fmt.Sprintf("cannot reach the coordinator at %s: %s; %s", e.Addr, p.Message, e.question(p.Message))
 	case s.Code() == codes.DeadlineExceeded:
-		p.Message, p.Outcome = fmt.Sprintf("no response from %s within %v (-timeout)", e.Addr, e.Timeout), "in_doubt"
+		p.Message, p.Outcome = fmt.Sprintf("no response from %s within %v (-timeout)", e.Addr, e.Timeout), cmp.Or(p.Outcome, "in_doubt")
 	}
 	return p
 }
@@ -59,6 +60,7 @@ func (e *Endpoint) Describe(err error) Problem {
 func (e *Endpoint) question(message string) string {
 	for _, likely := range []struct{ text, question string }{
 		{"looked like an HTTP/1.1 header", "an HTTP server listens there, perhaps the ops port. Is -addr the gRPC port?"},
+		{"the proxy ", "does a coordinator run behind the proxy?"},
 		{"error reading server preface", "does it want TLS? See -ca and -tls"},
 		{"does not look like a TLS handshake", "is it without TLS? Then leave out -ca, -cert, -key and -tls, and their variables"},
 		{"tls: certificate required", "does it want a client certificate? See -cert and -key"},

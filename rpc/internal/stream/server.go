@@ -17,6 +17,11 @@ import (
 // better error than gRPC's.
 const MaxMessageBytes = coord.MaxValueBytes + 1<<20
 
+// ExpectHeader is metadata like "Expect: 100-continue" in HTTP: the client sends nothing before the
+// coordinator has accepted the RPC. The coordinator does so with an empty message before its
+// responses, because nginx with TLS holds back headers that no data follows. The value does not matter.
+const ExpectHeader = "pairdb-expect"
+
 // Flow control windows in bytes.
 const (
 	Window           = 1 << 20 // of a stream

@@ -1,0 +1,143 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
+)
+
+// prefixBytes is what gRPC sends before each message.
+const prefixBytes = 5
+
+// expectingConn sends a request that writes keys only after the coordinator has accepted the RPC,
+// and marks an earlier error as not_applied.
+//
+// No status of a proxy could replace this round trip: 502 means a connection that was refused as
+// well as one that broke after the write.
+type expectingConn struct{ *grpc.ClientConn }
+
+func (c expectingConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	if !writesKeys(method) {
+		return c.ClientConn.Invoke(ctx, method, request, response, options...)
+	}
+	ctx, cancel := context.WithCancel(expecting(ctx))
+	defer cancel()
+	if m, ok := request.(codec.Message); ok && m.SizeVT() > inlineBytes {
+		// A proxy rejects an announced length at once. Otherwise it could only break the stream.
+		ctx = metadata.AppendToOutgoingContext(ctx, "content-length", strconv.Itoa(prefixBytes+m.SizeVT()))
+		options = append(options[:len(options):len(options)], grpc.UseCompressor(encoding.Identity))
+	}
+	s, err := c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method, options...)
+	if err != nil {
+		return err
+	}
+	if err := awaitHeaders(s); err != nil {
+		withheld := callError(err, true)
+		withheld.Outcome = NotApplied
+		return withheld.GRPCStatus().Err()
+	}
+	err = exchange(s, request, response)
+	if err != nil && broken(status.Convert(err).Message()) {
+		return callError(err, true).GRPCStatus().Err()
+	}
+	return err
+}
+
+// exchange sends the request of an accepted RPC. It receives the empty message, the response and
+// the status.
+func exchange(s grpc.ClientStream, request, response any) error {
+	if err := s.SendMsg(request); err != nil {
+		return err
+	}
+	for i, message := range []any{new(emptypb.Empty), response, new(emptypb.Empty)} {
+		if err := s.RecvMsg(message); errors.Is(err, io.EOF) {
+			if i == 2 {
+				return nil
+			}
+			break
+		} else if err != nil {
+			return err
+		}
+	}
+	return status.Error(codes.Internal, "the RPC did not end after exactly one response")
+}
+
+// expecting returns the context of an RPC that awaitHeaders is used for.
+func expecting(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, stream.ExpectHeader, "accept")
+}
+
+// writesKeys reports whether a unary method changes keys, and may do so again if it is repeated.
+func writesKeys(method string) bool {
+	switch method {
+	case coordinatorpb.CoordinatorService_WriteKeyValue_FullMethodName, coordinatorpb.CoordinatorService_DeleteKeyValue_FullMethodName,
+		coordinatorpb.CoordinatorService_IncrementKeyValue_FullMethodName, coordinatorpb.CoordinatorService_BatchWrite_FullMethodName,
+		coordinatorpb.CoordinatorService_Transact_FullMethodName:
+		return true
+	}
+	return false
+}
+
+// awaitHeaders waits for the response headers. If the RPC ends without them, it returns the reason.
+func awaitHeaders(s grpc.ClientStream) error {
+	if headers, err := s.Header(); headers != nil || err != nil {
+		return err
+	}
+	if err := s.RecvMsg(new(emptypb.Empty)); err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	return status.Error(codes.Unavailable, "the RPC ended before it was accepted")
+}
+
+// interpretProxy classifies an error that a proxy has made up. gRPC reports most of them as
+// internal or unknown errors, which nobody retries.
+func (e *Error) interpretProxy(mutation bool) {
+	code, text, responded := proxyResponse(e.Message)
+	switch {
+	case code == http.StatusRequestEntityTooLarge:
+		*e = *invalid(mutation, text)
+	case code >= http.StatusInternalServerError, code == http.StatusRequestTimeout:
+		e.Code, e.Message = codes.Unavailable, text
+	case responded:
+		e.Message = text
+	case e.Code != codes.DeadlineExceeded && broken(e.Message):
+		e.Code = codes.Unavailable
+	}
+}
+
+// httpStatus is how gRPC reports a response that is not gRPC. The error page follows.
+var httpStatus = regexp.MustCompile(`^unexpected HTTP status code received from server: (\d{3}) `)
+
+// proxyResponse finds the HTTP status in the message of an error, and describes it.
+func proxyResponse(message string) (code int, text string, ok bool) {
+	found := httpStatus.FindStringSubmatch(message)
+	if found == nil {
+		return 0, "", false
+	}
+	code, _ = strconv.Atoi(found[1]) // it has three digits
+	text = strings.TrimSpace("the proxy responded with " + found[1] + " " + http.StatusText(code))
+	if code == http.StatusRequestEntityTooLarge {
+		text += ": raise its limit for the body of a request"
+	}
+	return code, text, true
+}
+
+// broken reports whether the message of an error says that a response was cut off.
+func broken(message string) bool {
+	return strings.HasPrefix(message, "stream terminated by RST_STREAM") || message == "server closed the stream without sending trailers"
+}
