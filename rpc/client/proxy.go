@@ -59,22 +59,22 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 }
 
 // exchange sends the request of an accepted RPC. It receives the empty message, the response and
-// the status.
+// the trailers.
 func exchange(s grpc.ClientStream, request, response any) error {
-	if err := s.SendMsg(request); err != nil {
-		return err
+	err := s.SendMsg(request)
+	if err == nil {
+		err = s.RecvMsg(new(emptypb.Empty))
 	}
-	for i, message := range []any{new(emptypb.Empty), response, new(emptypb.Empty)} {
-		if err := s.RecvMsg(message); errors.Is(err, io.EOF) {
-			if i == 2 {
-				return nil
-			}
-			break
-		} else if err != nil {
-			return err
-		}
+	if err == nil {
+		err = s.RecvMsg(response)
 	}
-	return status.Error(codes.Internal, "the RPC did not end after exactly one response")
+	if errors.Is(err, io.EOF) {
+		return status.Error(codes.Internal, "the RPC ended without a response")
+	}
+	if err == nil {
+		_ = s.RecvMsg(new(emptypb.Empty)) // the response decides, even if the trailers are lost
+	}
+	return err
 }
 
 // expecting returns the context of an RPC that awaitHeaders is used for.

@@ -34,7 +34,7 @@ func dialLossy(t *testing.T, address string, opts client.Options) *lossyClient {
 		}),
 		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 			s, err := open(ctx, desc, conn, method, opts...)
-			return lossyStream{s, c}, err
+			return &lossyStream{ClientStream: s, client: c}, err
 		}))
 	must(t, err)
 	t.Cleanup(func() { conn.Close() })
@@ -53,10 +53,18 @@ func (c *lossyClient) receive(err error) error {
 
 type lossyStream struct {
 	grpc.ClientStream
-	client *lossyClient
+	client   *lossyClient
+	accepted bool
 }
 
-func (s lossyStream) RecvMsg(m any) error { return s.client.receive(s.ClientStream.RecvMsg(m)) }
+func (s *lossyStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if !s.accepted { // the first message is no response
+		s.accepted = true
+		return err
+	}
+	return s.client.receive(err)
+}
 
 func wantValue(t *testing.T, c *lossyClient, want string) {
 	t.Helper()
