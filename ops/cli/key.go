@@ -201,6 +201,8 @@ func listKeys(ctx context.Context, in *invocation, prefix string) error {
 				return fmt.Errorf("print %q: %w", key, err)
 			}
 			key = string(quoted)
+		} else {
+			key = in.printable(key)
 		}
 		_, err := fmt.Fprintln(out, key)
 		return err

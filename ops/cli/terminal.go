@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v3"
 
@@ -36,6 +38,17 @@ func (in *invocation) show(line fmt.Stringer) (stop func()) {
 		}
 	})
 	return func() { close(done); printer.Wait() }
+}
+
+// printable returns a key or a name for standard output. On a terminal, one with control
+// characters is quoted, because they could move the cursor or run commands. So is one that
+// looks quoted. Programs get the bytes as they are.
+func (in *invocation) printable(text string) string {
+	unsafe := func(r rune) bool { return !strconv.IsGraphic(r) || r == utf8.RuneError }
+	if in.terminal(in.Stdout) && (strings.HasPrefix(text, `"`) || strings.ContainsFunc(text, unsafe)) {
+		return strconv.QuoteToGraphic(text)
+	}
+	return text
 }
 
 // reporter prints the progress of a job on standard error.

@@ -85,6 +85,17 @@ func TestColoursOnTerminals(t *testing.T) {
 	}
 }
 
+func TestControlCharactersOfKeysOnTerminals(t *testing.T) {
+	t.Setenv("COORDINATOR_ADDR", newStore("a\tb\a", "v", "schön", "v").server().start(t))
+	for terminal, want := range map[bool]string{true: `"a\tb\a"`, false: "a\tb\a"} {
+		var out bytes.Buffer
+		Run(t.Context(), []string{"keys"}, Env{Stdout: &out, Stderr: &out, IsTerminal: func(any) bool { return terminal }})
+		if !strings.Contains(out.String(), want+"\n") || !strings.Contains(out.String(), "schön\n") {
+			t.Errorf("terminal: %t: %q", terminal, out.String())
+		}
+	}
+}
+
 func TestStatusAsJSON(t *testing.T) {
 	var got struct {
 		NodeID       string `json:"node_id"`

@@ -94,6 +94,6 @@ func (in *invocation) printChange(w io.Writer, k *client.Change, values, resync 
 	if k.Type != "" {
 		value = " (" + k.Type + ")" + value
 	}
-	_, err := fmt.Fprintf(w, "%s %s%s\n", what, k.Key, value)
+	_, err := fmt.Fprintf(w, "%s %s%s\n", what, in.printable(k.Key), value)
 	return err
 }

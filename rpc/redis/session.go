@@ -165,12 +165,14 @@ func parseClient(c *connection, args [][]byte) command.Task {
 		return command.Replied(resp.Verbatim(fmt.Appendf(nil, "id=%d addr=%s laddr=%s name=%s flags=N db=%d\n", c.id, c.Peer(), c.conn.LocalAddr(), c.name, c.db)))
 	case (sub == "NO-EVICT" || sub == "NO-TOUCH") && len(args) == 3:
 		return command.Replied(resp.OK())
+	case sub == "HELP" && len(args) == 2:
+		return command.Help("CLIENT", "GETNAME", "ID", "INFO", "LIST", "NO-EVICT (ON|OFF)", "NO-TOUCH (ON|OFF)", "SETINFO <option> <value>", "SETNAME <name>")
 	case sub == "MAINT_NOTIFICATIONS":
 		// Many clients try it on each connection. Redis responds likewise, so it is not counted as a rejection.
 		return command.Replied(resp.Error("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP."))
 	case sub == "TRACKING" || sub == "CACHING":
 		return command.Rejected("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
-	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID", "INFO", "NO-EVICT", "NO-TOUCH"}, sub):
+	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID", "INFO", "NO-EVICT", "NO-TOUCH", "HELP"}, sub):
 		return command.Rejected(command.ArityError("client|" + strings.ToLower(sub)))
 	}
 	return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP.")

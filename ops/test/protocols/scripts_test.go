@@ -37,6 +37,17 @@ func (c *redisClient) expectReply(command []string, want string) {
 	}
 }
 
+// An error that recommends HELP leads to a list of subcommands.
+func TestHelpOfSubcommands(t *testing.T) {
+	withRedis(t, settings{}, func(_ *site, c *redisClient) {
+		for command, listed := range map[string]string{"SCRIPT": "LOAD <script>", "CLIENT": "SETNAME <name>", "COMMAND": "GETKEYS <command>"} {
+			c.expectReply([]string{command, "unknown"}, "Try "+command+" HELP.")
+			c.expectReply([]string{command, "help"}, listed)
+			c.expectReply([]string{command, "help", "x"}, "wrong number of arguments")
+		}
+	})
+}
+
 func (s *site) transactions() uint64 {
 	all := s.Engine().Counters().Transactions
 	return all.Committed + all.Unchanged + all.NotApplied + all.InDoubt

@@ -22,6 +22,8 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 	switch {
 	case sub == "COUNT" && len(args) == 2:
 		return Replied(resp.Integer(int64(len(t.byName))))
+	case sub == "HELP" && len(args) == 2:
+		return Help("COMMAND", "COUNT", "DOCS", "GETKEYS <command> [<arg> ...]", "INFO [<command-name> ...]", "LIST")
 	case sub == "DOCS": // redis-cli then uses its own, which have the arguments
 		return Replied(resp.Map())
 	case sub == "GETKEYS" && len(args) > 2:
@@ -50,6 +52,15 @@ const maxDescribed = 1024
 // SubcommandError is the error reply to an unknown subcommand, or to one with wrong arguments.
 func SubcommandError(command string, sub []byte) string {
 	return "ERR unknown subcommand or wrong number of arguments for '" + resp.Printable(sub) + "'. Try " + command + " HELP."
+}
+
+// Help is the reply to the subcommand HELP. It lists the other subcommands with their arguments.
+func Help(command string, subcommands ...string) Task {
+	lines := []resp.Reply{resp.Status(command + " <subcommand> [<arg> ...]. Subcommands are:")}
+	for _, s := range subcommands {
+		lines = append(lines, resp.Status(s))
+	}
+	return Replied(resp.Array(append(lines, resp.Status("HELP"))...))
 }
 
 func (t *Table) keysOf(env Env, args [][]byte) Task {

@@ -189,7 +189,9 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 		return command.Replied(resp.OK())
 	case sub == "kill" && len(args) == 2:
 		return command.Replied(resp.Error("NOTBUSY No scripts in execution right now."))
-	case sub == "load" || sub == "exists" || sub == "kill":
+	case sub == "help" && len(args) == 2:
+		return command.Help("SCRIPT", "EXISTS <sha1> [<sha1> ...]", "FLUSH [ASYNC|SYNC]", "KILL", "LOAD <script>")
+	case sub == "load" || sub == "exists" || sub == "kill" || sub == "help":
 		return command.Refused(command.ArityError("script|" + sub))
 	}
 	return command.Refused("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try SCRIPT HELP.")
