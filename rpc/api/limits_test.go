@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"

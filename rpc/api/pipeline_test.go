@@ -861,6 +861,8 @@ type endless struct {
 	left int
 }
 
+func (*endless) SendHeader(metadata.MD) error { return nil }
+
 func (s *endless) Context() context.Context { return context.Background() }
 
 func (s *endless) RecvMsg(m any) error {
