@@ -103,7 +103,7 @@ func listLeases(ctx context.Context, in *invocation, prefix string) error {
 	rows := [][]string{{"NAME", "HOLDER", "TOKEN", "LEFT"}}
 	for _, l := range leases {
 		left := time.Duration(l.GetLeftMs()) * time.Millisecond
-		rows = append(rows, []string{l.GetName(), l.GetHolder(), strconv.FormatInt(l.GetFencingToken(), 10), left.String()})
+		rows = append(rows, []string{in.printable(l.GetName()), in.printable(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String()})
 	}
 	return in.output(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
 }

@@ -588,6 +588,8 @@ type unread struct {
 	answered map[string]int // by reason
 }
 
+func (*unread) SendHeader(metadata.MD) error { return nil }
+
 func (s *unread) Context() context.Context { return s.ctx }
 
 func (s *unread) RecvMsg(m any) error {
