@@ -836,6 +836,8 @@ type oneMessage struct {
 	answers []*pb.PipelineAnswer
 }
 
+func (*oneMessage) SendHeader(metadata.MD) error { return nil }
+
 func (s *oneMessage) Context() context.Context { return s.ctx }
 
 func (s *oneMessage) RecvMsg(m any) error {
