@@ -45,6 +45,7 @@ type pipeline struct {
 	// has read recently. Reads in flight are counted with it.
 	meanValue atomic.Int64
 	traces    atomic.Int64  // operations in flight with a trace for the client
+	closed    atomic.Bool   // the client has closed its sending side
 	requestID func() string // of the stream
 }
 
@@ -94,9 +95,11 @@ func (p *pipeline) run() (err error) {
 		m.OnRejection(func() { received <- p.reject(entry.ErrNoMemory) })
 	}
 	go func() { received <- p.receive() }()
-	err = p.flow.Serve(p.stream.Context(), stream.Endings{
-		Received: received, Stopping: gate.Draining(), Stopped: p.reject(coord.ErrShuttingDown), Expired: age.C,
-	}, p.send)
+	stopped := p.reject(coord.ErrShuttingDown)
+	err = p.flow.Serve(p.stream.Context(), stream.Endings{Received: received, Stopping: gate.Draining(), Stopped: stopped, Expired: age.C}, p.send)
+	if (err == nil || err == stopped) && !p.closed.Load() && expects(p.stream.Context()) {
+		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // the status says the same
+	}
 	unsent := p.flow.End()
 	for _, o := range unsent {
 		p.release(o)
@@ -119,6 +122,7 @@ func (p *pipeline) receive() error {
 	for {
 		if err := p.stream.RecvMsg(&request); err != nil {
 			if errors.Is(err, io.EOF) {
+				p.closed.Store(true)
 				return nil
 			}
 			return err

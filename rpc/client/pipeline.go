@@ -21,9 +21,8 @@ const (
 	pipelineAge   = 20 * time.Second
 )
 
-// openTimeout limits the wait for the headers of a stream. A proxy keeps the connection alive
-// while its coordinator is silent, and may lead the next stream to another one.
-const openTimeout = 5 * time.Second
+// drainGrace is how long a spent stream stays open after the last deadline of its calls.
+const drainGrace = 5 * time.Second
 
 // pipeline is one Pipeline stream of a conn.
 //
@@ -42,7 +41,7 @@ type pipeline struct {
 	spent bool
 
 	ended chan struct{} // closed when no further response can arrive
-	err   *Error        // valid after that; nil if the coordinator has ended the stream with OK
+	err   *Error        // valid after that; nil if the coordinator has ended the stream gracefully
 }
 
 func (p *pipeline) aged(now time.Time) bool { return now.Sub(p.opened) >= pipelineAge }
@@ -64,14 +63,10 @@ func (p *pipeline) admit(c *call) bool {
 // open opens a stream, waits until the coordinator has accepted it, and begins to receive.
 func (cn *conn) open() (*pipeline, *Error) {
 	ctx, cancel := context.WithCancel(cn.ctx)
-	p := &pipeline{cancel: cancel, opened: time.Now(), ended: make(chan struct{})}
-	timeout := time.AfterFunc(openTimeout, cancel)
-	var err error
-	if p.stream, err = cn.stub.Pipeline(expecting(ctx), callOptions...); err == nil {
-		err = awaitHeaders(p.stream)
-	}
-	if !timeout.Stop() {
-		return nil, lost(false, false, "no response within "+openTimeout.String())
+	s, err := cn.stub.Pipeline(expecting(ctx), callOptions...)
+	p := &pipeline{stream: s, cancel: cancel, opened: time.Now(), ended: make(chan struct{})}
+	if err == nil {
+		err = awaitHeaders(s, cancel)
 	}
 	if err != nil {
 		cancel()
@@ -120,7 +115,8 @@ func (cn *conn) send(p *pipeline) (spent bool) {
 	return true
 }
 
-// receive finishes calls with their responses. It returns why the stream has ended.
+// receive finishes calls with their responses. It returns why the stream has ended: io.EOF if the
+// coordinator has ended it gracefully.
 func (cn *conn) receive(p *pipeline) error {
 	response := coordinatorpb.PipelineResponseFromVTPool()
 	defer response.ReturnToVTPool()
@@ -128,9 +124,12 @@ func (cn *conn) receive(p *pipeline) error {
 	defer in.Free()
 	known := new(stream.Strings)
 	var calls []*call
-	for {
+	for first := true; ; first = false {
 		if err := p.stream.RecvMsg(&in); err != nil {
 			return err
+		}
+		if len(response.Answers) == 0 && !first { // see stream.ExpectHeader
+			return io.EOF
 		}
 		calls = cn.takeCalls(response, calls[:0])
 		for i, call := range calls {
@@ -149,7 +148,7 @@ func (cn *conn) receive(p *pipeline) error {
 // stream is cancelled after they have timed out.
 func (cn *conn) drain(p *pipeline) {
 	_ = p.stream.CloseSend() // receive reports errors
-	silent := time.AfterFunc(max(time.Until(p.due), 0)+openTimeout, p.cancel)
+	silent := time.AfterFunc(max(time.Until(p.due), 0)+drainGrace, p.cancel)
 	defer silent.Stop()
 	<-p.ended
 	cn.settle(p)

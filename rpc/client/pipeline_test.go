@@ -40,7 +40,7 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 		}
 		return nil
 	}
-	_ = stream.SendHeader(nil)
+	_ = stream.Send(new(pb.PipelineResponse))
 	var sending sync.Mutex
 	var responding sync.WaitGroup
 	defer responding.Wait()
@@ -55,6 +55,10 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 			return err
 		}
 		for _, op := range m.Operations {
+			if op.Key == "ending" { // with a status that a proxy holds back
+				_ = stream.Send(new(pb.PipelineResponse))
+				continue
+			}
 			responding.Go(func() {
 				if sleep(stream.Context(), map[string]time.Duration{"slow": time.Minute, "lost": time.Hour}[op.Key]) == nil {
 					sending.Lock()
@@ -134,6 +138,14 @@ func TestNothingIsSentBeforeTheHeaders(t *testing.T) {
 	withStrict(t, func(t *testing.T, s *strict, c *Client) {
 		s.silent.Store(true)
 		if e := c.Put(t.Context(), "k", nil).(*Error); !errors.Is(e, ErrUnavailable) || e.Outcome != NotApplied {
+			t.Error(e)
+		}
+	})
+}
+
+func TestAnnouncedEndNeedsNoStatus(t *testing.T) {
+	withStrict(t, func(t *testing.T, _ *strict, c *Client) {
+		if e := c.Put(t.Context(), "ending", nil).(*Error); !errors.Is(e, ErrUnavailable) || e.Outcome != NotApplied {
 			t.Error(e)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -20,6 +21,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
+
+// acceptTimeout limits the wait for the response headers. A proxy keeps the connection alive
+// while its coordinator is silent, and may lead the next RPC to another one.
+const acceptTimeout = 5 * time.Second
 
 // prefixBytes is what gRPC sends before each message.
 const prefixBytes = 5
@@ -46,7 +51,7 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 	if err != nil {
 		return err
 	}
-	if err := awaitHeaders(s); err != nil {
+	if err := awaitHeaders(s, cancel); err != nil {
 		withheld := callError(err, true)
 		withheld.Outcome = NotApplied
 		return withheld.GRPCStatus().Err()
@@ -94,8 +99,14 @@ func writesKeys(method string) bool {
 }
 
 // awaitHeaders waits for the response headers. If the RPC ends without them, it returns the reason.
-func awaitHeaders(s grpc.ClientStream) error {
-	if headers, err := s.Header(); headers != nil || err != nil {
+// Cancel ends the RPC.
+func awaitHeaders(s grpc.ClientStream, cancel context.CancelFunc) error {
+	timeout := time.AfterFunc(acceptTimeout, cancel)
+	headers, err := s.Header()
+	if !timeout.Stop() {
+		return status.Errorf(codes.Unavailable, "no response within %v", acceptTimeout)
+	}
+	if headers != nil || err != nil {
 		return err
 	}
 	if err := s.RecvMsg(new(emptypb.Empty)); err != nil && !errors.Is(err, io.EOF) {

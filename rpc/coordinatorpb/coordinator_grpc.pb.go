@@ -107,6 +107,7 @@ type CoordinatorServiceClient interface {
 	// The coordinator sends its response headers as soon as it accepts the stream. Behind a proxy,
 	// wait for them before the first request: an earlier error then leaves no write in doubt.
 	// With the metadata "pairdb-expect: accept", an empty response follows, so that proxies flush them.
+	// A second one then announces the graceful end that the next paragraph describes.
 	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
 	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.
@@ -692,6 +693,7 @@ type CoordinatorServiceServer interface {
 	// The coordinator sends its response headers as soon as it accepts the stream. Behind a proxy,
 	// wait for them before the first request: an earlier error then leaves no write in doubt.
 	// With the metadata "pairdb-expect: accept", an empty response follows, so that proxies flush them.
+	// A second one then announces the graceful end that the next paragraph describes.
 	//
 	// The coordinator may end the stream at any time with OK, because of its age, or
 	// with SHUTTING_DOWN or STARTING. Requests without a response have then had no effect.

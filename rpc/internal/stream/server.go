@@ -18,8 +18,11 @@ import (
 const MaxMessageBytes = coord.MaxValueBytes + 1<<20
 
 // ExpectHeader is metadata like "Expect: 100-continue" in HTTP: the client sends nothing before the
-// coordinator has accepted the RPC. The coordinator does so with an empty message before its
-// responses, because nginx with TLS holds back headers that no data follows. The value does not matter.
+// coordinator has accepted the RPC. Its value does not matter.
+//
+// Proxies pass on only messages at once. So an empty message accepts the RPC, because nginx with TLS
+// holds back headers that no data follows. A second one announces the graceful end of a Pipeline,
+// because Traefik holds back the status until the client sends something.
 const ExpectHeader = "pairdb-expect"
 
 // Flow control windows in bytes.
