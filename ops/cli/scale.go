@@ -22,8 +22,8 @@ func (in *invocation) scaleDownCommand() *cli.Command {
 		Name: "scale-down", ArgsUsage: "NAME COUNT", Usage: "Remove numbered storage nodes, and wait for their data",
 		Description: `Keeps COUNT nodes, NAME-0 to NAME-(COUNT-1), and removes those with greater
 numbers, the last one first. It ends when their data is on the other nodes. Run
-it before you scale down a Kubernetes StatefulSet; the Helm chart checks that. It
-can be interrupted and repeated. A removal that has begun continues without it.`,
+it before you scale down a Kubernetes StatefulSet; the Helm chart checks that.
+It can be interrupted and repeated. A removal that has begun continues anyway.`,
 		Flags: in.flags("", &cli.BoolFlag{Name: "check", Destination: &check, Usage: "change nothing, and fail unless those nodes have been removed"}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {
 			count, err := strconv.Atoi(in.args[1])
