@@ -308,7 +308,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		text := map[protoreflect.Name]string{
-			"tenant_id": ours, "key": "k", "keys": "k", "node_id": "n", "node_ids": "n", "migration_id": "m", "host": "10.0.0.1", "name": "n",
+			"tenant_id": ours, "key": "k", "keys": "k", "node_id": "n", "node_ids": "n", "migration_id": "m", "host": "10.0.0.1", "name": "n", "cluster_id": "c",
 		}[f.Name()]
 		switch {
 		case d.Name() == "PlanNodeChangeRequest" && f.Name() == "remove": // one of the two is asked for
