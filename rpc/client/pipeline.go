@@ -21,7 +21,7 @@ const (
 	pipelineAge   = 20 * time.Second
 )
 
-// drainGrace is how long a spent stream stays open after the last deadline of its calls.
+// drainGrace is how long a stream may stay open after both its age and the last deadline of its calls.
 const drainGrace = 5 * time.Second
 
 // pipeline is one Pipeline stream of a conn.
@@ -35,7 +35,7 @@ type pipeline struct {
 	cancel context.CancelFunc
 	opened time.Time
 
-	// Only the goroutine that sends uses these.
+	// Only the goroutine that sends uses these, except that limit reads due under the conn's lock.
 	bytes int       // at least those that were sent
 	due   time.Time // the latest deadline of its calls
 	spent bool
@@ -79,7 +79,21 @@ func (cn *conn) open() (*pipeline, *Error) {
 			p.err = callError(err, false)
 		}
 	}()
+	go cn.limit(ctx, p)
 	return p, nil
+}
+
+// limit cancels a stream that is still open after its age and the deadlines of all its calls.
+// Behind a proxy, nothing else ends the stream of a silent coordinator, or a send that is blocked on it.
+func (cn *conn) limit(ctx context.Context, p *pipeline) {
+	defer p.cancel()
+	if sleep(ctx, pipelineAge+drainGrace) != nil {
+		return
+	}
+	cn.mu.Lock()
+	due := p.due // final, because of the age
+	cn.mu.Unlock()
+	_ = sleep(ctx, time.Until(due)+drainGrace)
 }
 
 // send sends the queue until the stream is spent or ends, and reports whether it is spent. Calls
@@ -97,7 +111,7 @@ func (cn *conn) send(p *pipeline) (spent bool) {
 		}
 		switch {
 		case errors.Is(err, io.EOF): // the stream has ended, and receive learns why
-			return false
+			return p.aged(time.Now()) // if limit has ended it, the queue must not fail
 		case err != nil:
 			p.cancel()
 			return false
@@ -144,12 +158,9 @@ func (cn *conn) receive(p *pipeline) error {
 	}
 }
 
-// drain ends a spent stream. The coordinator responds to its calls first. If it is silent, the
-// stream is cancelled after they have timed out.
+// drain ends a spent stream. The coordinator responds to its calls first.
 func (cn *conn) drain(p *pipeline) {
 	_ = p.stream.CloseSend() // receive reports errors
-	silent := time.AfterFunc(max(time.Until(p.due), 0)+drainGrace, p.cancel)
-	defer silent.Stop()
 	<-p.ended
 	cn.settle(p)
 }

@@ -27,6 +27,7 @@ type strict struct {
 	pb.UnimplementedCoordinatorServiceServer
 	t            *testing.T
 	silent       atomic.Bool // new streams get no headers
+	stalled      atomic.Bool // new streams get headers, and are not read
 	opened, open atomic.Int64
 }
 
@@ -41,6 +42,10 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 		return nil
 	}
 	_ = stream.Send(new(pb.PipelineResponse))
+	if s.stalled.Load() {
+		<-stream.Context().Done()
+		return nil
+	}
 	var sending sync.Mutex
 	var responding sync.WaitGroup
 	defer responding.Wait()
@@ -73,7 +78,7 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 // withStrict runs a test with a client that does not retry.
 func withStrict(t *testing.T, test func(*testing.T, *strict, *Client)) {
 	synctest.Test(t, func(t *testing.T) {
-		s, l, g := &strict{t: t}, bufconn.Listen(1<<20), grpc.NewServer()
+		s, l, g := &strict{t: t}, bufconn.Listen(1<<20), grpc.NewServer(grpc.StaticStreamWindowSize(64<<10))
 		pb.RegisterCoordinatorServiceServer(g, s)
 		go g.Serve(l)
 		defer g.Stop()
@@ -130,6 +135,25 @@ func TestStreamsRotateByAge(t *testing.T) {
 		time.Sleep(time.Minute)
 		if opened, open := s.opened.Load(), s.open.Load(); opened > 6 || open != 0 {
 			t.Errorf("%d streams were opened, and %d are open", opened, open)
+		}
+	})
+}
+
+// A proxy stops reading a stream when its coordinator is silent, so that sending blocks. The next
+// stream may lead to another coordinator.
+func TestStalledStreamIsReplaced(t *testing.T) {
+	withStrict(t, func(t *testing.T, s *strict, c *Client) {
+		s.stalled.Store(true)
+		for range 2 { // the first fills the window
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if e := c.Put(ctx, "k", make([]byte, inlineBytes)).(*Error); e.Outcome != InDoubt {
+				t.Error(e)
+			}
+			cancel()
+		}
+		s.stalled.Store(false)
+		if err := c.Put(t.Context(), "k", nil); err != nil {
+			t.Error(err)
 		}
 	})
 }
