@@ -122,7 +122,7 @@ backup:
   schedule: "17 3 * * *"
   timeZone: Etc/UTC
   suspend: false
-  # How long backups are kept. Empty: for ever.
+  # How long backups are kept, such as 36h or 30d. Empty: for ever.
   keep: 30d
   # Public keys of age (age1...), for which backups are encrypted. Empty: no encryption.
   recipients: []

@@ -110,6 +110,10 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 		"storage: {replicas: three}":               "at '/storage/replicas': got string, want integer",
 		"storage: {size: 50GB}":                    "at '/storage/size': '50GB' does not match pattern",
 		"backup: {url: /backups}":                  "at '/backup/url'",
+		"backup: {keep: 1d12h}":                    "at '/backup/keep'",
+		"storage: {replicas: null}":                "'replicas'",
+		"stores: {postgresCA: ca.pem}":             "rename the key",
+		"backup: {keep: 0d}":                       "at '/backup/keep'",
 		"backup: {keep: a month}":                  "at '/backup/keep'",
 		"backup: {recipients: [AGE-SECRET-KEY-1]}": "at '/backup/recipients/0'",
 		"pods: {nodeselector: {}}":                 "additional properties 'nodeselector' not allowed",
@@ -125,6 +129,17 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", values, err, want)
 		}
 	}
+}
+
+// Helm accepts these names. The API server would reject the Services after it has created the rest.
+func TestReleaseNamesThatNoServiceCanHave(t *testing.T) {
+	for _, name := range []string{"1st", "db.prod"} {
+		if _, err := helm(t, "", "template", name, chart); err == nil || !strings.Contains(err.Error(), "set fullnameOverride") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	_, err := helm(t, "", "template", "db.prod", chart, "--set", "fullnameOverride=db")
+	check(t, err)
 }
 
 func TestSettingsOfPodsReachAllPods(t *testing.T) {
@@ -163,17 +178,17 @@ func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 	}
 }
 
-// Certificates are valid for the names at which pods reach each other.
+// Certificates are valid for the names at which pods reach each other, and for the default address of commands.
 func TestCertificates(t *testing.T) {
 	all := render(t, "tls: {hosts: [db.example.com], secrets: {server: other}, issuerRef: {name: vault, kind: ClusterIssuer}}")
 	for name, hosts := range map[string][]string{
-		"server":      {"localhost", "db-coordinator", "db-coordinator.pairdb.svc", "db.example.com"},
+		"server":      {"localhost", "127.0.0.1", "db-coordinator", "db-coordinator.pairdb.svc", "db.example.com"},
 		"coordinator": {"coordinator"},
 		"storage":     {"*.db-storage.pairdb.svc"},
 	} {
 		c := get[*certmanagerv1.Certificate](t, all, "Certificate/"+name).Spec
 		for _, host := range hosts {
-			if !slices.Contains(c.DNSNames, host) {
+			if !slices.Contains(c.DNSNames, host) && !slices.Contains(c.IPAddresses, host) {
 				t.Errorf("%s is not valid for %s: %q", name, host, c.DNSNames)
 			}
 		}

@@ -3,6 +3,9 @@
 {{/* The beginning of every object's name. Kubernetes limits the whole name, so a long one ends in a hash. */}}
 {{- define "pairdb.name" -}}
 {{- $name := .Values.fullnameOverride | default .Release.Name }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]*$" $name) }}
+{{- fail (printf "the name of a Service cannot begin with %q: it needs a letter first, and no dots; set fullnameOverride" $name) }}
+{{- end }}
 {{- if gt (len $name) 40 }}{{ trunc 31 $name }}-{{ sha256sum $name | trunc 8 }}{{ else }}{{ $name }}{{ end }}
 {{- end }}
 

@@ -35,7 +35,7 @@ spec:
     secretName: {{ $name }}-authority
 {{- end }}
 ---
-# For clients. localhost is for kubectl port-forward.
+# For clients. localhost and 127.0.0.1 are for kubectl port-forward.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -48,6 +48,7 @@ spec:
   issuerRef:
     {{- toYaml $issuer | nindent 4 }}
   usages: [digital signature, server auth]
+  ipAddresses: [127.0.0.1]
   dnsNames:
     - localhost
     {{- range $service := list "coordinator" "coordinator-pods" }}

@@ -2,6 +2,12 @@
 {{- $selector := include "pairdb.selector" (list . "coordinator") }}
 {{- $pod := include "pairdb.pod" (list . "coordinator" .Values.coordinator) | fromYaml }}
 {{- $_ := merge $pod.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9090") }}
+{{- $files := concat (list .Values.stores.postgresCA .Values.stores.redisCA) (.Values.coordinator.files | default list) }}
+{{- range list "ca.pem" "server.pem" "server-key.pem" "coordinator.pem" "coordinator-key.pem" }}
+{{- if has . $files }}
+{{- fail (printf "stores or coordinator.files names the key %s, but the chart mounts a certificate under that name; rename the key" .) }}
+{{- end }}
+{{- end }}
 {{- /* A changed configuration restarts the coordinators. */}}
 {{- $_ = set $pod.annotations "checksum/config" (include "pairdb.config" . | sha256sum) -}}
 apiVersion: apps/v1
@@ -82,7 +88,7 @@ spec:
               {{- include "pairdb.certificate" (list . "server") | nindent 14 }}
               {{- include "pairdb.certificate" (list . "coordinator") | nindent 14 }}
               {{- include "pairdb.authority" (list . "coordinator") | nindent 14 }}
-              {{- include "pairdb.files" (concat (list . .Values.stores.postgresCA .Values.stores.redisCA) .Values.coordinator.files) | nindent 14 }}
+              {{- include "pairdb.files" (prepend $files .) | nindent 14 }}
 ---
 apiVersion: v1
 kind: ConfigMap
