@@ -119,6 +119,17 @@ func (e *Entry) link(previous *Entry, objects map[string]Object) {
 	}
 }
 
+// needs reports whether a backup may depend on an object without a manifest. The links may be
+// lost with that, so it may be any object from the time of a chain with a gap.
+func (l listing) needs(orphan string) bool {
+	_, began, _ := parseName(orphan)
+	return slices.ContainsFunc(l.entries, func(e *Entry) bool {
+		gap := e.Previous != "" && e.previous == nil
+		_, first, _ := parseName(e.Chain + manifestSuffix)
+		return gap && !began.Before(first) && began.Before(e.Time)
+	})
+}
+
 // last returns the newest entry that matches, or nil.
 func (l listing) last(matches func(*Entry) bool) *Entry {
 	for _, e := range slices.Backward(l.entries) {

@@ -64,10 +64,11 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	if p.Keep == 0 {
 		return nil
 	}
-	needed := map[string]bool{own.Chain: true}
+	needed, full := map[string]bool{own.Chain: true}, own.chain()[0]
 	for _, e := range l.entries {
-		// A backup after own is of a command that runs at the same time, and may remove own.
-		if now.Sub(e.Time) <= p.Keep || !e.Time.Before(own.Time) {
+		// Only a chain that ended before own's began is obsolete. Otherwise two commands that
+		// run at once could remove each other's chains.
+		if now.Sub(e.Time) <= p.Keep || !e.Time.Before(full.Time) {
 			needed[e.Chain] = true
 		}
 	}
@@ -80,7 +81,8 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 }
 
 // prune removes expired backups, and returns their number. With Keep, it also removes
-// objects whose manifest was never written.
+// objects whose manifest was never written. One whose manifest was lost stays while others continue
+// its chain, because they can still be restored as files.
 func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, now time.Time) (int, error) {
 	old := p.expired(l, own, now)
 	var names []string
@@ -88,7 +90,7 @@ func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, 
 		names = append(names, e.Name+manifestSuffix, e.object())
 	}
 	for _, name := range l.orphans {
-		if p.Keep > 0 && beganBefore(name, now.Add(-max(p.Keep, abandonedAfter))) {
+		if p.Keep > 0 && beganBefore(name, now.Add(-max(p.Keep, abandonedAfter))) && !l.needs(name) {
 			names = append(names, name)
 		}
 	}

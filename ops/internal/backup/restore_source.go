@@ -62,7 +62,13 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	}
 	r.reporter.Printf("using the backup of %s", human.Time(chosen.Time.Unix()))
 	if other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster }); other != nil && r.opts.Cluster == "" {
+		if err := r.checkNotOwn(ctx, chosen, other); err != nil {
+			return fmt.Errorf("%s: %w", location, err)
+		}
 		r.reporter.Printf("it is of cluster %s; for the backups of another one, add: -cluster %s", chosen.Cluster, other.Cluster)
+	}
+	if name := l.orphanAfter(chosen.Time, r.opts.At); name != "" {
+		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, or its manifest was lost", name)
 	}
 	r.paths, r.manifests = nil, map[string]*Manifest{}
 	for _, e := range chosen.chain() {
@@ -70,6 +76,31 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 		r.paths, r.manifests[path] = append(r.paths, path), &e.Manifest
 	}
 	return nil
+}
+
+// checkNotOwn fails if a cluster would be rebuilt from its own backup, although there are those of
+// another. A nightly job may back up a new cluster before its restore is complete.
+func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) error {
+	if r.opts.check || r.opts.AsNew {
+		return nil
+	}
+	begun, _, err := (&backupJob{conn: r.conn}).mark(ctx)
+	if err != nil || begun.GetClusterId() != chosen.Cluster {
+		return err
+	}
+	return fmt.Errorf("that backup is of this cluster itself; choose -cluster %s for it, or -cluster %s for the other one (last at %s)",
+		chosen.Cluster, other.Cluster, human.Time(other.Time.Unix()))
+}
+
+// orphanAfter returns an object without a manifest that began after a time, or "". It ignores those
+// after limit, unless that is zero.
+func (l listing) orphanAfter(t, limit time.Time) string {
+	for _, name := range l.orphans {
+		if !beganBefore(name, t) && (limit.IsZero() || beganBefore(name, limit)) {
+			return name
+		}
+	}
+	return ""
 }
 
 // choose returns the backup to restore. It never takes an older one in place of a broken one,

@@ -35,21 +35,24 @@ type Object struct {
 	Modified time.Time // by the store's clock
 }
 
-// IsLocation reports whether a path names a Store and not a file: it is a URL, ends with a
-// slash, or is a directory.
+// IsLocation reports whether a path names a Store and not a file: it is a URL, even a mistyped
+// one, ends with a slash, or is a directory.
 func IsLocation(path string) bool {
-	if strings.Contains(path, "://") || strings.HasSuffix(path, "/") {
+	if strings.Contains(path, "://") || namesS3(path) || strings.HasSuffix(path, "/") {
 		return true
 	}
 	info, err := os.Stat(path)
 	return path != "-" && err == nil && info.IsDir()
 }
 
+// namesS3 also accepts s3:/BUCKET and s3:BUCKET, which must not pass for local directories.
+func namesS3(path string) bool { return strings.HasPrefix(strings.ToLower(path), "s3:") }
+
 // OpenStore opens s3://BUCKET/PREFIX/ or a directory. A request to S3 fails if no byte moves
 // for timeout, and is then retried for as long again.
 func OpenStore(ctx context.Context, location string, timeout time.Duration) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(location, "://"); {
-	case location == "" || isURL && scheme != "s3":
+	case location == "" || isURL && scheme != "s3" || !isURL && namesS3(location):
 		return nil, fmt.Errorf("%q is neither s3://BUCKET/PREFIX/ nor a directory", location)
 	case isURL:
 		return openBucket(ctx, rest, timeout)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -35,7 +36,8 @@ func (h *history) must(err error) {
 // add adds a backup a day after the last one. It continues previous, unless that is nil.
 func (h *history) add(m Manifest, previous *Manifest) *Manifest {
 	h.now = h.now.Add(day)
-	m.Name, m.Time, m.Base, m.Size, m.Cluster = newName(), h.now, new(Base), 1, cmp.Or(m.Cluster, "a")
+	m.Name = h.now.Format(nameTime) + "-aaaaaaaaaaaa"
+	m.Time, m.Base, m.Size, m.Cluster = h.now, new(Base), 1, cmp.Or(m.Cluster, "a")
 	if m.Chain = m.Name; previous != nil {
 		m.Chain, m.Previous = previous.Chain, previous.Name
 	}
@@ -74,11 +76,71 @@ func TestRetention(t *testing.T) {
 
 func TestBackupsAtOnceDoNotRemoveEachOther(t *testing.T) {
 	h, policy := newHistory(t), Policy{Keep: 1}
-	h.add(Manifest{}, nil)
-	h.add(Manifest{}, nil)
+	first := h.add(Manifest{}, nil)
+	h.add(Manifest{}, nil) // its command has not seen the last one, and removes that chain
+	h.add(Manifest{}, first)
 	l := h.list()
-	if old := policy.expired(l, l.entries[0], h.now.Add(day)); len(old) > 0 {
-		t.Errorf("the earlier one removes %+v", old[0])
+	for _, own := range []*Entry{l.entries[0], l.entries[2]} {
+		if old := policy.expired(l, own, h.now.Add(day)); len(old) > 0 {
+			t.Errorf("%s removes %s", own.Name, old[0].Name)
+		}
+	}
+}
+
+func TestObjectsOutliveLostManifests(t *testing.T) {
+	h, policy := newHistory(t), Policy{Keep: 4 * day}
+	failed, full := h.add(Manifest{}, nil), h.add(Manifest{}, nil)
+	second := h.add(Manifest{}, full)
+	third := h.add(Manifest{}, second)
+	h.now = h.now.Add(5 * day)
+	h.add(Manifest{}, third)
+	h.add(Manifest{}, nil)
+	for _, m := range []*Manifest{failed, full, second, third} {
+		h.must(os.Remove(h.Path(m.Name + manifestSuffix)))
+	}
+	expect := func(now time.Time, want ...string) {
+		t.Helper()
+		l := h.list()
+		_, err := policy.prune(t.Context(), h.directory, l, l.last((*Entry).readable), now)
+		h.must(err)
+		if got := h.list().orphans; !slices.Equal(got, want) {
+			t.Errorf("left %v, want %v", got, want)
+		}
+	}
+	needed := []string{full.object(), second.object(), third.object()}
+	expect(h.now, needed...)
+	expect(h.now.Add(5*day), needed...) // this removes the rest of their chain
+	expect(h.now.Add(5 * day))
+}
+
+func TestRestoreWarnsOfANewerObject(t *testing.T) {
+	h := newHistory(t)
+	full := h.add(Manifest{}, nil)
+	last := h.add(Manifest{}, full)
+	h.must(os.Remove(h.Path(last.Name + manifestSuffix)))
+	for at, warns := range map[time.Time]bool{{}: true, last.Time: true, full.Time: false} {
+		said := new(transcript)
+		r := &restoreJob{opts: RestoreOptions{At: at}, reporter: said}
+		h.must(r.locate(t.Context(), h.Path("")))
+		if strings.Contains(said.text, last.object()) != warns {
+			t.Errorf("at %v: %s", at, said.text)
+		}
+	}
+}
+
+// transcript is a progress.Reporter that keeps its messages.
+type transcript struct {
+	unreported
+	text string
+}
+
+func (t *transcript) Printf(format string, args ...any) { t.text += fmt.Sprintf(format, args...) }
+
+func TestMistypedBucketIsNoDirectory(t *testing.T) {
+	for _, location := range []string{"s3:/backups/p/", "s3:backups/p/", "S3:backups", "gs://backups/"} {
+		if _, err := OpenStore(t.Context(), location, time.Second); err == nil || !IsLocation(location) {
+			t.Errorf("%s passes for a local path", location)
+		}
 	}
 }
 

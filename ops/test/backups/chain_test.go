@@ -68,6 +68,9 @@ func TestNightlyBackups(t *testing.T) {
 
 	// Retention leaves alone the backups of the restored cluster and of one tenant, and other objects.
 	target.run(nightly...)
+	target.fails("of this cluster itself", "restore", location, "-identity", identity) // its restore may have been incomplete
+	target.run("restore", location, "-identity", identity, "-cluster", all[0].Cluster)
+	target.run("restore", location, "-identity", identity, "-as-new", "-plan")
 	source.run("backup", "-out", location, "-tenant", "shop")
 	must(t, s.put("night ly/notes.json", []byte("{}")))
 	source.run("backup", "-out", location, "-keep", "1ns")
