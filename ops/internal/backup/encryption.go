@@ -54,7 +54,7 @@ func readIdentities(path string) ([]age.Identity, error) {
 	if path == "" {
 		return nil, nil
 	}
-	if strings.HasPrefix(path, "AGE-SECRET-KEY-") {
+	if strings.Contains(path, "AGE-SECRET-KEY-") {
 		return nil, errors.New("-identity wants the name of a file, and not the key, which other users could see")
 	}
 	f, err := os.Open(path)
