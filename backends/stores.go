@@ -110,10 +110,9 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	s.open.metadata, s.open.failure = s.Metadata, nil
 	s.mu.Unlock()
 	// A build that is too old must not change anything. The engine reports other errors.
-	if t, err := s.Metadata.Topology(ctx); err == nil {
-		if err := coord.SupportedVersions().CheckEpoch(t.Epoch); err != nil {
-			return fmt.Errorf("open the metadata store: %w", err)
-		}
+	t, err := s.Metadata.Topology(ctx)
+	if err = cmp.Or(err, coord.SupportedVersions().CheckEpoch(t.Epoch)); errors.Is(err, coord.ErrClusterVersion) {
+		return fmt.Errorf("open the metadata store: %w", err)
 	}
 	// The node id comes before stores that only one process can open, because the error
 	// for a node id names the other process.

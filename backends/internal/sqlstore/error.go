@@ -17,7 +17,7 @@ func Failed(ctx context.Context, doing string, err error, rejected func(error) b
 		return nil
 	case IsResponse(err):
 		return err
-	case rejected(err) || errors.Is(err, coord.ErrCorrupt) || errors.Is(err, ErrUnsupportedSchema):
+	case rejected(err) || errors.Is(err, coord.ErrCorrupt) || errors.Is(err, ErrUnsupportedSchema) || errors.Is(err, coord.ErrClusterVersion):
 		return fmt.Errorf("%s: %w", doing, err)
 	}
 	return Unavailable(ctx, coord.ErrMetadataUnavailable, doing, err)
