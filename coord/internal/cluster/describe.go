@@ -30,7 +30,8 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	var all sync.WaitGroup
 	for i := range states {
 		s := &states[i]
-		if s.Unavailable != nil && !errors.As(s.Unavailable, new(coord.StalledError)) {
+		// A stall and an old build are known from the last description, so only a new one ends them.
+		if s.Unavailable != nil && !errors.As(s.Unavailable, new(coord.StalledError)) && !errors.Is(s.Unavailable, coord.ErrClusterVersion) {
 			continue
 		}
 		all.Go(func() {

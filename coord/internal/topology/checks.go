@@ -32,7 +32,10 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 		return fmt.Errorf("%w: node %q: %w", coord.ErrMigrationConflict, n.ID, err)
 	}
 	// The cluster would adopt the node's epoch, and with it a version that nobody has checked.
-	if v := coord.ClusterVersionOf(who.Epoch); v > t.ClusterVersion() && !t.Known(n.ID) {
+	// A disk of this cluster may be ahead, because the metadata store may have gone back in time.
+	registered := t.Node(n.ID)
+	own := who.Cluster != "" || registered != nil && registered.UUID == who.UUID
+	if v := coord.ClusterVersionOf(who.Epoch); v > t.ClusterVersion() && !own {
 		return fmt.Errorf("%w: the data directory of node %q has cluster version %d, and the cluster has version %d; use an empty directory",
 			coord.ErrNodeInUse, n.ID, v, t.ClusterVersion())
 	}

@@ -8,8 +8,13 @@ import (
 
 // Upgraded returns t at the first epoch of a higher cluster version, with the same ring. It
 // fails with ErrUpgradeBlocked while a migration has not ended, because that may bring in a
-// node whose build is unknown, and has checkpoints in the older format.
+// node whose build is unknown, and has checkpoints in the older format. It also fails
+// without nodes, because the store may be a lost one whose cluster has the older version.
 func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error) {
+	if len(t.Nodes) == 0 {
+		return coord.Topology{}, fmt.Errorf("%w: the cluster has no storage nodes; start them, or if the metadata store was lost, run: coordinator recover HOST:PORT",
+			coord.ErrUpgradeBlocked)
+	}
 	if m := Unfinished(t, func(*coord.Migration) bool { return true }); m != nil {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s has not ended; wait for it, or cancel it", coord.ErrUpgradeBlocked, m.ID)
 	}

@@ -3,7 +3,9 @@ package upgrade
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -100,6 +102,13 @@ func (c mixed) wantValue(key, want string) {
 	}
 }
 
+// availability returns why a coordinator reports a node as down, or nil.
+func (c mixed) availability(id string) error {
+	states, err := c.Engine().Nodes(c.Context())
+	c.Must(err)
+	return states[slices.IndexFunc(states, func(s coord.NodeState) bool { return s.ID == id })].Unavailable
+}
+
 // wantExit waits until a coordinator gives up because it is too old.
 func (c mixed) wantExit(co *cluster.Coordinator) {
 	select {
@@ -180,11 +189,82 @@ func TestANodeThatMissedTheFinishCannotServeWithTheOldBuild(t *testing.T) {
 		if coord.ClusterVersionOf(who.Epoch) != first || who.Keys != 0 {
 			c.Errorf("the old node has epoch %d and %d keys", who.Epoch, who.Keys)
 		}
+		c.wantError(c.availability("n3"), coord.ErrClusterVersion)
 		_, err = c.Engine().AddNode(c.Context(), c.NewNode().Registration())
 		c.wantError(err, coord.ErrClusterVersion, "n4")
 
 		c.install(newBuild, "n3")
 		c.Until("n3 has caught up", func() bool { return n3.Head("k").Timestamp != 0 })
+		c.Must(c.availability("n3"))
+	})
+}
+
+// The second coordinator last asked the nodes when they had the old build.
+func TestEveryCoordinatorSeesTheNodesAfterTheFinish(t *testing.T) {
+	run(t, func(c mixed) {
+		c.install(newBuild, "c1", "c2")
+		for _, n := range c.Nodes() {
+			n.Supports = newBuild
+			n.Restart()
+		}
+		c.Eventually("the finish", func() error {
+			_, err := c.finish()
+			return err
+		})
+		u, err := c.Coordinators[1].Engine().Upgrade(c.Context())
+		c.Must(err)
+		for _, p := range u.Processes {
+			c.Must(p.Obstacle)
+		}
+	})
+}
+
+func TestFinishesAtOnceRaiseTheVersionOnce(t *testing.T) {
+	run(t, func(c mixed) {
+		c.install(newBuild, "c1", "c2", "n1", "n2", "n3")
+		c.SetDelay(10 * time.Millisecond)
+		var raises atomic.Int32
+		var all sync.WaitGroup
+		for _, co := range c.Coordinators {
+			all.Go(func() {
+				if u, raised, err := co.Engine().FinishUpgrade(c.Context()); err != nil || u.Current != second {
+					c.Errorf("%s: version %d, %v", co.ID, u.Current, err)
+				} else if raised {
+					raises.Add(1)
+				}
+			})
+		}
+		all.Wait()
+		if epoch := c.Topology().Epoch; raises.Load() != 1 || epoch != second.FirstEpoch() {
+			c.Errorf("%d raises, to epoch %d", raises.Load(), epoch)
+		}
+	})
+}
+
+func TestAWipedNodeIsRebuiltAfterTheFinish(t *testing.T) {
+	run(t, func(c mixed) {
+		c.Put("k", "v")
+		c.upgrade()
+		n3, topology := c.Node("n3"), c.Topology()
+		n3.LoseDisk()
+		c.Add(n3)
+		c.AwaitRebuild(*topology.Node("n3"))
+		if n3.Head("k").Timestamp == 0 {
+			c.Errorf("n3 lacks the key")
+		}
+		c.wantVersion(second)
+	})
+}
+
+// The tables of a lost store would get a version that the recovered cluster does not have.
+func TestAnEmptyStoreIsNotUpgraded(t *testing.T) {
+	run(t, func(c mixed) {
+		c.install(newBuild, "c1", "c2")
+		c.Coordinators[0].Crash()
+		c.Coordinators[1].Crash()
+		c.RevertMetadata(c.EmptyDump())
+		c.Coordinators[0].Start()
+		c.wantBlocked("coordinator recover")
 	})
 }
 
