@@ -267,7 +267,7 @@ func (in *invocation) restore(ctx context.Context, conn *remote.Conn, opts backu
 		opts.AsNew, opts.Plan = true, true
 		replace = opts.CommandLine(in.args)
 	}
-	return in.outputObject(result, func(w io.Writer) error { return printRestore(w, result, replace) })
+	return in.outputObject(result, func(w io.Writer) error { return in.printRestore(w, result, replace) })
 }
 
 // texts is the value of a flag that can be repeated.
@@ -281,7 +281,7 @@ func (t *texts) Get() any { return []string(*t) }
 
 // printRestore prints the result of a restore. The command replace shows how -as-new would
 // replace newer values; it is empty with -as-new.
-func printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
+func (in *invocation) printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
 	done, newer := "written", "kept because they are newer"
 	if r.Plan {
 		done = "would be written"
@@ -306,7 +306,7 @@ func printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
 		what += "\n-as-new replaces newer values with those of the backup. To see what would change:\n  " + replace
 	}
 	for i := range r.Changes {
-		what += formatChange(&r.Changes[i])
+		what += in.formatChange(&r.Changes[i])
 	}
 	if more := r.Written - int64(len(r.Changes)); r.Plan && more > 0 {
 		what += fmt.Sprintf("\n  and %d more", more)
@@ -315,8 +315,8 @@ func printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
 	return err
 }
 
-func formatChange(c *backup.Change) string {
-	text := fmt.Sprintf("\n  %s %s: %s", c.Tenant, c.Key, c.Now)
+func (in *invocation) formatChange(c *backup.Change) string {
+	text := fmt.Sprintf("\n  %s %s: %s", c.Tenant, in.printable(c.Key), c.Now)
 	if c.Value != "" {
 		text += "\n    now    " + c.Value
 	}

@@ -3,11 +3,13 @@ package api
 import (
 	"context"
 	"fmt"
+	"io"
 	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -93,5 +95,24 @@ func TestClientThatLeaves(t *testing.T) {
 				t.Errorf("code %s, want %s", got, c.want)
 			}
 		})
+	}
+}
+
+// Only a stream that the coordinator ends has the second empty message.
+func TestEmptyMessagesFrameAPipeline(t *testing.T) {
+	for age, want := range map[time.Duration]int{time.Millisecond: 2, time.Hour: 1} {
+		_, conn := start(t, entry.Options{Engine: &held{}}, Options{MaxPipelineAge: age})
+		p := openPipe(t, metadata.AppendToOutgoingContext(testContext(t), "pairdb-expect", "accept"), conn)
+		if want == 1 {
+			_ = p.stream.CloseSend() // Recv reports errors
+		}
+		empty := 0
+		m, err := p.stream.Recv()
+		for ; err == nil && len(m.Answers) == 0; m, err = p.stream.Recv() {
+			empty++
+		}
+		if err != io.EOF || empty != want {
+			t.Errorf("age %v: %d empty messages and then %v, want %d and OK", age, empty, err, want)
+		}
 	}
 }
