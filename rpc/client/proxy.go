@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -37,7 +38,7 @@ const prefixBytes = 5
 type expectingConn struct{ *grpc.ClientConn }
 
 func (c expectingConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	if !writesKeys(method) {
+	if !writesKeys(method) || slices.Contains(options, SendAtOnce()) {
 		return c.ClientConn.Invoke(ctx, method, request, response, options...)
 	}
 	ctx, cancel := context.WithCancel(expecting(ctx))
@@ -62,6 +63,12 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 	}
 	return err
 }
+
+// SendAtOnce is an option for the RPCs of Client.Conn. A write then does not wait until the
+// coordinator has accepted it. That saves a round trip, but any error of a proxy leaves it in doubt.
+func SendAtOnce() grpc.CallOption { return sendAtOnce{} }
+
+type sendAtOnce struct{ grpc.EmptyCallOption }
 
 // exchange sends the request of an accepted RPC. It receives the empty message, the response and
 // the trailers.

@@ -111,7 +111,7 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.WriteKeyValue(ctx, request)
+	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // like any other gRPC client
 	return err
 }
 
