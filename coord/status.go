@@ -84,6 +84,7 @@ type Status struct {
 	// ClockCorrection is what this coordinator adds to its wall clock, because
 	// that differs from those of most storage nodes.
 	ClockCorrection time.Duration
+	LastBackup      int64 // see Counters
 }
 
 // RepairRequest asks for a comparison of replicas.

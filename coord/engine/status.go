@@ -44,6 +44,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		Catalog:         c.cluster.Catalog().Stats(),
 		TargetVersion:   target,
 		ClockCorrection: state.ClockCorrection,
+		LastBackup:      c.backups.Last(),
 	}
 }
 

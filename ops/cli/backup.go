@@ -94,7 +94,7 @@ restore -check reads every byte.`,
 // printBackups prints the backups of a store. It names their clusters if there are several.
 func printBackups(w io.Writer, all []*backup.Entry) error {
 	if len(all) == 0 {
-		return paragraphs(w, "There are no backups.")
+		return printf("There are no backups here. Longer prefixes and subdirectories are not searched.\n")(w)
 	}
 	rows, clusters := [][]string{{"TIME", "KIND", "TENANTS", "VERSIONS", "SIZE", "ENCRYPTED", "RESTORABLE", "CLUSTER"}}, map[string]bool{}
 	var problems []string
@@ -248,8 +248,14 @@ func (in *invocation) checkBackups(ctx context.Context, opts backup.RestoreOptio
 	if err != nil {
 		return err
 	}
-	for _, file := range files {
-		if err := in.outputObject(file, func(w io.Writer) error { return printCheck(w, file) }); err != nil {
+	for i, file := range files {
+		err := in.outputObject(file, func(w io.Writer) error {
+			if i > 0 && len(files[i-1].Tenants) > 0 { // a table precedes it
+				fmt.Fprintln(w)
+			}
+			return printCheck(w, file)
+		})
+		if err != nil {
 			return err
 		}
 	}

@@ -60,6 +60,9 @@ func showStatus(ctx context.Context, in *invocation) error {
 			notes = append(notes, nodeNotes(n)...)
 		}
 		notes = append(notes, zoneNotes(nodes)...)
+		if at := a.GetLastBackupAt(); at > 0 {
+			notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.", age(at), human.Time(at)))
+		}
 		return errors.Join(table(w, rows), paragraphs(w, notes...))
 	}, all)
 }

@@ -121,6 +121,7 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 		MetadataRestorations: status.Catalog.Restorations,
 		ClusterVersion:       uint32(coord.ClusterVersionOf(status.Epoch)),
 		TargetClusterVersion: uint32(status.TargetVersion),
+		LastBackupAt:         status.LastBackup,
 	}
 	if err := status.Catalog.Diverged; err != nil {
 		resp.DivergedReason = err.Error()

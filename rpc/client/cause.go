@@ -1,9 +1,13 @@
 package client
 
-import "regexp"
+import (
+	"regexp"
+	"strings"
+)
 
-// wrapped is what gRPC writes around the reason why it has no connection.
-var wrapped = regexp.MustCompile(`(?:last )?connection error: desc = "(?:transport: )?(?:Error while dialing: )?(.*?)"`)
+// wrapped is what gRPC writes around the reason why it has no connection. Quotation
+// marks within the reason are escaped.
+var wrapped = regexp.MustCompile(`(?:last )?connection error: desc = "(?:transport: )?(?:Error while dialing: )?((?:[^"\\]|\\.)*)"`)
 
 // Cause returns the message of a gRPC status with only the reason of a connection that
 // failed, such as "dial tcp 127.0.0.1:50051: connect: connection refused".
@@ -12,5 +16,7 @@ func Cause(message string) string {
 	if _, text, ok := proxyResponse(message); ok {
 		return text
 	}
-	return wrapped.ReplaceAllString(message, "$1")
+	return wrapped.ReplaceAllStringFunc(message, func(match string) string {
+		return strings.ReplaceAll(wrapped.FindStringSubmatch(match)[1], `\"`, `"`)
+	})
 }

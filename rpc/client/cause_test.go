@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -26,5 +27,13 @@ func TestCauseOfAFailedConnection(t *testing.T) {
 	}
 	if got := Cause("no such key"); got != "no such key" {
 		t.Error(got)
+	}
+}
+
+// A certificate of another authority with the same name has such a reason.
+func TestCauseKeepsQuotationMarks(t *testing.T) {
+	const reason = `authentication handshake failed: unknown authority (possibly because of "a" while trying to verify "b")`
+	if got := Cause("connection error: desc = " + strconv.Quote("transport: "+reason)); got != reason {
+		t.Errorf("got %s", got)
 	}
 }

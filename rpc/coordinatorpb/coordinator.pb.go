@@ -6392,6 +6392,7 @@ type GetStatusResponse struct {
 	UnrecordedTenants    []string `protobuf:"bytes,12,rep,name=unrecorded_tenants,json=unrecordedTenants,proto3" json:"unrecorded_tenants,omitempty"`
 	ClusterVersion       uint32   `protobuf:"varint,13,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
 	TargetClusterVersion uint32   `protobuf:"varint,14,opt,name=target_cluster_version,json=targetClusterVersion,proto3" json:"target_cluster_version,omitempty"` // the newest that this coordinator or a storage node supports
+	LastBackupAt         int64    `protobuf:"varint,15,opt,name=last_backup_at,json=lastBackupAt,proto3" json:"last_backup_at,omitempty"`                         // when the last verified backup of all tenants began; 0: none is known
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -6520,6 +6521,13 @@ func (x *GetStatusResponse) GetClusterVersion() uint32 {
 func (x *GetStatusResponse) GetTargetClusterVersion() uint32 {
 	if x != nil {
 		return x.TargetClusterVersion
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetLastBackupAt() int64 {
+	if x != nil {
+		return x.LastBackupAt
 	}
 	return 0
 }
@@ -8865,7 +8873,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rkeys_repaired\x18\x05 \x01(\x03R\fkeysRepaired\x12%\n" +
 	"\x0ebytes_repaired\x18\x06 \x01(\x03R\rbytesRepaired\x12\x12\n" +
 	"\x04done\x18\a \x01(\bR\x04done\"\x12\n" +
-	"\x10GetStatusRequest\"\xcb\x04\n" +
+	"\x10GetStatusRequest\"\xf1\x04\n" +
 	"\x11GetStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12 \n" +
@@ -8882,7 +8890,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0fdiverged_reason\x18\v \x01(\tR\x0edivergedReason\x12-\n" +
 	"\x12unrecorded_tenants\x18\f \x03(\tR\x11unrecordedTenants\x12'\n" +
 	"\x0fcluster_version\x18\r \x01(\rR\x0eclusterVersion\x124\n" +
-	"\x16target_cluster_version\x18\x0e \x01(\rR\x14targetClusterVersion\"\x88\x01\n" +
+	"\x16target_cluster_version\x18\x0e \x01(\rR\x14targetClusterVersion\x12$\n" +
+	"\x0elast_backup_at\x18\x0f \x01(\x03R\flastBackupAt\"\x88\x01\n" +
 	"\vStoreStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aproduct\x18\x02 \x01(\tR\aproduct\x12\x1c\n" +

@@ -5702,6 +5702,11 @@ func (m *GetStatusResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.LastBackupAt != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LastBackupAt))
+		i--
+		dAtA[i] = 0x78
+	}
 	if m.TargetClusterVersion != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TargetClusterVersion))
 		i--
@@ -9887,6 +9892,9 @@ func (m *GetStatusResponse) SizeVT() (n int) {
 	}
 	if m.TargetClusterVersion != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.TargetClusterVersion))
+	}
+	if m.LastBackupAt != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.LastBackupAt))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -25739,6 +25747,25 @@ func (m *GetStatusResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.TargetClusterVersion |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field LastBackupAt", wireType)
+			}
+			m.LastBackupAt = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.LastBackupAt |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -15,6 +15,7 @@ type state struct {
 	NodeID        string             `json:"node_id"`
 	Version       string             `json:"version"`
 	StartedMillis int64              `json:"started_at"`
+	BackupMillis  int64              `json:"backup_at"` // see coord.Counters.LastBackup
 	InFlight      int                `json:"in_flight"`
 	ShowsKeys     bool               `json:"shows_keys"`
 	Redis         string             `json:"redis"`
@@ -164,7 +165,7 @@ func describeState(s span, known catalogue, o *Options) state {
 	to := s.to
 	f := &to.facts
 	e := state{
-		AtMillis: to.at.UnixMilli(), Findings: to.findings, Version: o.Version,
+		AtMillis: to.at.UnixMilli(), Findings: to.findings, Version: o.Version, BackupMillis: 1000 * to.counters.LastBackup,
 		Reads: s.latencies(reads), Writes: s.latencies(writes), Failed: s.rate(s.from.counted.Failed, to.counted.Failed),
 		Repairs: shownRepairs{to.counted.Conflicts, to.counted.Repairs, to.counters.HintsReplayed, to.counters.HintsGivenUp},
 	}

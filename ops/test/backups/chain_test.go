@@ -95,6 +95,20 @@ func TestBackupsAtOnce(t *testing.T) {
 	}
 }
 
+func TestChecksOfAChainAreSeparated(t *testing.T) {
+	t.Parallel()
+	location, dev := t.TempDir(), harness.StartDev(t)
+	if out, _, _ := dev.Command("backup", "list", location); !strings.HasPrefix(out, "There are no backups here.") {
+		t.Errorf("the empty list is %q", out)
+	}
+	for range 2 {
+		shell{T: t}.at(dev).run("backup", "-out", location)
+	}
+	if out, _, _ := dev.Command("restore", "-check", location); !strings.Contains(out, "bytes\n\n"+location) {
+		t.Errorf("no empty line precedes the second backup:\n%s", out)
+	}
+}
+
 func TestLastBackupMetric(t *testing.T) {
 	t.Parallel()
 	dir, location := t.TempDir(), t.TempDir()
@@ -110,6 +124,9 @@ func TestLastBackupMetric(t *testing.T) {
 	at := harness.Metric(t, first, lastBackup)
 	if int64(at) < before-1 || int64(at) > time.Now().Unix() {
 		t.Fatalf("the metric is %v after a backup at %d", at, before)
+	}
+	if out, _, _ := first.Command("status"); !strings.Contains(out, "ago, at "+time.Unix(int64(at), 0).UTC().Format(time.RFC3339)) {
+		t.Errorf("status does not show the backup:\n%s", out)
 	}
 	first.Terminate()
 	second := harness.StartDev(t, "-data", dir)

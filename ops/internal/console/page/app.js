@@ -26,6 +26,7 @@ function show(s) {
   $('node').textContent = s.node_id;
   once(showFindings, s.findings);
   $('about').textContent = [s.version, s.started_at > 0 && `up ${duration((s.at - s.started_at) / 1000)}`,
+    s.backup_at > 0 && `backup ${duration(Math.max(s.at - s.backup_at, 0) / 1000)} ago`,
     ...s.stores.map((d) => `${d.name} ${d.up ? duration(d.took_ms / 1000) : 'down'}`)].filter(Boolean).join(' · ');
   once(showAddresses, [['gRPC', s.coordinators?.find((c) => c.id === s.node_id)?.grpc], ['Redis', s.redis], ['HTTP', s.http]]);
   once(showFaults, s.stopped || {});
