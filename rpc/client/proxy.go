@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -43,16 +44,31 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 	}
 	ctx, cancel := context.WithCancel(expecting(ctx))
 	defer cancel()
+	// Callers take an RPC without a peer as unsent. gRPC would set it only when the stream has ended.
+	var peers []*peer.Peer
+	options = slices.DeleteFunc(slices.Clone(options), func(o grpc.CallOption) bool {
+		p, ok := o.(grpc.PeerCallOption)
+		if ok {
+			peers = append(peers, p.PeerAddr)
+		}
+		return ok
+	})
 	if m, ok := request.(codec.Message); ok && m.SizeVT() > inlineBytes {
 		// A proxy rejects an announced length at once. Otherwise it could only break the stream.
 		ctx = metadata.AppendToOutgoingContext(ctx, "content-length", strconv.Itoa(prefixBytes+m.SizeVT()))
-		options = append(options[:len(options):len(options)], grpc.UseCompressor(encoding.Identity))
+		options = append(options, grpc.UseCompressor(encoding.Identity))
 	}
 	s, err := c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method, options...)
 	if err != nil {
 		return err
 	}
-	if err := awaitHeaders(s, cancel); err != nil {
+	err = awaitHeaders(s, cancel)
+	if reached, ok := peer.FromContext(s.Context()); ok {
+		for _, p := range peers {
+			*p = *reached
+		}
+	}
+	if err != nil {
 		withheld := callError(err, true)
 		withheld.Outcome = NotApplied
 		return withheld.GRPCStatus().Err()
