@@ -55,7 +55,7 @@ var olderDiskIsRebuilt = scenario{cluster.Config{Options: withoutHealing}, func(
 	n2.SetReach(cluster.Rejected)
 	n3.SetReach(cluster.Up)
 	before := c.Topology().Nodes[0]
-	n1.Revert(snapshot)
+	restartOn(c, func() { n1.Revert(snapshot) }) // so only the recorded generation tells
 	expectNoStaleRead(c, keys)
 	c.Heal()
 	c.AwaitRebuild(before)
