@@ -91,13 +91,14 @@ consistency {
 	t.Logf("%d MiB of disks were used before the deletion, %d MiB are, %v after the last was forgotten", full>>20, diskUsed(c)>>20, time.Since(began).Round(time.Second))
 }
 
-// diskUsed returns the disk space that the storage nodes use, in bytes.
+// diskUsed returns the disk space of the storage nodes' tables, in bytes. Write-ahead logs are
+// recycled, so their space does not depend on the data.
 func diskUsed(c *harness.Cluster) (bytes int64) {
 	c.T.Helper()
 	for _, s := range c.Storage {
 		err := filepath.WalkDir(s.Dir, func(path string, _ fs.DirEntry, err error) error {
 			var st syscall.Stat_t
-			if err == nil {
+			if err == nil && filepath.Ext(path) == ".sst" {
 				err = syscall.Lstat(path, &st)
 			}
 			if errors.Is(err, fs.ErrNotExist) {
