@@ -117,7 +117,7 @@ func TestExplain(t *testing.T) {
 // number of operations in flight with a trace is limited.
 func TestPipelinedOperationsAreTraced(t *testing.T) {
 	engine := &held{instant: instant{}}
-	_, conn := start(t, entry.Options{Engine: engine})
+	server, conn := start(t, entry.Options{Engine: engine})
 	p := openPipe(t, testContext(t), conn)
 	read := func(id uint64, trace bool) *pb.PipelineOperation {
 		return &pb.PipelineOperation{Id: id, Kind: kindRead, TenantId: "t", Key: fmt.Sprint(id), Trace: trace}
@@ -137,7 +137,9 @@ func TestPipelinedOperationsAreTraced(t *testing.T) {
 			t.Errorf("operation %d: trace %v, want one: %t", id, a.Trace, want)
 		}
 	}
-	// Operations that were answered make room for others.
+	// Operations make room for others when their responses have been sent. The client may
+	// have a response before the server knows that.
+	eventually(t, "nothing is in flight", func() bool { return server.service.gate.InFlight() == 0 })
 	p.send(read(500, true))
 	eventually(t, "it is in flight", func() bool { return engine.waits() == 1 })
 	engine.answer("500", "v")
