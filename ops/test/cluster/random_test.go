@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -19,12 +20,20 @@ var (
 	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
 )
 
+// maxSkew is how far a random fault sets a clock ahead or back.
+const maxSkew = 90 * time.Second
+
 func TestRandomFaults(t *testing.T) {
-	eachSeed(t, cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+	eachSeed(t, nil, cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
-	eachSeed(t, cluster.Transactions(4), cluster.Transfers(2, 4), sometimes(cluster.Watch()), sometimes(cluster.Backups()))
+	// Receipts expire by the clocks of coordinators, so they must last longer than those can differ.
+	longerReceipts := func(o *engine.Options) {
+		o.IdempotencyTTL += 2 * maxSkew
+		o.TombstoneGrace += 2 * maxSkew
+	}
+	eachSeed(t, longerReceipts, cluster.Transactions(4), cluster.Transfers(2, 4), sometimes(cluster.Watch()), sometimes(cluster.Backups()))
 }
 
 // sometimes runs a workload in every fourth run.
@@ -37,14 +46,14 @@ func sometimes(w cluster.Workload) cluster.Workload {
 	}
 }
 
-func eachSeed(t *testing.T, workloads ...cluster.Workload) {
+func eachSeed(t *testing.T, options func(*engine.Options), workloads ...cluster.Workload) {
 	for i := range uint64(*runs) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			// The caches hold everything, most heads, or hardly anything.
 			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
-			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache}, randomFaults(seed, workloads))
+			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, Options: options}, randomFaults(seed, workloads))
 		})
 	}
 }
@@ -102,7 +111,7 @@ func (n *nemesis) injectFault() {
 	c := n.c
 	node, co := oneOf(n, c.Members()...), oneOf(n, c.Coordinators...)
 	reach := oneOf(n, cluster.Rejected, cluster.Silent, cluster.OneWay)
-	skew := oneOf(n, -90*time.Second, -time.Second, time.Second, 30*time.Second, 90*time.Second)
+	skew := oneOf(n, -maxSkew, -time.Second, time.Second, maxSkew/3, maxSkew)
 	oneOf(n,
 		func() { node.SetReach(reach) },
 		func() { co.Route(node).Set(reach) },
