@@ -47,22 +47,30 @@ var rebuildWaitsForIntactReplica = scenario{cluster.Config{Options: withoutHeali
 
 func TestRebuildWaitsForIntactReplica(t *testing.T) { rebuildWaitsForIntactReplica.run(t) }
 
-var olderDiskIsRebuilt = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
-	c.Fill("k", 3, "old")
-	snapshot := n1.Snapshot()
-	keys := missWrites(c, n3, 3, "new")
-	n2.SetReach(cluster.Rejected)
-	n3.SetReach(cluster.Up)
-	before := c.Topology().Nodes[0]
-	restartOn(c, func() { n1.Revert(snapshot) }) // so only the recorded generation tells
-	expectNoStaleRead(c, keys)
-	c.Heal()
-	c.AwaitRebuild(before)
-	c.Refresh()
-	n2.Crash()
-	expectValues(c, keys, "new")
-}}
+var olderDiskIsRebuilt = olderDisk(func(c *cluster.Cluster, revert func(), _ []string) {
+	restartOn(c, revert) // so only the recorded generation tells
+})
+
+// olderDisk lets n1 go back to before writes that only n2 still has, while n2 is unreachable.
+// The story calls revert. No read may return the old values of the keys, and n1 must be rebuilt.
+func olderDisk(story func(c *cluster.Cluster, revert func(), keys []string)) scenario {
+	return scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		c.Fill("k", 3, "old")
+		snapshot := n1.Snapshot()
+		keys := missWrites(c, n3, 3, "new")
+		n2.SetReach(cluster.Rejected)
+		n3.SetReach(cluster.Up)
+		before := c.Topology().Nodes[0]
+		story(c, func() { n1.Revert(snapshot) }, keys)
+		expectNoStaleRead(c, keys)
+		c.Heal()
+		c.AwaitRebuild(before)
+		c.Refresh()
+		n2.Crash()
+		expectValues(c, keys, "new")
+	}}
+}
 
 func TestOlderDiskIsRebuilt(t *testing.T) { olderDiskIsRebuilt.run(t) }
 
@@ -434,18 +442,10 @@ func TestFrozenDiskIsReported(t *testing.T) {
 
 // Only the node still knows that its disk is an older copy.
 func TestOlderDiskOutlivesAllWitnesses(t *testing.T) {
-	cluster.Run(t, cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
-		c.Fill("k", 3, "old")
-		snapshot := n1.Snapshot()
-		keys := missWrites(c, n3, 3, "new")
-		n2.SetReach(cluster.Rejected)
-		n3.SetReach(cluster.Up)
-		before := c.Topology().Nodes[0]
-		n1.Revert(snapshot)
+	olderDisk(func(c *cluster.Cluster, revert func(), keys []string) {
+		revert()
 		expectNoStaleRead(c, keys)
-
-		n1.Restart()
+		c.Node("n1").Restart()
 		restartOn(c, func() { // as in a metadata store from before the first generations were recorded
 			stored := c.Topology()
 			stored.Version++
@@ -454,11 +454,5 @@ func TestOlderDiskOutlivesAllWitnesses(t *testing.T) {
 			}
 			c.Must(c.Metadata.SetTopology(c.Context(), coord.TopologyStep{Next: stored}))
 		})
-		expectNoStaleRead(c, keys)
-		c.Heal()
-		c.AwaitRebuild(before)
-		c.Refresh()
-		n2.Crash()
-		expectValues(c, keys, "new")
-	})
+	}).run(t)
 }

@@ -89,27 +89,40 @@ consistency {
 		return nil
 	})
 	t.Logf("%d MiB of disks were used before the deletion, %d MiB are, %v after the last was forgotten", full>>20, diskUsed(c)>>20, time.Since(began).Round(time.Second))
+	const besideTables = 220 << 20 // ops/docs/operations/limits.md
+	for _, s := range c.Storage {
+		used := spaceOf(t, s.Dir, func(extension string) bool { return extension != ".sst" })
+		if t.Logf("a node keeps %d MiB of other files", used>>20); used > besideTables {
+			t.Errorf("want at most %d MiB", besideTables>>20)
+		}
+	}
 }
 
 // diskUsed returns the disk space of the storage nodes' tables, in bytes. Write-ahead logs are
 // recycled, so their space does not depend on the data.
 func diskUsed(c *harness.Cluster) (bytes int64) {
-	c.T.Helper()
 	for _, s := range c.Storage {
-		err := filepath.WalkDir(s.Dir, func(path string, _ fs.DirEntry, err error) error {
-			var st syscall.Stat_t
-			if err == nil && filepath.Ext(path) == ".sst" {
-				err = syscall.Lstat(path, &st)
-			}
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil // it was just replaced
-			}
-			bytes += 512 * st.Blocks
-			return err
-		})
-		if err != nil {
-			c.T.Fatal(err)
+		bytes += spaceOf(c.T, s.Dir, func(extension string) bool { return extension == ".sst" })
+	}
+	return bytes
+}
+
+// spaceOf returns the bytes that are allocated for the files with some extensions below a directory.
+func spaceOf(t testing.TB, dir string, counts func(extension string) bool) (bytes int64) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		var st syscall.Stat_t
+		if err == nil && counts(filepath.Ext(path)) {
+			err = syscall.Lstat(path, &st)
 		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // it was just replaced
+		}
+		bytes += 512 * st.Blocks
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	return bytes
 }
