@@ -100,6 +100,34 @@ func TestRunningCoordinatorsRefillTheStore(t *testing.T) {
 	}}.run(t)
 }
 
+// The store loses a migration that has not begun. A coordinator that has not heard of it restores
+// the store. The second case is a known weakness (ops/docs/concepts.md).
+func TestQueuedMigrationIsRestored(t *testing.T) {
+	for reach, want := range map[cluster.Reach]error{cluster.Up: nil, cluster.Rejected: coord.ErrMigrationNotFound} {
+		t.Run("nodes are "+string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
+			dump := c.DumpMetadata()
+			c.Await(c.Add(c.NewNode()))
+			c.Refresh()
+			holder := c.LeaseHolder()
+			other := c.Coordinators[1-slices.Index(c.Coordinators, holder)]
+			holder.Metadata.Set(cluster.Rejected)
+			m, err := other.Engine().AddNode(c.Context(), c.NewNode().Registration())
+			c.Must(err)
+			other.Metadata.Set(cluster.Rejected)
+			for _, n := range c.Members() {
+				holder.Route(n).Set(reach)
+			}
+			c.RevertMetadata(dump)
+			holder.Metadata.Set(cluster.Up)
+			c.Until("the store is restored", func() bool { return restorations(holder.Engine()) > 0 })
+			c.Heal()
+			c.Converge()
+			_, err = other.Engine().Migration(c.Context(), m.ID)
+			expectError(c, "look up the migration", err, want)
+		}}.run)
+	}
+}
+
 func TestRecoverFillsAnEmptyStore(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		changeEverything(c)

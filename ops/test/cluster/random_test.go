@@ -99,6 +99,8 @@ type nemesis struct {
 	c     *cluster.Cluster
 	rand  *rand.Rand
 	dumps []cluster.Dump // of the metadata store, at earlier moments
+	// reverted is the topology that the metadata store had when it last went back.
+	reverted coord.Topology
 }
 
 func oneOf[T any](n *nemesis, from ...T) T { return from[n.rand.IntN(len(from))] }
@@ -141,7 +143,8 @@ func (n *nemesis) injectFault() {
 // ends them, and does what an operator would do if no node of the older store responds.
 func (n *nemesis) revertMetadata() {
 	c := n.c
-	members, epoch := c.Members(), c.Topology().Epoch
+	n.reverted = c.Topology()
+	members, epoch := c.Members(), n.reverted.Epoch
 	forget := n.rand.IntN(2) == 0
 	for _, co := range c.Coordinators {
 		if forget {
@@ -178,21 +181,23 @@ func (n *nemesis) changeTopology() (await func()) {
 	tenant, err := c.Metadata.Tenant(c.Context(), cluster.Tenant)
 	c.Must(err)
 	spare := len(members) > max(tenant.ReplicationFactor, 3)
-	var m coord.Migration
+	var submit func() coord.Migration
 	switch kind := n.rand.IntN(8); {
 	case kind == 0 && spare:
-		m = c.Remove(node, coord.Removal{})
+		submit = func() coord.Migration { return c.Remove(node, coord.Removal{}) }
 	case kind == 1 && spare:
 		n.settle()
 		node.Crash()
-		m = c.Remove(node, coord.Removal{Force: true})
+		submit = func() coord.Migration { return c.Remove(node, coord.Removal{Force: true}) }
 	case kind <= 2:
-		m = c.Add(c.NewNode())
+		node = c.NewNode()
+		submit = func() coord.Migration { return c.Add(node) }
 	case kind == 3:
-		m = c.Resize(2 + n.rand.IntN(min(len(members), 5)-1))
+		factor := 2 + n.rand.IntN(min(len(members), 5)-1)
+		submit = func() coord.Migration { return c.Resize(factor) }
 	case kind == 4:
 		node.LoseDisk()
-		m = c.Add(node)
+		submit = func() coord.Migration { return c.Add(node) }
 	case kind == 5:
 		snapshot := node.Snapshot()
 		n.pause(time.Second)
@@ -204,8 +209,23 @@ func (n *nemesis) changeTopology() (await func()) {
 		node.Damage(ring.Token(n.rand.Uint64()))
 		n.pause(time.Second)
 		return c.AwaitHealthy
+	default:
+		return func() {}
 	}
-	return func() { c.Await(m) }
+	m := submit()
+	return func() {
+		if n.dropped(m.ID) {
+			m = submit() // as an operator would
+		}
+		c.Await(m)
+	}
+}
+
+// dropped reports whether the metadata store went back before a migration began, and was restored
+// without it. TestQueuedMigrationIsRestored shows when that may happen.
+func (n *nemesis) dropped(id string) bool {
+	before, now := n.reverted.Migration(id), n.c.Topology()
+	return before != nil && before.Status == coord.MigrationPending && now.Migration(id) == nil
 }
 
 // settle waits until every member has a vote, which a forced removal requires.
