@@ -100,7 +100,8 @@ func (u *leaseUser) login(args ...string) {
 
 // shell types a line into a new interactive shell.
 func (u *leaseUser) shell(line string) {
-	u.login("bash", "--norc", "--noediting", "-ib")
+	// A script would inherit a SIGINT that is ignored, as in a background job.
+	u.login("env", "--default-signal", "bash", "--norc", "--noediting", "-ib")
 	u.expect("ready> ")
 	u.press(line + "\n")
 }
