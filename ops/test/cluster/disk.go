@@ -129,6 +129,9 @@ func (n *Node) LoseLogEnd() {
 func (n *Node) Pad(count int) map[string]string {
 	c, values := n.cluster, map[string]string{}
 	for i := 0; len(values) < count; i++ {
+		if i == 1000*count {
+			c.Fatalf("%s is a replica of only %d of %d keys", n.ID, len(values), i)
+		}
 		req := coord.WriteRequest{Tenant: Tenant, Key: fmt.Sprint("pad", i), Value: make([]byte, 800), Level: coord.All}
 		_, _ = rand.Read(req.Value) // it never fails
 		c.Eventually("write "+req.Key, func() error {

@@ -224,8 +224,16 @@ func (n *nemesis) changeTopology() (await func()) {
 // dropped reports whether the metadata store went back before a migration began, and was restored
 // without it. TestQueuedMigrationIsRestored shows when that may happen.
 func (n *nemesis) dropped(id string) bool {
-	before, now := n.reverted.Migration(id), n.c.Topology()
-	return before != nil && before.Status == coord.MigrationPending && now.Migration(id) == nil
+	if before := n.reverted.Migration(id); before == nil || before.Status != coord.MigrationPending {
+		return false
+	}
+	// The epoch does not show whether the store has been restored yet.
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		if now := n.c.Topology(); now.Migration(id) != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // settle waits until every member has a vote, which a forced removal requires.
