@@ -77,7 +77,7 @@ STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
 SOAK    = test-soak applications sim $(addprefix cluster-,$(shell seq 1 100 500)) planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) race
 
-soak: ## the slowest tier, for about 2½ hours; can be resumed; `.ci/run soak` also installs what it needs
+soak: ## the slowest tier, for about two hours; can be resumed; `.ci/run soak` also installs what it needs
 	@git diff --quiet HEAD -- $(PRODUCT) || { echo "commit the changes of the program first: the stamps belong to a commit"; exit 1; }
 	@CI=true $(MAKE) -j1 $(addprefix $(STAMPS)/,$(SOAK))
 	@cd $(STAMPS) && awk '{ print FILENAME, $$1, "s"; all += $$1 } END { print "passed, in", int(all / 60), "minutes" }' $(SOAK)
