@@ -93,7 +93,7 @@ soak_faults  = faults FOR=10m FAULTS=all SEED=$(lastword $(subst -, ,$*))
 soak_fuzz    = fuzz FUZZSTAMPS=$(STAMPS)/fuzzed
 soak_race    = race RACE=./...
 
-RACE ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/integration
+RACE ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/integration ./ops/test/virtualtime
 
 race: build ## the quick tests of the packages RACE, with the race detector; needs a C compiler
 	CGO_ENABLED=1 $(PROCESS) -race -timeout 30m $(RACE)

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 func openTestIdempotency(t testing.TB, opts IdempotencyOptions) *Idempotency {
@@ -193,7 +193,7 @@ func runRequest(t *testing.T, c *Idempotency, i int) error {
 }
 
 func TestRequestNeedsOneCommit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // so that no timer flushes in between
+	virtualtime.Test(t, func(t *testing.T) { // so that no timer flushes in between
 		c := openTestIdempotency(t, IdempotencyOptions{})
 		var commits atomic.Int64
 		c.failed = func() error { commits.Add(1); return nil }

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -56,7 +56,7 @@ func expiringVersion(timestamp, expires int64, size int) coord.Version {
 
 // TestExpiriesFollowModel mixes writes, drops, strips, restarts and jumps of the clock.
 func TestExpiriesFollowModel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		w, random, model := openWallNode(t), rand.New(rand.NewPCG(1, 2)), map[string]coord.Version{}
 		someTime := func() int64 { return 1000 + random.Int64N(20) }
 		for step := range int64(300) {
@@ -104,7 +104,7 @@ func TestExpiriesFollowModel(t *testing.T) {
 }
 
 func TestManyValuesExpireAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		const keys, size = countedAtOnce + 10, len("k0000") + 1
 		w := openWallNode(t)
 		for i := range keys {
@@ -123,7 +123,7 @@ func TestManyValuesExpireAtOnce(t *testing.T) {
 }
 
 func TestStrippedBytesAreReclaimedAfterRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		w, random := openWallNode(t), rand.NewChaCha8([32]byte{})
 		for i := range 6 {
 			v := expiringVersion(1, 100, 1<<20)

@@ -9,12 +9,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -51,7 +51,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 	}
 	var shares []float64
 	for at, size := int64(0), int64(1); at < size && !t.Failed(); at = min(at+4000, max(size-100, at+100)) {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtime.Test(t, func(t *testing.T) {
 			disk := vfs.NewMem()
 			n := openTestNode(t, NodeOptions{FS: disk, Sync: true, MemoryBytes: MinMemoryBytes, ScrubPeriod: period})
 			check := func(_ any, err error) {

@@ -20,6 +20,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // TestPowerLossKeepsSyncedWrites cuts the power of a node that syncs while it is written to.
@@ -159,7 +160,7 @@ func failDiskOperations(t *testing.T, nth int64) {
 			for at := int64(1); ; at += nth {
 				f := &faults{kind: f.kind, err: f.err, after: f.after, at: at}
 				var stopped error
-				synctest.Test(t, func(t *testing.T) {
+				virtualtime.Test(t, func(t *testing.T) {
 					disk := vfs.NewMem()
 					var acknowledged map[string]int64
 					acknowledged, stopped = use(errorfs.Wrap(disk, f))
@@ -232,7 +233,7 @@ func TestFailedCommitStopsTheNode(t *testing.T) {
 // TestFullDiskIsWaitedFor fills the disk behind the node's back, and frees it again. The node
 // must go on.
 func TestFullDiskIsWaitedFor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		full := errorfs.Toggle{Injector: errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if (op.Kind == errorfs.OpCreate || op.Kind == errorfs.OpFileWrite) && !isLog(op.Path) {
 				return syscall.ENOSPC
@@ -267,7 +268,7 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 // TestBallastSavesTheCommit fills the disk before the node notices. The commit in progress and
 // those of other calls must succeed with the space that the node has reserved.
 func TestBallastSavesTheCommit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		disk := vfs.NewMem()
 		held := func() bool {
 			_, err := disk.Stat(disk.PathJoin("node", "BALLAST"))
@@ -433,7 +434,7 @@ func damage(t *testing.T, fs vfs.FS, path string) {
 }
 
 func TestNodeWithoutItsDirectoryStops(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		disk := vfs.NewMem()
 		n := openTestNode(t, NodeOptions{FS: disk})
 		time.Sleep(2 * measureEvery)

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 const ttl = time.Minute
@@ -209,7 +209,7 @@ func TestLookupsDoNotGrowWithTheLoad(t *testing.T) {
 }
 
 func withDetector(t *testing.T, test func(*fixture)) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		f := &fixture{t: t, store: &store{records: map[string]record{}, checkpoints: map[string][]byte{}}}
 		f.start()
 		defer func() { f.Close() }()

@@ -18,7 +18,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -31,6 +30,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -763,7 +763,7 @@ func TestVersion(t *testing.T) {
 }
 
 func TestProgressOnATerminal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		in := &invocation{Env: Env{Stderr: &out, IsTerminal: func(any) bool { return true }}}
 		counts := &progress.Tally{Start: time.Now()}

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -20,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -197,7 +197,7 @@ func TestResponseStreamsAreReported(t *testing.T) {
 
 // A stream of responses ends when the caller's token expires.
 func TestScanEndsWithItsToken(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
 			time.Sleep(10 * time.Millisecond)
 			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}, nil
@@ -217,7 +217,7 @@ func TestScanEndsWithItsToken(t *testing.T) {
 // When its token expires, a Pipeline stream ends gracefully: later operations are not
 // started.
 func TestPipelineEndsWithItsToken(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var wrote atomic.Int64
 		engine := &script{write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 			wrote.Add(1)

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -625,7 +626,7 @@ func TestAClientThatDoesNotReadHoldsBoundedMemory(t *testing.T) {
 		"faults": {Kind: kindWrite, Key: strings.Repeat("k", size), Value: make([]byte, size)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				server := newServer(t, entry.Options{Engine: &instant{value: make([]byte, size)}}, Options{MaxPipelineBytes: most, MaxPipelineOperations: 200})
 				stream := &unread{ctx: t.Context(), op: op, count: count, let: make(chan struct{}), answered: map[string]int{}}
 				p := newPipeline(server.service, stream)
@@ -659,7 +660,7 @@ func TestAClientThatDoesNotReadHoldsBoundedMemory(t *testing.T) {
 // values are waiting. The client may retry them.
 func TestPipelinedReadsThatFindTooMuch(t *testing.T) {
 	const size, most, count = 100_000, 1 << 20, 150
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		engine := &heldAll{}
 		server := newServer(t, entry.Options{Engine: engine}, Options{MaxPipelineBytes: most})
 		stream := &unread{ctx: t.Context(), op: &pb.PipelineOperation{Kind: kindRead, TenantId: "t", Key: "k"}, count: count,

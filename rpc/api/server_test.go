@@ -27,6 +27,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -647,7 +648,7 @@ func TestStopIsBounded(t *testing.T) {
 }
 
 func TestStopClosesSilentConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		server, lis := newServer(t, entry.Options{Engine: &script{}}, Options{}), bufconn.Listen(1<<10)
 		go server.Serve(lis)
 		silent, err := lis.Dial()

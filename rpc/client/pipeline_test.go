@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -77,7 +78,7 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 
 // withStrict runs a test with a client that does not retry.
 func withStrict(t *testing.T, test func(*testing.T, *strict, *Client)) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		s, l, g := &strict{t: t}, bufconn.Listen(1<<20), grpc.NewServer(grpc.StaticStreamWindowSize(64<<10))
 		pb.RegisterCoordinatorServiceServer(g, s)
 		go g.Serve(l)

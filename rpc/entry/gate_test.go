@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -176,7 +177,7 @@ func (e *silentStore) Tenant(context.Context, string) (coord.Tenant, error) {
 }
 
 func TestRequestsShareTheLookupOfATenant(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		engine := &silentStore{respond: make(chan struct{})}
 		g, err := New(Options{Engine: engine})
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -232,7 +233,7 @@ func TestLimitsApplyToWhatIsStored(t *testing.T) {
 		},
 	}
 	for name, store := range ways {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtime.Test(t, func(t *testing.T) {
 			check := func(quota int64, text string, want error) {
 				t.Helper()
 				engine := &fullTenant{found: value("10")}

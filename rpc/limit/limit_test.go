@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 func TestRates(t *testing.T) {
@@ -120,7 +120,7 @@ func TestTenantLimits(t *testing.T) {
 
 // Changed limits apply soon. They stay in force while the tenant is not cached.
 func TestLimitsChange(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		limits, known := coord.TenantLimits{}, true
 		l := New(Options{Of: func(string) (coord.TenantLimits, bool) { return limits, known }})
 		burst := func() (admitted int) {
@@ -305,7 +305,7 @@ func TestWindow(t *testing.T) {
 // Many clients that write as fast as they can are not rejected, as long as nobody
 // waits for too long.
 func TestQueuesAreAllowed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		l, b := New(Options{}), new(backend)
 		var clients sync.WaitGroup
 		for range 2000 { // each waits for 2 s

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // backend executes 1000 operations per second, one after the other, however many are
@@ -87,7 +87,7 @@ func offer(l *Limiter, b *backend, tenant string, perSecond int, d time.Duration
 // what it can handle is done in time. Within 5 s after that, the latency is normal
 // again.
 func TestOverload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		l, b := New(Options{}), new(backend)
 		normal := offer(l, b, "t", 500, 10*time.Second)
 		flood := offer(l, b, "t", 10_000, 30*time.Second)
@@ -109,7 +109,7 @@ func TestOverload(t *testing.T) {
 // If a tenant sends 20 times more than its limit, the latency of another tenant does not
 // change.
 func TestFairness(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		l := New(Options{Of: func(id string) (coord.TenantLimits, bool) {
 			return coord.TenantLimits{OperationsPerSecond: 200}, id == "noisy"
 		}})
@@ -129,7 +129,7 @@ func TestFairness(t *testing.T) {
 
 // If tenants have no limits of their own, the busiest tenant is rejected first.
 func TestNoisiestIsShedFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		l, b := New(Options{}), new(backend)
 		var noise sync.WaitGroup
 		noise.Go(func() { offer(l, b, "noisy", 10_000, 20*time.Second) })
@@ -170,7 +170,7 @@ func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 		{"not done in time", fmt.Errorf("read: %w", coord.ErrDeadlineExceeded), true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				l := New(Options{})
 				offer(l, new(backend), "t", 500, time.Second) // how long it takes without load
 				var mu sync.Mutex
@@ -204,7 +204,7 @@ func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 
 // Operations that fail immediately do not hide the queue of the others.
 func TestQuickFailuresHideNoQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		l, b := New(Options{}), new(backend)
 		stop := make(chan struct{})
 		var failing sync.WaitGroup

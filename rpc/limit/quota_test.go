@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // stored is a cluster that stores what was written at the last look.
@@ -46,7 +47,7 @@ func writes(t *testing.T, l *Limiter, bytes int) bool {
 }
 
 func TestQuota(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var s stored
 		l := New(Options{Tenant: coord.TenantLimits{StoredBytes: 1000}, Stored: s.measure})
 		lookup := func() { // a write starts a measurement
@@ -122,7 +123,7 @@ func TestQuota(t *testing.T) {
 
 // Tenants without a quota cost no measurement.
 func TestNoQuota(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var s stored
 		l := New(Options{Tenant: coord.TenantLimits{Concurrency: 5}, Stored: s.measure})
 		for range 10 {

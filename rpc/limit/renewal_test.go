@@ -3,10 +3,10 @@ package limit
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // untilRejected admits and ends operations until one is rejected, and returns their number.
@@ -28,7 +28,7 @@ func untilRejected(t *testing.T, l *Limiter, enter func() (Pass, error)) int {
 
 func TestRenewalsHaveABoundedAllowance(t *testing.T) {
 	for operations, allowance := range map[int]int{5: 100, 3000: 300} {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtime.Test(t, func(t *testing.T) {
 			l := New(Options{Tenant: coord.TenantLimits{OperationsPerSecond: int64(operations)}})
 			work := func() (Pass, error) { return l.Enter("a", 0, 0, soon()) }
 			renew := func() (Pass, error) { return l.EnterRenewal("a", soon()) }
@@ -49,7 +49,7 @@ func TestRenewalsHaveABoundedAllowance(t *testing.T) {
 func TestRenewalsOfABusyTenant(t *testing.T) {
 	for name, limits := range map[string]coord.TenantLimits{"concurrency": {Concurrency: 3}, "bytes": {BytesPerSecond: 10}, "load": {}} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				const capacity = 64
 				l := New(Options{MaxInFlight: capacity, Tenant: limits})
 				for err := error(nil); err == nil; {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
@@ -69,7 +70,7 @@ func replicaWithValue(size int) *memoryReplica {
 
 func TestSlowReaderHoldsBoundedMemory(t *testing.T) {
 	const size, most, count = 100_000, 1 << 20, 1000
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		server, err := NewServer(ServerOptions{Replica: replicaWithValue(size), MaxBytes: most})
 		if err != nil {
 			t.Fatal(err)
@@ -98,7 +99,7 @@ func TestSlowReaderHoldsBoundedMemory(t *testing.T) {
 
 func TestReadsBeyondTheLimitOfBytesAreRejected(t *testing.T) {
 	const size, most, count = 100_000, 1 << 20, 200
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		replica := replicaWithValue(size)
 		server, err := NewServer(ServerOptions{Replica: replica, MaxBytes: most})
 		if err != nil {
@@ -127,7 +128,7 @@ func TestReadsBeyondTheLimitOfBytesAreRejected(t *testing.T) {
 }
 
 func TestABrokenStreamReleasesItsOperations(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		replica := replicaWithValue(100)
 		server, err := NewServer(ServerOptions{Replica: replica, MaxOperations: 10})
 		if err != nil {
@@ -158,7 +159,7 @@ func TestABrokenStreamReleasesItsOperations(t *testing.T) {
 }
 
 func TestOperationsInFlightAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		replica := replicaWithValue(100)
 		server, err := NewServer(ServerOptions{Replica: replica, MaxOperations: 10})
 		if err != nil {

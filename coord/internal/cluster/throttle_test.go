@@ -2,10 +2,10 @@ package cluster
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // The rate also holds for little data, and for values that need many seconds.
@@ -15,7 +15,7 @@ func TestThrottleIsAtMostOneSecondAhead(t *testing.T) {
 		{1 << 10, coord.MaxValueBytes},
 		{64 << 20, coord.MaxValueBytes},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtime.Test(t, func(t *testing.T) {
 			const values = 30
 			throttle, began := NewThrottle(c.rate), time.Now()
 			for range values {
@@ -40,7 +40,7 @@ func TestBulkWorkYieldsToBusyClients(t *testing.T) {
 		{busyOperations, 10 * time.Millisecond, 20 * time.Millisecond},
 		{busyOperations, time.Minute, maxYield},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtime.Test(t, func(t *testing.T) {
 			cluster := &Cluster{origin: time.Now().Add(-c.work)}
 			cluster.active.Store(c.operations)
 			began := time.Now()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -312,7 +313,7 @@ func TestHintsAreStoredTogether(t *testing.T) {
 		"very slow store": {2 * time.Second, int(writing/storeLatest) + 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				h, store := newTestHandoff(t)
 				ctx, cancel := context.WithCancel(t.Context())
 				ended := make(chan struct{})
@@ -357,7 +358,7 @@ func TestHintsAreStoredTogether(t *testing.T) {
 func TestManyHintsAreStoredAtOnce(t *testing.T) {
 	for name, few := range map[string]int{"in number": 0, "in bytes": 40} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
 				h, store := newTestHandoff(t)
 				ctx, cancel := context.WithCancel(t.Context())
 				ended := make(chan struct{})

@@ -12,13 +12,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // Tenant is the tenant that every cluster starts with, and that workloads use.
@@ -116,7 +116,7 @@ func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
 func InVirtualTime(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	realTime := time.Now().Round(0)
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		// SQLite stamps hints with the real clock, so virtual time must not lag behind it.
 		time.Sleep(time.Until(realTime))
 		test(t)

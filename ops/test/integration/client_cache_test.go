@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -42,7 +43,7 @@ func (c *cacheTest) Watch(ctx context.Context, r coord.WatchRequest, send func(c
 
 // testCache runs a test in a bubble: after each change and at each pause, the watch has reported everything.
 func testCache(t *testing.T, run func(c *cacheTest)) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		c := &cacheTest{T: t, memory: newMemory()}
 		c.reader, c.writer = inMemory(t, c), inMemory(t, c)
 		run(c)

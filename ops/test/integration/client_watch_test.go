@@ -7,13 +7,13 @@ import (
 	"net"
 	"strconv"
 	"testing"
-	"testing/synctest"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -135,7 +135,7 @@ func TestWatchEnds(t *testing.T) {
 
 // A coordinator that no longer sends anything is replaced.
 func TestSilentWatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		watches := 0
 		e := &watched{memory: newMemory()}
 		e.watch = func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {

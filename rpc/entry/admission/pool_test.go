@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -71,7 +72,7 @@ func TestHoldersShareThePlaces(t *testing.T) {
 }
 
 func TestStrangersMakeRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		p := New(Options{Places: 8})
 		placed, slow := connect(p, 1), connect(p, 1)
 		if err := placed.Claim("a"); err != nil {
@@ -107,7 +108,7 @@ func TestStrangersMakeRoom(t *testing.T) {
 }
 
 func TestStrangersHaveLittleTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		counter := new(rejections.Counter)
 		p := New(Options{Places: 8, Timeout: time.Second, Protocol: rejections.Redis, Rejections: counter})
 		stranger, placed, former := connect(p, 1), connect(p, 1), connect(p, 1)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 var errStopped = errors.New("stopped")
@@ -13,7 +15,7 @@ var errStopped = errors.New("stopped")
 // others. Those that finish meanwhile are sent after them, also at the end of the
 // stream.
 func TestReceiverSendsRepliesThatAreKnownAtOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var f Flow[int]
 		f.Init(100, 1<<20)
 		var sent [][]int
@@ -58,7 +60,7 @@ func TestReceiverSendsRepliesThatAreKnownAtOnce(t *testing.T) {
 
 // A stream that ends while the receiver is sending ends after that.
 func TestServeWaitsForTheReceiver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var f Flow[int]
 		f.Init(100, 1<<20)
 		sending, proceed := make(chan struct{}), make(chan struct{})
@@ -103,7 +105,7 @@ func TestServeWaitsForTheReceiver(t *testing.T) {
 
 // The receiver starts no operation after the end of the stream.
 func TestEndWaitsForOperationsThatAreBeingStarted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var f Flow[int]
 		f.Init(100, 1<<20)
 		f.Admit(1, 1)

@@ -3,13 +3,14 @@ package stream
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // Pauses grow, and end early if something needs the connection.
 func TestRedialPauses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		r := NewRedial(10*time.Millisecond, 80*time.Millisecond)
 		pause := func(lasted time.Duration) time.Duration {
 			began := time.Now()

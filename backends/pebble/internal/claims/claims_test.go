@@ -3,14 +3,14 @@ package claims
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 func TestClaimsEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var table Table
 		key := &coord.Position{Key: "k"}
 		meet := func(since, want coord.Since, hold time.Duration) {
@@ -33,7 +33,7 @@ func TestClaimsEnd(t *testing.T) {
 }
 
 func TestClaimsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var table Table
 		for i := range maxClaims + 10 {
 			table.Meet(&coord.Position{Key: fmt.Sprint(i)}, coord.Claim{Since: 1}, maxHold)

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 func get(t *testing.T, handler http.HandlerFunc) (int, readiness) {
@@ -73,7 +75,7 @@ func TestFailedDependencyShowsAndStaysReady(t *testing.T) {
 
 // Only changes are reported, and nothing at the start if all is well.
 func TestChangesOfDependenciesAreReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var reported []error
 		h := New(func(_ string, err error) { reported = append(reported, err) })
 		down := errors.New("refused")
@@ -95,7 +97,7 @@ func TestChangesOfDependenciesAreReported(t *testing.T) {
 }
 
 func TestProbesRunAtOnceAndAreKept(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		h := New(nil)
 		h.Opened()
 		var probes atomic.Int32
@@ -127,7 +129,7 @@ func TestProbesRunAtOnceAndAreKept(t *testing.T) {
 }
 
 func TestHangingProbeIsBoundedAndNotRepeated(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		h := New(nil)
 		release := make(chan struct{})
 		var probes atomic.Int32
@@ -154,7 +156,7 @@ func TestHangingProbeIsBoundedAndNotRepeated(t *testing.T) {
 }
 
 func TestProbesAreCancelled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		h := New(nil)
 		h.Check("slow", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		if _, body := get(t, h.ServeReady); body.Checks[0].State != "down" {

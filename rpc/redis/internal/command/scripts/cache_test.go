@@ -3,8 +3,8 @@ package scripts
 import (
 	"errors"
 	"testing"
-	"testing/synctest"
 
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/redis/internal/script"
 )
 
@@ -41,7 +41,7 @@ func TestCacheEvictsFairly(t *testing.T) {
 }
 
 func TestOneTenantCannotTakeAllSlots(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		s := newSlots(2)
 		release, _ := s.take("greedy")
 		if _, err := s.take("greedy"); !errors.Is(err, errNoSlot) {

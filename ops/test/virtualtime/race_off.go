@@ -1,0 +1,5 @@
+//go:build !race
+
+package virtualtime
+
+func limitProcessors() (restore func()) { return func() {} }

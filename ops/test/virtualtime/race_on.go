@@ -1,0 +1,31 @@
+//go:build race
+
+package virtualtime
+
+import (
+	"runtime"
+	"sync"
+)
+
+// limit is global because GOMAXPROCS is.
+var limit struct {
+	sync.Mutex
+	holders int
+	former  int // GOMAXPROCS before the first holder
+}
+
+// limitProcessors sets GOMAXPROCS to 1, until all callers have called restore.
+func limitProcessors() (restore func()) {
+	limit.Lock()
+	defer limit.Unlock()
+	if limit.holders++; limit.holders == 1 {
+		limit.former = runtime.GOMAXPROCS(1)
+	}
+	return func() {
+		limit.Lock()
+		defer limit.Unlock()
+		if limit.holders--; limit.holders == 0 {
+			runtime.GOMAXPROCS(limit.former)
+		}
+	}
+}
