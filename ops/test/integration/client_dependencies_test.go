@@ -26,6 +26,8 @@ func TestClientDependencies(t *testing.T) {
 		module + "/backends", module + "/coord/engine", module + "/ops", module + "/rpc/api", module + "/rpc/entry",
 	}
 	all := goList(t, append([]string{"-deps", "-test"}, ours...)...)
+	// This helper of tests is no server. What it imports stays in the list.
+	all = slices.DeleteFunc(all, func(path string) bool { return path == module+"/ops/test/virtualtime" })
 	for _, prefix := range forbidden {
 		if i := slices.IndexFunc(all, func(path string) bool { return path == prefix || strings.HasPrefix(path, prefix+"/") }); i >= 0 {
 			t.Errorf("users of the client would download %s, which is imported by %v or their tests", all[i], ours)
