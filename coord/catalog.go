@@ -57,8 +57,8 @@ func (r TenantRecord) Covers(keyspace string) bool {
 	return r.ID != "" && generationOfKeyspace(keyspace) <= r.Generation
 }
 
-// Buries reports whether the record proves that a keyspace of the id was deleted.
-func (r TenantRecord) Buries(keyspace string) bool {
+// Deletes reports whether the record proves that a keyspace of the id was deleted.
+func (r TenantRecord) Deletes(keyspace string) bool {
 	return generationOfKeyspace(keyspace) < r.Deletions()
 }
 

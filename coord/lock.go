@@ -32,9 +32,9 @@ func NewSince(now time.Time) Since {
 	return Since(max(now.UnixNano(), 0)&^random | 1 + rand.Int64N(random))
 }
 
-// Claim asks younger requests to leave a key to one that has waited. Replicas keep it for a moment,
-// in memory. The zero Claim is none.
-type Claim struct {
+// Priority asks younger requests to leave a key to one that has waited. Replicas keep it for a moment,
+// in memory. The zero Priority is none.
+type Priority struct {
 	Since Since
 	// Exclusive is set by a transaction. Other claims hold back only locks, so that the
 	// conditional operations which have waited for a key can all run in one round.
@@ -42,7 +42,7 @@ type Claim struct {
 }
 
 // Older returns the older of two claims.
-func (c Claim) Older(d Claim) Claim {
+func (c Priority) Older(d Priority) Priority {
 	if c.Since == 0 || d.Since != 0 && d.Since < c.Since {
 		return d
 	}
@@ -50,10 +50,12 @@ func (c Claim) Older(d Claim) Claim {
 }
 
 // Before reports whether the claim is older than a request. A request whose Since is 0 has just begun.
-func (c Claim) Before(request Since) bool { return c.Since != 0 && (request == 0 || c.Since < request) }
+func (c Priority) Before(request Since) bool {
+	return c.Since != 0 && (request == 0 || c.Since < request)
+}
 
 // HoldsBack reports whether a plain write or a conditional operation must wait for the claim.
-func (c Claim) HoldsBack(request Since) bool { return c.Exclusive && c.Before(request) }
+func (c Priority) HoldsBack(request Since) bool { return c.Exclusive && c.Before(request) }
 
 // LockStatus describes the lock of a key for operators.
 type LockStatus struct {

@@ -67,8 +67,8 @@ type Call struct {
 	Epoch    uint64        // of the ring that chose the replica; a replica with a higher one returns a *StaleRingError
 	Deadline time.Time     // after this the replica may drop the call, and its response is ignored
 	Version  Version       // for CallApply, and without value for CallDrop; the replica must not change its slices. For CallPrepare and CallRelease, its timestamp and writer are the ballot
-	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy. With Claim: how long that lasts
-	Claim    Claim         // for CallHead and CallRead
+	Hold     time.Duration // for CallPrepare: how long the replica rejects other ballots as busy. With Priority: how long that lasts
+	Priority Priority      // for CallHead and CallRead
 	Repeats  bool          // for CallPrepare: the ballot proposes no change, at most the version that it finds
 	Owned    bool          // the replica may keep the slices of Version; otherwise it must copy them
 	// MaxValue, unless it is 0, lets a replica omit a longer value from its response to CallRead.
@@ -80,7 +80,7 @@ type Call struct {
 	Incarnation uint64
 	NodeClock   time.Duration
 	// Generation is the highest generation that is known of the node's disk
-	// (see Replica.Advance). A node with a lower one fails with an
+	// (see Replica.RaiseGeneration). A node with a lower one fails with an
 	// *OlderDiskError.
 	Generation uint64
 	// Trace is the span of the call, if it is traced.
@@ -106,8 +106,8 @@ type Call struct {
 	// timestamp of every earlier ballot that the replica has promised for a change of the key,
 	// and that was not released. Such a change may be in flight, or on other replicas.
 	Undecided int64
-	// Claimed is set in the same responses. It is the oldest claim of the key that has not ended.
-	Claimed Claim
+	// OldestPriority is set in the same responses. It is the oldest claim of the key that has not ended.
+	OldestPriority Priority
 	// Err is why there is no response. It wraps ErrReplicaRejected if the call
 	// has had no effect and will have none, and ErrReplicaUnavailable if there
 	// may be a response later. It wraps both if the call may be sent again.
@@ -153,11 +153,11 @@ type Replica interface {
 	// expired by the node's wall clock. It accepts at most MaxSizes keyspaces. It fails with
 	// ErrReplicaUnavailable while the node still counts, after its start.
 	Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
-	// Strip drops the bytes of values that expired before a time, in nanoseconds since 1970,
+	// DropExpiredValues drops the bytes of values that expired before a time, in nanoseconds since 1970,
 	// and also by the node's wall clock. Their heads stay, marked Head.Stripped. Checksums,
 	// ages and change logs stay the same. A replica limits its work, and reports whether
 	// more is left.
-	Strip(ctx context.Context, before int64) (more bool, err error)
+	DropExpiredValues(ctx context.Context, before int64) (more bool, err error)
 	// Catalog changes and reads the node's copy of the catalog. A call of any other kind
 	// with a higher epoch makes the node adopt that epoch, but without the topology.
 	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
@@ -179,31 +179,31 @@ type Replica interface {
 	// Generation is the same as in Call. The replica does not keep raise, and
 	// the caller owns the result.
 	LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []LowWaterMark) ([]LowWaterMark, error)
-	// Advance raises the generation of the node's disk, and returns it once it
+	// RaiseGeneration raises the generation of the node's disk, and returns it once it
 	// is durable. It stays the same if nothing has changed on the disk since it
 	// was raised last. So a copy of the disk that lacks something from before
 	// the call has a lower generation. The result is at least least. Known is
 	// checked like Call.Generation.
-	Advance(ctx context.Context, known, least uint64) (generation uint64, err error)
-	// Clear deletes everything on the node's disk and gives the disk a new
+	RaiseGeneration(ctx context.Context, known, least uint64) (generation uint64, err error)
+	// Wipe deletes everything on the node's disk and gives the disk a new
 	// UUID, in one step, if the disk's generation is below the given one. It
 	// reports whether the disk has this UUID now.
-	Clear(ctx context.Context, below uint64, uuid string) (bool, error)
-	// Discard deletes the keys in the damaged spans (see NodeDescription.Damaged) that lie
+	Wipe(ctx context.Context, below uint64, uuid string) (bool, error)
+	// DropDamaged deletes the keys in the damaged spans (see NodeDescription.Damaged) that lie
 	// within the given ones, so that they can be written again. Promises and low-water marks
 	// stay. The epoch must not be 0, and is checked as in ScanRequest.
-	Discard(ctx context.Context, epoch uint64, spans []ring.Span) error
+	DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error
 	// Close finishes all calls in flight with ErrReplicaUnavailable and frees
 	// the replica's resources. No method may be called after it.
 	Close() error
 }
 
-// Witness is implemented by a storage node that can outlive its connections.
-type Witness interface {
-	// Witness tells the node the highest Heartbeat.Synced that it has reported to the caller
+// LostCommitChecker is implemented by a storage node that can outlive its connections.
+type LostCommitChecker interface {
+	// CheckLostCommits tells the node the highest Heartbeat.Synced that it has reported to the caller
 	// from the disk with a UUID. If it has lost that commit, the generation of the disk is 0
 	// from now on, which makes it an older copy. It does not wait for the disk.
-	Witness(uuid string, synced uint64)
+	CheckLostCommits(uuid string, synced uint64)
 }
 
 // MaxDamagedSpans is the maximum length of NodeDescription.Damaged.
@@ -225,10 +225,10 @@ type Heartbeat struct {
 	// the clock of this process, with its monotonic part.
 	Wall, At time.Time
 	// Synced identifies the newest commit that the node has synced, or is 0. It includes
-	// every write that the node has acknowledged. A connection keeps the highest (see Witness).
+	// every write that the node has acknowledged. A connection keeps the highest (see CheckLostCommits).
 	Synced uint64
-	// Ailing is set while the node's description has Damaged or Stalled.
-	Ailing bool
+	// Degraded is set while the node's description has Damaged or Stalled.
+	Degraded bool
 }
 
 // WallAt returns the node's wall clock at a moment of this process.
@@ -248,17 +248,17 @@ type NodeDescription struct {
 	Keys             int64 // estimated, including tombstones
 	Bytes            int64 // estimated size of the keys and their values
 	DiskUsedFraction float64
-	Generation       uint64 // of its disk, see Replica.Advance
+	Generation       uint64 // of its disk, see Replica.RaiseGeneration
 	Epoch            uint64 // the highest that the node knows
 	Cluster          string // id of the cluster that the node belongs to; empty while it has no keys and no tenant records
 	// Damaged are the tokens of which the node cannot read everything, sorted and disjoint.
 	// Calls that need the damaged blocks fail with ErrCorrupt.
 	Damaged []ring.Span
 	Stalled time.Duration // how long a commit has been waiting for a frozen disk, or 0
-	// Forfeited is the generation that the disk had when the node learnt that it lacks
-	// acknowledged writes (see Witness), or 0. It counts as known until the disk is cleared
+	// LostGeneration is the generation that the disk had when the node learnt that it lacks
+	// acknowledged writes (see CheckLostCommits), or 0. It counts as known until the disk is cleared
 	// or accepted, because coordinators and the metadata store can forget theirs.
-	Forfeited uint64
+	LostGeneration uint64
 }
 
 // Position is a place in a replica's key order, which is by token, then

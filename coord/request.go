@@ -85,7 +85,7 @@ type ReadRequest struct {
 }
 
 // ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, it
-// has only Change, Now, Remembered, Lock and Claim.
+// has only Change, Now, Remembered, Lock and Priority.
 type ReadResult struct {
 	Value     []byte
 	Type      ValueType
@@ -97,14 +97,14 @@ type ReadResult struct {
 	// Remembered is set for an absent key. Until then, by the monotonic clock of this process,
 	// no tombstone that is written after the read is collected.
 	Remembered time.Time
-	// Lock and Claim are those of the key. The engine has waited for locks as far as necessary.
-	Lock  *Lock
-	Claim Claim
+	// Lock and Priority are those of the key. The engine has waited for locks as far as necessary.
+	Lock     *Lock
+	Priority Priority
 }
 
 // State returns the result as an UpdateFunc would find it. Exists is false after ErrKeyNotFound.
 func (r *ReadResult) State(exists bool) State {
-	return State{Exists: exists, Value: r.Value, Type: r.Type, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered, Lock: r.Lock, Claim: r.Claim}
+	return State{Exists: exists, Value: r.Value, Type: r.Type, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered, Lock: r.Lock, Priority: r.Priority}
 }
 
 // AllDatabases as KeysRequest.Database lists the keys of every database.

@@ -13,9 +13,9 @@ type State struct {
 	Age time.Duration
 	// Remembered is ReadResult.Remembered if a read has found the state, and zero otherwise.
 	Remembered time.Time
-	// Lock and Claim matter only to transactions (see UpdateRequest.Locking).
-	Lock  *Lock
-	Claim Claim
+	// Lock and Priority matter only to transactions (see UpdateRequest.Locking).
+	Lock     *Lock
+	Priority Priority
 }
 
 // Observation is what a read has found, kept to tell later whether the key has changed.

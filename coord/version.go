@@ -60,7 +60,7 @@ type Head struct {
 	Tombstone bool
 	Type      ValueType // of the value; TypeString for a tombstone
 	// Stripped is set if a replica has dropped the bytes of this expired value (see
-	// Replica.Strip). It describes one copy, and is no part of the version's identity.
+	// Replica.DropExpiredValues). It describes one copy, and is no part of the version's identity.
 	Stripped bool
 	// Expires is when the value ends, in nanoseconds since 1970, or 0 if it
 	// never does. It is part of the version, so that replicas agree on it.

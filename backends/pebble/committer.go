@@ -355,7 +355,7 @@ func (c *committer) commit() {
 				call.Held.Value = bytes.Clone(a.value)
 			}
 			call.LowWaterMark, call.Age = n.lowWaterMarks.of(call.Token), c.now.clock-a.found.changed
-			call.Claimed = n.claims.Meet(&a.found.key, coord.Claim{}, 0)
+			call.OldestPriority = n.claims.Meet(&a.found.key, coord.Priority{}, 0)
 		}
 		call.Finish(err)
 	}

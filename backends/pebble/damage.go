@@ -128,8 +128,8 @@ func (n *Node) damagedSpans() (spans []ring.Span) {
 	return ring.Union(spans, coord.MaxDamagedSpans)
 }
 
-// Discard implements coord.Replica.
-func (n *Node) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+// DropDamaged implements coord.Replica.
+func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	if epoch == 0 {
 		return fmt.Errorf("%w: discard damaged ranges: no epoch is given", coord.ErrReplicaRejected)
 	}

@@ -164,8 +164,8 @@ func (n *Node) moveHorizon(to expiry) error {
 	return nil
 }
 
-// Strip implements coord.Replica.
-func (n *Node) Strip(ctx context.Context, before int64) (more bool, err error) {
+// DropExpiredValues implements coord.Replica.
+func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
 	if n.expiries.last.Load() < 0 {
 		return false, n.Unavailable()
 	}
@@ -249,7 +249,7 @@ func strippable(rec *record, expires int64) bool {
 }
 
 // stageStripped is stage for a stripped version from another replica. If that is the node's
-// own value under a higher ballot, the node keeps the value: only Strip drops a whole copy.
+// own value under a higher ballot, the node keeps the value: only DropExpiredValues drops a whole copy.
 func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	v, value := &call.Version, ch.value
 	keep := expiring(&current.head) && current.head.Expires == v.Expires && current.head.Change() == v.Change()

@@ -12,7 +12,7 @@ import (
 )
 
 // generation is the number by which coordinators recognise an older copy of the data
-// directory (see coord.Replica.Advance). Only coordinators raise it, after they have
+// directory (see coord.Replica.RaiseGeneration). Only coordinators raise it, after they have
 // compared it. If the node raised it, an older copy could catch up.
 type generation struct {
 	disk      atomic.Uint64 // durable
@@ -37,7 +37,7 @@ func (g *generation) check(known uint64) error {
 }
 
 // syncedCommits numbers the synced commits, so that coordinators can tell the node of commits
-// that it has lost with the end of its log (see coord.Witness).
+// that it has lost with the end of its log (see coord.LostCommitChecker).
 //
 // Each incarnation begins far above the earlier ones, as in the change log. So new commits do
 // not reuse the numbers of lost ones: those fall between resumed and first.
@@ -72,9 +72,9 @@ func (s *syncedCommits) lost(position uint64) bool {
 	return position > s.resumed.Load() && (position < s.first || position > s.position.Load())
 }
 
-// Witness implements coord.Witness. Without a UUID, the caller has not registered the disk yet,
+// CheckLostCommits implements coord.LostCommitChecker. Without a UUID, the caller has not registered the disk yet,
 // and means whichever the node has.
-func (n *Node) Witness(uuid string, synced uint64) {
+func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	n.content.RLock()
 	uuid = cmp.Or(uuid, n.uuid)
 	own := n.uuid == uuid
@@ -102,8 +102,8 @@ func (n *Node) Witness(uuid string, synced uint64) {
 	})
 }
 
-// Advance implements coord.Replica.
-func (n *Node) Advance(ctx context.Context, known, least uint64) (uint64, error) {
+// RaiseGeneration implements coord.Replica.
+func (n *Node) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
 	err := n.run(ctx, 0, func() error { return n.advance(known, least) })
 	if err != nil {
 		return 0, fmt.Errorf("raise the generation: %w", err)
@@ -146,8 +146,8 @@ func (n *Node) advance(known, least uint64) error {
 	return nil
 }
 
-// Clear implements coord.Replica.
-func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+// Wipe implements coord.Replica.
+func (n *Node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
 	done := make(chan bool, 1)
 	if err := n.run(ctx, 0, func() error {
 		cleared, err := n.clear(below, uuid)

@@ -301,7 +301,7 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 	damaged, _ := n.scrubber.Stats()
 	return coord.Heartbeat{
 		Incarnation: n.incarnation, Clock: n.clock(), Wall: n.opts.Wall(), At: time.Now(),
-		Synced: n.synced.position.Load(), Ailing: damaged > 0 && n.damagedSpans() != nil || n.stalled() > 0,
+		Synced: n.synced.position.Load(), Degraded: damaged > 0 && n.damagedSpans() != nil || n.stalled() > 0,
 	}
 }
 
@@ -324,7 +324,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		ID: n.opts.ID, UUID: n.uuid, Version: n.opts.Version, Supports: n.opts.Supports,
 		Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
 		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.cluster(),
-		Damaged: n.damagedSpans(), Stalled: n.stalled(), Forfeited: n.generation.forfeited.Load(),
+		Damaged: n.damagedSpans(), Stalled: n.stalled(), LostGeneration: n.generation.forfeited.Load(),
 	}, nil
 }
 

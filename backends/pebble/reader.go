@@ -102,7 +102,7 @@ func (n *Node) finishRead(call *coord.Call, e *entry, err error) {
 	if err == nil {
 		call.Held, call.Omitted = coord.Version{Head: e.head, Value: e.value}, call.Kind == coord.CallRead && !e.known
 		call.LowWaterMark, call.Undecided = n.promises.Report(&e.key, &call.Held.Head, n.lowWaterMarks.of(call.Token))
-		call.Claimed = n.claims.Meet(&e.key, call.Claim, call.Hold)
+		call.OldestPriority = n.claims.Meet(&e.key, call.Priority, call.Hold)
 	}
 	call.Finish(err)
 }

@@ -345,16 +345,16 @@ func lockKept(c *replicaCase) {
 
 func oldestClaim(c *replicaCase) {
 	c.open()
-	meet := func(key string, claim coord.Claim) coord.Claim {
-		return c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: key, Claim: claim, Hold: time.Minute}).Claimed
+	meet := func(key string, claim coord.Priority) coord.Priority {
+		return c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: key, Priority: claim, Hold: time.Minute}).OldestPriority
 	}
-	old := coord.Claim{Since: 5, Exclusive: true}
-	meet("k", coord.Claim{Since: 7})
+	old := coord.Priority{Since: 5, Exclusive: true}
+	meet("k", coord.Priority{Since: 7})
 	began := time.Now()
 	meet("k", old)
-	got := [...]coord.Claim{meet("k", coord.Claim{Since: 6}), c.prepare("k", now(), "c1", 0).Claimed, meet("other", coord.Claim{})}
+	got := [...]coord.Priority{meet("k", coord.Priority{Since: 6}), c.prepare("k", now(), "c1", 0).OldestPriority, meet("other", coord.Priority{})}
 	// A replica may end a claim after a second.
-	if got != [...]coord.Claim{old, old, {}} && time.Since(began) < time.Second {
+	if got != [...]coord.Priority{old, old, {}} && time.Since(began) < time.Second {
 		c.t.Errorf("the claims are %+v", got)
 	}
 }

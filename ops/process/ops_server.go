@@ -79,7 +79,7 @@ func admitOperators(o opsOptions, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := admission.From(r.Context())
 		defer conn.Yield()
-		if err := conn.Claim(conn.Host()); err != nil && r.URL.Path != o.MetricsPath && !strings.HasPrefix(r.URL.Path, "/health/") {
+		if err := conn.Acquire(conn.Host()); err != nil && r.URL.Path != o.MetricsPath && !strings.HasPrefix(r.URL.Path, "/health/") {
 			w.Header().Set("Connection", "close")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return

@@ -168,7 +168,7 @@ func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	case t.Rebuilding(who.ID), member.UUID != "" && member.UUID != who.UUID:
 		return errors.New("the node is being rebuilt")
 	default:
-		return coord.CheckGeneration(who.Generation, max(member.Generation, who.Forfeited))
+		return coord.CheckGeneration(who.Generation, max(member.Generation, who.LostGeneration))
 	}
 }
 

@@ -64,7 +64,7 @@ func (s *service) admit(ctx context.Context, _ *tap.Info) (context.Context, erro
 	if !c.placed && c.rejected == nil {
 		if caller, err := s.gate.Authenticate(tokenOf(ctx)); err != nil {
 			why = err // usually the handler reports it
-		} else if c.rejected = c.admitted.Claim(caller.Holder()); c.rejected != nil {
+		} else if c.rejected = c.admitted.Acquire(caller.Holder()); c.rejected != nil {
 			time.AfterFunc(lastResponses, func() { _ = c.admitted.Close() })
 		} else {
 			c.placed = true

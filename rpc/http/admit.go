@@ -39,7 +39,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.next.ServeHTTP(w, r)
 		return
 	}
-	if err := admission.From(r.Context()).Claim(caller.Holder()); err != nil {
+	if err := admission.From(r.Context()).Acquire(caller.Holder()); err != nil {
 		reject(w, r, unavailable(err))
 		return
 	}

@@ -37,7 +37,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	op.Version = nil
 	op.NodeIncarnation, op.NodeClock = 0, 0
 	op.HoldUs, op.Repeats = uint32(min(call.Hold, maxHold).Microseconds()), call.Repeats
-	op.Claim, op.Exclusive = int64(call.Claim.Since), call.Claim.Exclusive
+	op.Claim, op.Exclusive = int64(call.Priority.Since), call.Priority.Exclusive
 	op.TraceHigh, op.TraceLow, op.TraceSpan = call.Trace.High, call.Trace.Low, call.Trace.Span
 	switch call.Kind {
 	case coord.CallApply:

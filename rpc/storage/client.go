@@ -207,7 +207,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Cluster:          strings.Clone(resp.Cluster),
 		Damaged:          ring.Union(readSpans(resp.Damaged), coord.MaxDamagedSpans),
 		Stalled:          time.Duration(resp.Stalled),
-		Forfeited:        resp.Forfeited,
+		LostGeneration:   resp.Forfeited,
 	}, nil
 }
 
@@ -225,8 +225,8 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
 	return resp.Bytes, nil
 }
 
-// Strip drops the bytes of expired values.
-func (c *Client) Strip(ctx context.Context, before int64) (more bool, err error) {
+// DropExpiredValues drops the bytes of expired values.
+func (c *Client) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
 	resp, err := c.stub.Strip(ctx, &storagepb.StripRequest{Before: before}, c.waits())
@@ -342,8 +342,8 @@ func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.C
 	return page, nil
 }
 
-// Advance raises the generation of the node's disk.
-func (c *Client) Advance(ctx context.Context, known, least uint64) (uint64, error) {
+// RaiseGeneration raises the generation of the node's disk.
+func (c *Client) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
 	resp, err := c.stub.Advance(ctx, &storagepb.AdvanceRequest{Known: known, Least: least})
@@ -353,8 +353,8 @@ func (c *Client) Advance(ctx context.Context, known, least uint64) (uint64, erro
 	return resp.Generation, nil
 }
 
-// Clear deletes everything on the node's disk if that is an older copy.
-func (c *Client) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+// Wipe deletes everything on the node's disk if that is an older copy.
+func (c *Client) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
 	resp, err := c.stub.Clear(ctx, &storagepb.ClearRequest{Below: below, Uuid: uuid})
@@ -364,8 +364,8 @@ func (c *Client) Clear(ctx context.Context, below uint64, uuid string) (bool, er
 	return resp.Cleared, nil
 }
 
-// Discard deletes the keys of the node's damaged spans.
-func (c *Client) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+// DropDamaged deletes the keys of the node's damaged spans.
+func (c *Client) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
 	if _, err := c.stub.Discard(ctx, &storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)}, c.waits()); err != nil {

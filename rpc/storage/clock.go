@@ -44,7 +44,7 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 		}
 	}
 	c.started = started
-	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock), Ailing: m.Ailing})
+	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock), Degraded: m.Ailing})
 }
 
 // last returns the last report, with the highest Synced. The rest is zero if there is none.

@@ -70,7 +70,7 @@ func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			options := pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1, Sync: true}
 			s := servePebble(t, options, Options{})
-			if _, err := s.Advance(t.Context(), 0, 0); err != nil {
+			if _, err := s.RaiseGeneration(t.Context(), 0, 0); err != nil {
 				t.Fatal(err)
 			}
 			s.stop(t)

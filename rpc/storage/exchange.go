@@ -67,13 +67,13 @@ func (s *Server) respondToHello(ctx context.Context, hello *storagepb.Coordinato
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
-	if w, ok := s.opts.Replica.(coord.Witness); ok {
-		w.Witness(hello.Uuid, hello.Synced)
+	if w, ok := s.opts.Replica.(coord.LostCommitChecker); ok {
+		w.CheckLostCommits(hello.Uuid, hello.Synced)
 	}
 	now := s.opts.Replica.Heartbeat()
 	return &storagepb.ExchangeResponse{
 		Hello:       &storagepb.NodeHello{Id: d.ID, Uuid: d.UUID},
-		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(), Synced: now.Synced, Ailing: now.Ailing,
+		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(), Synced: now.Synced, Ailing: now.Degraded,
 	}, nil
 }
 
@@ -196,7 +196,7 @@ func (x *exchange) send(tasks []*task) error {
 	now := x.server.opts.Replica.Heartbeat()
 	m := &x.replies.message
 	m.Incarnation, m.Clock, m.Wall = now.Incarnation, uint64(now.Clock), now.Wall.UnixNano()
-	m.Synced, m.Ailing = now.Synced, now.Ailing
+	m.Synced, m.Ailing = now.Synced, now.Degraded
 	err := x.stream.SendMsg(m)
 	for i, t := range tasks {
 		x.replies.versions[i].clear()
@@ -276,7 +276,7 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	c.Deadline = now.Add(min(time.Duration(op.TimeoutMs)*time.Millisecond, maxCallTime))
 	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
 	if c.Kind == coord.CallHead || c.Kind == coord.CallRead {
-		c.Claim = coord.Claim{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
+		c.Priority = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
 		if !op.AcceptLarge {
 			c.MaxValue = largeValue
 		}
@@ -322,7 +322,7 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 		return
 	}
 	m.Floor, m.Valued, m.Age, m.Undecided = t.call.LowWaterMark, t.call.Valued, int64(t.call.Age), t.call.Undecided
-	m.Claim, m.Exclusive = int64(t.call.Claimed.Since), t.call.Claimed.Exclusive
+	m.Claim, m.Exclusive = int64(t.call.OldestPriority.Since), t.call.OldestPriority.Exclusive
 	held := &t.call.Held
 	switch {
 	case !held.Exists():

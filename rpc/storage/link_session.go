@@ -266,7 +266,7 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 	}
 	err := errorOf(r)
 	call.Held, call.LowWaterMark, call.Valued, call.Age, call.Undecided = coord.Version{}, r.Floor, r.Valued, time.Duration(r.Age), r.Undecided
-	call.Claimed = coord.Claim{Since: coord.Since(r.Claim), Exclusive: r.Exclusive}
+	call.OldestPriority = coord.Priority{Since: coord.Since(r.Claim), Exclusive: r.Exclusive}
 	if err == nil && r.Held != nil {
 		var fault error
 		if aliased, fault = readVersion(&call.Held, r.Held, shared); fault != nil {

@@ -173,7 +173,7 @@ func (r *memoryReplica) Sizes(_ context.Context, keyspaces []string) ([]int64, e
 	return sizes, nil
 }
 
-func (*memoryReplica) Strip(context.Context, int64) (bool, error) { return false, nil }
+func (*memoryReplica) DropExpiredValues(context.Context, int64) (bool, error) { return false, nil }
 
 func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	r.mu.Lock()
@@ -212,7 +212,7 @@ func (r *memoryReplica) LowWaterMarks(_ context.Context, epoch, _ uint64, raise 
 	return slices.Clone(r.marks), nil
 }
 
-func (r *memoryReplica) Advance(_ context.Context, known, least uint64) (uint64, error) {
+func (r *memoryReplica) RaiseGeneration(_ context.Context, known, least uint64) (uint64, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := coord.CheckGeneration(r.generation, known); err != nil {
@@ -222,7 +222,7 @@ func (r *memoryReplica) Advance(_ context.Context, known, least uint64) (uint64,
 	return r.generation, nil
 }
 
-func (r *memoryReplica) Clear(_ context.Context, below uint64, uuid string) (bool, error) {
+func (r *memoryReplica) Wipe(_ context.Context, below uint64, uuid string) (bool, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.generation >= below {
@@ -324,4 +324,4 @@ func (e ended) wait(t testing.TB) *coord.Call {
 	}
 }
 
-func (*memoryReplica) Discard(context.Context, uint64, []ring.Span) error { return nil }
+func (*memoryReplica) DropDamaged(context.Context, uint64, []ring.Span) error { return nil }

@@ -33,7 +33,7 @@ const scanPageBytes = 4 << 20
 // ServerOptions configure a Server. Fields that are zero have the default in brackets.
 type ServerOptions struct {
 	// Replica is served to coordinators. It is required, and its owner closes it
-	// after Stop. If it is a coord.Witness, it hears each coordinator before its operations.
+	// after Stop. If it is a coord.LostCommitChecker, it hears each coordinator before its operations.
 	Replica coord.Replica
 	// TLS secures connections; nil means plaintext.
 	TLS credentials.TransportCredentials
@@ -177,7 +177,7 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
 		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster, Damaged: spanMessages(d.Damaged), Stalled: int64(d.Stalled),
-		Forfeited: d.Forfeited, Version: d.Version,
+		Forfeited: d.LostGeneration, Version: d.Version,
 		OldestClusterVersion: uint32(d.Supports.Oldest), NewestClusterVersion: uint32(d.Supports.Newest),
 	}, nil
 }
@@ -204,7 +204,7 @@ func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*stor
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	more, err := s.server.opts.Replica.Strip(ctx, req.Before)
+	more, err := s.server.opts.Replica.DropExpiredValues(ctx, req.Before)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -239,7 +239,7 @@ func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	generation, err := s.server.opts.Replica.Advance(ctx, req.Known, req.Least)
+	generation, err := s.server.opts.Replica.RaiseGeneration(ctx, req.Known, req.Least)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -256,7 +256,7 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	cleared, err := s.server.opts.Replica.Clear(ctx, req.Below, req.Uuid)
+	cleared, err := s.server.opts.Replica.Wipe(ctx, req.Below, req.Uuid)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -273,7 +273,7 @@ func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	if err := s.server.opts.Replica.Discard(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
+	if err := s.server.opts.Replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
 		return nil, unaryStatus(err)
 	}
 	return new(storagepb.DiscardResponse), nil

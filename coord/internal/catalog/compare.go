@@ -204,7 +204,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 		k.known.learn(stored.tenants[m.Tenant])
 		record := k.known.tenants[m.Tenant]
 		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&
-			record.Covers(m.Keyspace) && !record.Buries(m.Keyspace) {
+			record.Covers(m.Keyspace) && !record.Deletes(m.Keyspace) {
 			record.ReplicationFactor, record.Since = m.To, m.Joint+1
 			k.known.learn(record)
 		}

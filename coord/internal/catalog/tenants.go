@@ -62,7 +62,7 @@ func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 // the keyspace is known to be deleted.
 func (c *Catalog) Record(ctx context.Context, keyspace string) (coord.TenantRecord, error) {
 	id := coord.TenantOfKeyspace(keyspace)
-	if seen, _ := c.memory.tenant(id); seen.Buries(keyspace) {
+	if seen, _ := c.memory.tenant(id); seen.Deletes(keyspace) {
 		return seen, nil
 	}
 	stored, err := scope{tenant: id}.list(ctx, c.Metadata.TenantRecords)

@@ -26,7 +26,7 @@ import (
 // disk, and a node with a lower one rejects the call.
 //
 // A node that has lost only the end of its log has the right generation. Each connection
-// therefore tells it the last synced commit that it has reported (coord.Witness). If the node
+// therefore tells it the last synced commit that it has reported (coord.LostCommitChecker). If the node
 // lacks that one, it forfeits its generation, and remembers that.
 //
 // The node is then treated like one with an empty disk: its disk is cleared and
@@ -122,7 +122,7 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 func (v *View) uncompared() (peers []*Peer) {
 	for _, p := range v.Peers {
 		h := p.Replica.Heartbeat()
-		if (h.Incarnation != p.Disk.compared.Load() || h.Ailing != p.ailing()) && p.Replica.Unavailable() == nil {
+		if (h.Incarnation != p.Disk.compared.Load() || h.Degraded != p.ailing()) && p.Replica.Unavailable() == nil {
 			peers = append(peers, p)
 		}
 	}
@@ -144,9 +144,9 @@ func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
 	all.Wait()
 }
 
-// RaiseGenerations raises the generations of nodes, and records them, if that was not
+// RaiseDueGenerations raises the generations of nodes, and records them, if that was not
 // done for one of them within raiseEvery.
-func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
+func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error {
 	now := c.Now()
 	notFor := func(age time.Duration) func(*Peer) bool {
 		return func(p *Peer) bool {
@@ -158,12 +158,12 @@ func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	}
 	// Others that are due soon are included, because each change rewrites the topology.
 	soon := notFor(raiseEvery / 2)
-	return c.Advance(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
+	return c.RaiseGenerations(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
 }
 
-// Advance raises the generations of nodes and records them. After it, a copy of
+// RaiseGenerations raises the generations of nodes and records them. After it, a copy of
 // their disks is recognised if it lacks something from before the call.
-func (c *Cluster) Advance(ctx context.Context, peers []*Peer) error {
+func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	if len(peers) == 0 {
 		return nil
 	}
@@ -174,7 +174,7 @@ func (c *Cluster) Advance(ctx context.Context, peers []*Peer) error {
 	}
 	asking, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) { return p.Replica.Advance(asking, p.Disk.Generation(), 0) })
+	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) { return p.Replica.RaiseGeneration(asking, p.Disk.Generation(), 0) })
 	for i, p := range peers {
 		if errs[i] == nil {
 			p.Disk.rise(raised[i])

@@ -39,7 +39,7 @@ func (p *Peer) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	who, err := p.Replica.Describe(ctx)
 	if err == nil {
 		p.described.Store(&who)
-		p.Disk.compare(who.Generation, max(known, who.Forfeited))
+		p.Disk.compare(who.Generation, max(known, who.LostGeneration))
 	}
 	return who, err
 }

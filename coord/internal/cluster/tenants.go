@@ -159,7 +159,7 @@ func (c *Cluster) TenantOf(ctx context.Context, v *View, keyspace string) (*coor
 		}
 	}
 	if t.Keyspace != keyspace {
-		if t.Record().Buries(keyspace) {
+		if t.Record().Deletes(keyspace) {
 			return nil, nil
 		}
 		c.tenants.cache.Invalidate(id) // another coordinator may have created the tenant again
@@ -176,7 +176,7 @@ func (c *Cluster) orphan(ctx context.Context, keyspace string) (*coord.Tenant, e
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	switch r, err := c.catalog.Record(ctx, keyspace); {
-	case err != nil, r.Buries(keyspace):
+	case err != nil, r.Deletes(keyspace):
 		return nil, err
 	case r.Covers(keyspace):
 		return nil, fmt.Errorf("%w: tenant %q has just been created", coord.ErrMigrationConflict, r.ID)

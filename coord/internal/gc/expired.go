@@ -28,7 +28,7 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 	// Errors are not reported here: the state of a node shows that it is down or full, and it logs all others.
 	cluster.AskEach(slices.Collect(maps.Values(k.cluster.View().Peers)), func(p *cluster.Peer) (more bool, err error) {
 		for more = true; more && err == nil; {
-			more, err = p.Replica.Strip(ctx, before)
+			more, err = p.Replica.DropExpiredValues(ctx, before)
 		}
 		return more, err
 	})

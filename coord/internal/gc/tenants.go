@@ -87,7 +87,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	defer cancel2()
 	if whole && final {
 		// An older copy of a disk still has the keys.
-		if err := k.cluster.Advance(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
+		if err := k.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
 			return err
 		}
 		if err := k.metadata.ForgetKeyspace(bounded, keyspace); err != nil {

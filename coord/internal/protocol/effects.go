@@ -78,7 +78,7 @@ func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) 
 	call.Kind, call.Intent = s.kind, s.intent
 	call.Keyspace, call.Key, call.Token, call.Epoch = plan.keyspace, plan.key, plan.token, plan.Epoch
 	if s.kind != coord.CallApply && s.kind != coord.CallPrepare && s.kind != coord.CallRelease {
-		call.Claim, call.Hold = plan.claim, plan.claimFor
+		call.Priority, call.Hold = plan.claim, plan.claimFor
 		return false
 	}
 	call.Version, call.Hold, call.Repeats = *m.outgoing(s.Phase), fx.hold, fx.repeats

@@ -62,18 +62,18 @@ type RecordArguments struct {
 // Response is a replica's response to a call.
 type Response struct {
 	Held         *coord.Version
-	Valued       bool          // see coord.Call.Valued
-	Age          time.Duration // see coord.Call.Age
-	LowWaterMark int64         // see coord.Call.LowWaterMark
-	Undecided    int64         // see coord.Call.Undecided
-	Claim        coord.Claim   // see coord.Call.Claimed
+	Valued       bool           // see coord.Call.Valued
+	Age          time.Duration  // see coord.Call.Age
+	LowWaterMark int64          // see coord.Call.LowWaterMark
+	Undecided    int64          // see coord.Call.Undecided
+	Priority     coord.Priority // see coord.Call.OldestPriority
 	Err          error
 	Sent         coord.Ballot // of the version in the call
 }
 
 // ResponseTo returns the response in a finished call. It refers to the call.
 func ResponseTo(call *coord.Call) Response {
-	return Response{&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided, call.Claimed, call.Err, call.Version.Ballot()}
+	return Response{&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided, call.OldestPriority, call.Err, call.Version.Ballot()}
 }
 
 // NewerEpoch returns the epoch of a replica that rejected a call because its

@@ -49,7 +49,7 @@ type proposer struct {
 	valued    bool                   // the value of found is known
 	age       time.Duration          // how long a replica has held found
 	undecided int64                  // the highest that replicas have returned, see coord.Call.Undecided
-	claimed   coord.Claim            // the oldest that they have returned
+	claimed   coord.Priority         // the oldest that they have returned
 	began     time.Time              // the round, by the wall clock
 	fetches   quorumCall
 	proposals quorumCall
@@ -160,7 +160,7 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 			return
 		}
 		c.meet(i, held, a.Valued, a.Age)
-		c.undecided, c.claimed = max(c.undecided, a.Undecided), c.claimed.Older(a.Claim)
+		c.undecided, c.claimed = max(c.undecided, a.Undecided), c.claimed.Older(a.Priority)
 		c.prepares.tally.ack(i)
 		c.waiting = c.waiting.With(i)
 		if c.prepares.tally.verdict() == won {

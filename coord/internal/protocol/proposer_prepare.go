@@ -25,7 +25,7 @@ func (c *proposer) round(now Instant, fx *Effects) {
 	c.stage, c.hedged = proposerPreparing, false
 	c.heads, c.found, c.valued, c.age, c.version = [MaxTargets]coord.Head{}, coord.Version{}, true, 0, coord.Version{}
 	c.proposals, c.waiting, c.stale = quorumCall{}, 0, false
-	c.began, c.undecided, c.claimed = c.hlc.wall(), 0, coord.Claim{}
+	c.began, c.undecided, c.claimed = c.hlc.wall(), 0, coord.Priority{}
 	c.prepares.open(c.Targets, c.at(coord.Quorum))
 	c.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
 	c.resumeAt = now.Add(c.roundTrip)

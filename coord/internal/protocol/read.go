@@ -47,8 +47,8 @@ type Read struct {
 	value  bool                   // the value of best is known, or best is absent, a tombstone or stripped
 	// passedOver is set if a higher version than best was reported too late to be considered.
 	passedOver bool
-	undecided  int64       // the highest that replicas have returned, see coord.Call.Undecided
-	claimed    coord.Claim // the oldest that they have returned
+	undecided  int64          // the highest that replicas have returned, see coord.Call.Undecided
+	claimed    coord.Priority // the oldest that they have returned
 
 	fetches   quorumCall // who was asked for the value of best
 	repairs   quorumCall // who was sent best
@@ -83,9 +83,9 @@ type ReadOptions struct {
 	Transfer    *Transfer // may be nil
 	// HeadOnly omits the value, unless it must be written back.
 	HeadOnly bool
-	// Claim is left on the replicas that are asked, for the time of ClaimFor.
-	Claim    coord.Claim
-	ClaimFor time.Duration
+	// Priority is left on the replicas that are asked, for the time of ClaimFor.
+	Priority    coord.Priority
+	PriorityFor time.Duration
 	// At replaces the time at which the read judges expiry, unless it is zero.
 	At time.Time
 }
@@ -96,7 +96,7 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 	env.hedges.earn()
 	r.hlc, r.hedges, r.deadline, r.wall = env.hlc, env.hedges, deadline, wall
 	r.mode, r.awaitRepair, r.transfer = options.Mode, options.AwaitRepair, options.Transfer
-	r.headOnly, r.claim, r.claimFor = options.HeadOnly, options.Claim, options.ClaimFor
+	r.headOnly, r.claim, r.claimFor = options.HeadOnly, options.Priority, options.PriorityFor
 	if !options.At.IsZero() {
 		r.wall = options.At
 	}
@@ -222,7 +222,7 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	switch p {
 	case phaseRead:
 		if err == nil {
-			r.undecided, r.claimed = max(r.undecided, a.Undecided), r.claimed.Older(a.Claim)
+			r.undecided, r.claimed = max(r.undecided, a.Undecided), r.claimed.Older(a.Priority)
 		}
 		r.readReply(i, held, err, now, fx)
 	case phaseFetch:
@@ -433,7 +433,7 @@ func (r *Read) respond(fx *Effects) {
 	} else {
 		r.result, r.err = coord.ReadResult{Change: r.best.Change(), Now: r.wall}, coord.ErrKeyNotFound
 	}
-	r.result.Lock, r.result.Claim = r.best.Lock, r.claimed
+	r.result.Lock, r.result.Priority = r.best.Lock, r.claimed
 	r.stage = readResponded
 	fx.Respond = true
 }

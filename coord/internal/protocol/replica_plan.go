@@ -34,7 +34,7 @@ type ReplicaPlan struct {
 	outdated bool // a replica knows a newer ring
 	retry    retryWindow
 	// claim is sent with each read, and lasts for claimFor.
-	claim    coord.Claim
+	claim    coord.Priority
 	claimFor time.Duration
 }
 

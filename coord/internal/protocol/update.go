@@ -137,7 +137,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	next.Lock = found.Lock
 	e.results = make([]coord.UpdateResult, len(e.requests))
 	for i, t := range e.requests {
-		if state.Lock, state.Claim = next.Lock, e.proposer.claimed; mutant.Planted == mutant.BatchHidesLock {
+		if state.Lock, state.Priority = next.Lock, e.proposer.claimed; mutant.Planted == mutant.BatchHidesLock {
 			state.Lock = found.Lock
 		}
 		if t.blockedBy(&state) {

@@ -29,7 +29,7 @@ func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
 
 // blockedBy reports whether the request must wait for a transaction.
 func (t *UpdateRequest) blockedBy(found *coord.State) bool {
-	return !t.Request.Locking && (found.Lock != nil || found.Claim.HoldsBack(t.Request.Since)) && mutant.Planted != mutant.EditsThrough
+	return !t.Request.Locking && (found.Lock != nil || found.Priority.HoldsBack(t.Request.Since)) && mutant.Planted != mutant.EditsThrough
 }
 
 // take reports whether the function of the request may run. A request that got its response must

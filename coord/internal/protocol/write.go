@@ -35,10 +35,10 @@ type Write struct {
 	seen         coord.Head // highest version that a replica returned
 	lowWaterMark int64      // highest timestamp that replicas have dropped around the key
 	joined       coord.Clock
-	conflict     conflict    // highest pair of concurrent versions seen, for events
-	claimed      coord.Claim // the oldest that replicas have returned since the write last yielded
-	since        coord.Since // set when it meets a claim
-	yielded      bool        // to a claim, when it last knew the clocks
+	conflict     conflict       // highest pair of concurrent versions seen, for events
+	claimed      coord.Priority // the oldest that replicas have returned since the write last yielded
+	since        coord.Since    // set when it meets a claim
+	yielded      bool           // to a claim, when it last knew the clocks
 
 	owns    bool // the idempotency record belongs to this attempt, or none is needed
 	retryAt Instant
@@ -191,7 +191,7 @@ func (w *Write) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 		if mutant.Planted != mutant.LowWaterMarkIgnored {
 			w.lowWaterMark = max(w.lowWaterMark, a.LowWaterMark)
 		}
-		w.claimed = w.claimed.Older(a.Claim)
+		w.claimed = w.claimed.Older(a.Priority)
 		w.clockReply(i, a.Held, a.Err, now, fx)
 	case PhaseSend:
 		w.sendReply(i, a.Held, a.Err, now, fx)

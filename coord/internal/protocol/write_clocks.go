@@ -71,7 +71,7 @@ func (w *Write) yields(now Instant) bool {
 		w.since = coord.NewSince(w.hlc.wall())
 	}
 	w.yielded = w.claimed.HoldsBack(w.since) && mutant.Planted != mutant.WritesPushIn
-	if w.claimed = (coord.Claim{}); w.yielded {
+	if w.claimed = (coord.Priority{}); w.yielded {
 		w.openClocks()
 		w.hedgeAt = now.Add(w.hedgeAfter)
 	}

@@ -62,7 +62,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 		}
 	}
 	// An older copy of the disk still has the keys.
-	if err := r.cluster.Advance(ctx, []*cluster.Peer{p}); err != nil {
+	if err := r.cluster.RaiseGenerations(ctx, []*cluster.Peer{p}); err != nil {
 		return err
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)

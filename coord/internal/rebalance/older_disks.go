@@ -22,7 +22,7 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	v := r.cluster.View()
-	err := r.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
+	err := r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
 	if v.Migration == nil { // one node that does not respond does not stop it
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}
@@ -119,7 +119,7 @@ func (r *Rebalancer) clear(ctx context.Context, v *cluster.View, next *coord.Mig
 	if err != nil {
 		return false, fmt.Errorf("clear the older disk of storage node %s: %w", next.Node, err)
 	}
-	return v.Peers[next.Node].Replica.Clear(ctx, next.Older, next.Joining.UUID)
+	return v.Peers[next.Node].Replica.Wipe(ctx, next.Older, next.Joining.UUID)
 }
 
 // AcceptOlder gives nodes with an older disk their vote back, although writes
@@ -162,7 +162,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 		}
 	}
 	for p, generation := range generations {
-		if _, err := p.Replica.Advance(ctx, generation, p.Disk.Generation()+1); err != nil {
+		if _, err := p.Replica.RaiseGeneration(ctx, generation, p.Disk.Generation()+1); err != nil {
 			return nil, fmt.Errorf("accept the disk of storage node %s: %w", p.Node.ID, err)
 		}
 		if _, err := p.Describe(ctx); err != nil {

@@ -92,7 +92,7 @@ func (t *transaction) startLock(k *key, to chan<- finding) {
 	t.m.store.StartUpdate(coord.UpdateRequest{
 		Tenant: t.Tenant, Key: k.name, Locking: true, NeedsValue: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if found.Lock != nil || found.Claim.Before(lock.Since) {
+			if found.Lock != nil || found.Priority.Before(lock.Since) {
 				return coord.Mutation{}, found
 			}
 			found.Lock = lock
@@ -142,8 +142,8 @@ func (t *transaction) notice(k *key, found *coord.State) bool {
 		k.obstacle = lock.Since
 		t.m.Follow(t.Tenant, k.name, lock.ID)
 	}
-	if k.writable && found.Claim.Before(t.since) && found.Claim.Before(k.obstacle) {
-		k.obstacle = found.Claim.Since
+	if k.writable && found.Priority.Before(t.since) && found.Priority.Before(k.obstacle) {
+		k.obstacle = found.Priority.Since
 	}
 	return false
 }

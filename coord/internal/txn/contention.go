@@ -56,10 +56,10 @@ func (t *transaction) claiming(options protocol.ReadOptions) protocol.ReadOption
 		return options
 	}
 	if trip := t.trip(); age >= patientTrips*trip {
-		options.Claim = coord.Claim{Since: t.since, Exclusive: true}
-		options.ClaimFor = max(claimTrips*trip, 2*(t.collectTook+t.checkTook))
+		options.Priority = coord.Priority{Since: t.since, Exclusive: true}
+		options.PriorityFor = max(claimTrips*trip, 2*(t.collectTook+t.checkTook))
 		if mutant.Planted == mutant.ShortClaims {
-			options.ClaimFor = claimTrips * trip
+			options.PriorityFor = claimTrips * trip
 		}
 	}
 	return options

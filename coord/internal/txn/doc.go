@@ -49,5 +49,5 @@
 // Only progress depends on these rules. A transaction that holds locks waits only for younger
 // ones, and otherwise unlocks and keeps its age, as in wait-die (Rosenkrantz, Stearns and Lewis,
 // "System Level Concurrency Control for Distributed Database Systems", 1978). A request that is 8
-// round trips old claims its keys (coord.Claim), so that younger ones cannot overtake it for ever.
+// round trips old claims its keys (coord.Priority), so that younger ones cannot overtake it for ever.
 package txn

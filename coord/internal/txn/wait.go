@@ -60,7 +60,7 @@ func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
 	if w.since == 0 {
 		return head.Lock != nil && head.Lock.ID == w.lock
 	}
-	return head.Lock != nil || head.Claim.HoldsBack(w.since)
+	return head.Lock != nil || head.Priority.HoldsBack(w.since)
 }
 
 // Follow makes sure in the background that the lock of a key goes away, and returns at once.
@@ -173,10 +173,10 @@ func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	w.m.waits.mu.Lock()
 	defer w.m.waits.mu.Unlock()
 	w.news = false
-	options := protocol.ReadOptions{HeadOnly: true, ClaimFor: (claimTrips-1)*trip + pause}
+	options := protocol.ReadOptions{HeadOnly: true, PriorityFor: (claimTrips-1)*trip + pause}
 	for request := range w.waiters {
 		if time.Since(request.began) >= patientTrips*trip && mutant.Planted != mutant.NoClaims {
-			options.Claim = options.Claim.Older(coord.Claim{Since: request.since})
+			options.Priority = options.Priority.Older(coord.Priority{Since: request.since})
 		}
 	}
 	return options

@@ -63,8 +63,8 @@ func (n *node) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
 	return ask(n, func() ([]int64, error) { return n.replica.Sizes(ctx, keyspaces) })
 }
 
-func (n *node) Strip(ctx context.Context, before int64) (bool, error) {
-	return ask(n, func() (bool, error) { return n.replica.Strip(ctx, before) })
+func (n *node) DropExpiredValues(ctx context.Context, before int64) (bool, error) {
+	return ask(n, func() (bool, error) { return n.replica.DropExpiredValues(ctx, before) })
 }
 
 func (n *node) Catalog(ctx context.Context, r coord.CatalogRequest) (coord.CatalogResponse, error) {
@@ -87,17 +87,17 @@ func (n *node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 	return ask(n, func() ([]coord.LowWaterMark, error) { return n.replica.LowWaterMarks(ctx, epoch, generation, raise) })
 }
 
-func (n *node) Advance(ctx context.Context, known, least uint64) (uint64, error) {
-	return ask(n, func() (uint64, error) { return n.replica.Advance(ctx, known, least) })
+func (n *node) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
+	return ask(n, func() (uint64, error) { return n.replica.RaiseGeneration(ctx, known, least) })
 }
 
-func (n *node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
-	return ask(n, func() (bool, error) { return n.replica.Clear(ctx, below, uuid) })
+func (n *node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
+	return ask(n, func() (bool, error) { return n.replica.Wipe(ctx, below, uuid) })
 }
 
-func (n *node) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+func (n *node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	if n.stopped.Load() {
 		return stoppedError{}
 	}
-	return n.replica.Discard(ctx, epoch, spans)
+	return n.replica.DropDamaged(ctx, epoch, spans)
 }

@@ -154,8 +154,8 @@ type restartsWhenCleared struct {
 	cleared chan struct{}
 }
 
-func (r restartsWhenCleared) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
-	_, err := r.Replica.Clear(ctx, below, uuid)
+func (r restartsWhenCleared) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
+	_, err := r.Replica.Wipe(ctx, below, uuid)
 	close(r.cleared)
 	<-ctx.Done()
 	return false, errors.Join(err, ctx.Err())
@@ -308,10 +308,10 @@ type failsAfterDiscard struct {
 	done   *atomic.Bool
 }
 
-func (f failsAfterDiscard) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+func (f failsAfterDiscard) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	defer f.done.Store(true)
 	f.source.Intercept(cluster.OnlyCatalog{Replica: f.source.Store()})
-	return f.Replica.Discard(ctx, epoch, spans)
+	return f.Replica.DropDamaged(ctx, epoch, spans)
 }
 
 // Only n1 and n2 have the newest values, so a range that n1 has deleted must not outvote n2.

@@ -54,7 +54,7 @@ func (l *link) connect() *nodeProcess {
 	p.run(l.ctx, func(ctx context.Context) {
 		who, err := p.store.Describe(ctx)
 		expected = err == nil && (l.uuid == "" || l.uuid == who.UUID)
-		p.store.Witness(l.uuid, l.synced.Load())
+		p.store.CheckLostCommits(l.uuid, l.synced.Load())
 	})
 	if !expected {
 		return nil
@@ -132,7 +132,7 @@ func (l *link) Do(call *coord.Call) {
 		})
 		if got != nil {
 			call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided = got.Held, got.Valued, got.Age, got.LowWaterMark, got.Undecided
-			call.Claimed = got.Claimed
+			call.OldestPriority = got.OldestPriority
 		}
 		call.Finish(err)
 	})
@@ -174,9 +174,9 @@ func (l *link) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
 	})
 }
 
-func (l *link) Strip(ctx context.Context, before int64) (bool, error) {
+func (l *link) DropExpiredValues(ctx context.Context, before int64) (bool, error) {
 	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (bool, error) {
-		return r.Strip(ctx, before)
+		return r.DropExpiredValues(ctx, before)
 	})
 }
 
@@ -215,21 +215,21 @@ func (l *link) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 	})
 }
 
-func (l *link) Advance(ctx context.Context, known, least uint64) (uint64, error) {
+func (l *link) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (uint64, error) {
-		return r.Advance(ctx, known, least)
+		return r.RaiseGeneration(ctx, known, least)
 	})
 }
 
-func (l *link) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+func (l *link) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
 	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (bool, error) {
-		return r.Clear(ctx, below, uuid)
+		return r.Wipe(ctx, below, uuid)
 	})
 }
 
-func (l *link) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
+func (l *link) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	_, err := exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (struct{}, error) {
-		return struct{}{}, r.Discard(ctx, epoch, spans)
+		return struct{}{}, r.DropDamaged(ctx, epoch, spans)
 	})
 	return err
 }

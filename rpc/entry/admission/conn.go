@@ -28,9 +28,9 @@ type Conn struct {
 // Host returns the client's address without the port.
 func (c *Conn) Host() string { return c.host }
 
-// Claim gives the connection a place, or passes its place to another holder. If it fails with
+// Acquire gives the connection a place, or passes its place to another holder. If it fails with
 // ErrConnections, the protocol tells the client and closes the connection.
-func (c *Conn) Claim(holder string) error {
+func (c *Conn) Acquire(holder string) error {
 	loser, ok := c.claim(holder)
 	if loser != nil {
 		loser.evict(rejections.ConnectionLimit)

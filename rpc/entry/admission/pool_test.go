@@ -40,7 +40,7 @@ func claimAll(t *testing.T, p *Pool, holder string) (all []*Conn) {
 	t.Helper()
 	for {
 		c := connect(p, 1)
-		if err := c.Claim(holder); err != nil {
+		if err := c.Acquire(holder); err != nil {
 			if !errors.Is(err, ErrConnections) {
 				t.Fatal(err)
 			}
@@ -75,7 +75,7 @@ func TestStrangersMakeRoom(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		p := New(Options{Places: 8})
 		placed, slow := connect(p, 1), connect(p, 1)
-		if err := placed.Claim("a"); err != nil {
+		if err := placed.Acquire("a"); err != nil {
 			t.Fatal(err)
 		}
 		var flood []*Conn
@@ -112,7 +112,7 @@ func TestStrangersHaveLittleTime(t *testing.T) {
 		counter := new(rejections.Counter)
 		p := New(Options{Places: 8, Timeout: time.Second, Protocol: rejections.Redis, Rejections: counter})
 		stranger, placed, former := connect(p, 1), connect(p, 1), connect(p, 1)
-		if err := errors.Join(placed.Claim("a"), former.Claim("a")); err != nil {
+		if err := errors.Join(placed.Acquire("a"), former.Acquire("a")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
@@ -132,7 +132,7 @@ func TestStreamsUseAShare(t *testing.T) {
 	stream := func(holder string) (all []*Conn) {
 		for {
 			c := connect(p, 1)
-			if err := c.Claim(holder); err != nil {
+			if err := c.Acquire(holder); err != nil {
 				t.Fatal(err)
 			}
 			if err := c.BeginStream(); errors.Is(err, ErrStreams) {

@@ -42,7 +42,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		admitted := c.Add(conn)
-		if c.Tokens || admitted.Claim(admission.Anonymous) == nil {
+		if c.Tokens || admitted.Acquire(admission.Anonymous) == nil {
 			c.accepted.Store(conn, admitted)
 			return conn, nil
 		}

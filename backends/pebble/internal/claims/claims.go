@@ -1,4 +1,4 @@
-// Package claims remembers the oldest claim of each key (see coord.Claim). Only fairness depends
+// Package claims remembers the oldest claim of each key (see coord.Priority). Only fairness depends
 // on claims, so they are kept in memory, and dropped if there are too many.
 package claims
 
@@ -27,15 +27,15 @@ type Table struct {
 }
 
 type held struct {
-	claim coord.Claim
+	claim coord.Priority
 	ends  time.Time
 }
 
 // Meet adds a claim that lasts for the time of hold, unless it is zero or the key has an older one.
 // It returns the claim that the key has afterwards.
-func (t *Table) Meet(key *coord.Position, claim coord.Claim, hold time.Duration) coord.Claim {
+func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Duration) coord.Priority {
 	if claim.Since == 0 && t.size.Load() == 0 {
-		return coord.Claim{}
+		return coord.Priority{}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -15,7 +15,7 @@ func TestClaimsEnd(t *testing.T) {
 		key := &coord.Position{Key: "k"}
 		meet := func(since, want coord.Since, hold time.Duration) {
 			t.Helper()
-			if got := table.Meet(key, coord.Claim{Since: since}, hold); got.Since != want {
+			if got := table.Meet(key, coord.Priority{Since: since}, hold); got.Since != want {
 				t.Errorf("a claim of %d meets %d, want %d", since, got.Since, want)
 			}
 		}
@@ -36,11 +36,11 @@ func TestClaimsAreBounded(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var table Table
 		for i := range maxClaims + 10 {
-			table.Meet(&coord.Position{Key: fmt.Sprint(i)}, coord.Claim{Since: 1}, maxHold)
+			table.Meet(&coord.Position{Key: fmt.Sprint(i)}, coord.Priority{Since: 1}, maxHold)
 		}
 		full := len(table.byKey)
 		time.Sleep(2 * maxHold)
-		if table.Meet(&coord.Position{}, coord.Claim{}, 0); full != maxClaims || len(table.byKey) != 0 {
+		if table.Meet(&coord.Position{}, coord.Priority{}, 0); full != maxClaims || len(table.byKey) != 0 {
 			t.Errorf("%d claims, and %d after their end", full, len(table.byKey))
 		}
 	})
