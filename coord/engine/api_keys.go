@@ -47,7 +47,7 @@ func (c *Coordinator) Transact(ctx context.Context, req coord.TransactionRequest
 }
 
 // Now returns the time by which keys expire: the wall clock, corrected if the storage nodes disagree with it.
-func (c *Coordinator) Now() time.Time { return c.cluster.Wall() }
+func (c *Coordinator) Now() time.Time { return c.cluster.Clock.Wall() }
 
 // LockOf returns the lock of a key, or nil. It changes and repairs nothing.
 func (c *Coordinator) LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error) {

@@ -8,34 +8,34 @@ import (
 
 // Tenant reads a tenant from the metadata store. It fails with ErrTenantNotFound.
 func (c *Coordinator) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
-	return c.cluster.Tenant(ctx, id)
+	return c.cluster.Tenants.Tenant(ctx, id)
 }
 
 // Tenants lists at most limit tenants whose ids are higher than after, sorted by id.
 func (c *Coordinator) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
-	return c.cluster.Tenants(ctx, after, limit)
+	return c.cluster.Tenants.Tenants(ctx, after, limit)
 }
 
 // KnownTenant returns a tenant if it is cached, even if it may have changed.
 func (c *Coordinator) KnownTenant(id string) (t coord.Tenant, known bool) {
-	return c.cluster.KnownTenant(id)
+	return c.cluster.Tenants.KnownTenant(id)
 }
 
 // CreateTenant creates a tenant. It fails with ErrTenantExists, or with
 // ErrInvalidReplicationFactor if there are too few nodes.
 func (c *Coordinator) CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error) {
-	return c.cluster.CreateTenant(ctx, id, replicationFactor)
+	return c.cluster.Tenants.CreateTenant(ctx, id, replicationFactor)
 }
 
 // DeleteTenant deletes a tenant, or returns ErrTenantNotFound.
 func (c *Coordinator) DeleteTenant(ctx context.Context, id string) error {
-	return c.cluster.DeleteTenant(ctx, id)
+	return c.cluster.Tenants.DeleteTenant(ctx, id)
 }
 
 // SetTenantLimits changes a tenant's limits for all coordinators and returns the changed
 // tenant, or ErrTenantNotFound.
 func (c *Coordinator) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
-	return c.cluster.SetTenantLimits(ctx, id, change)
+	return c.cluster.Tenants.SetTenantLimits(ctx, id, change)
 }
 
 // StoredSizes asks the storage nodes how much tenants store. The share of nodes that do

@@ -70,7 +70,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	})
 	c.txns = txn.New(c.kv, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, IdempotencyTTL: o.IdempotencyTTL,
-		NodeID: func() string { return state.Writer().ID }, Wall: state.Wall, Report: state.Report,
+		NodeID: func() string { return state.Identity.Writer().ID }, Wall: state.Clock.Wall, Report: state.Report,
 	})
 	c.repairer = repair.New(state, c.kv, repair.Options{
 		Metadata: o.Metadata, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
@@ -114,8 +114,8 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	// Transactions need operations to unlock their keys. Operations may leave hints until they
 	// end, so the handoff stops after them.
 	err := c.txns.Drain(ctx)
-	err = errors.Join(err, c.cluster.Drain(ctx))
+	err = errors.Join(err, c.cluster.InFlight.Drain(ctx))
 	c.stop()
 	c.background.Wait()
-	return errors.Join(err, c.cluster.Disconnect(), c.cluster.ReleaseIdentity())
+	return errors.Join(err, c.cluster.Disconnect(), c.cluster.Identity.Release())
 }

@@ -20,9 +20,9 @@ func (c *Coordinator) Counters() coord.Counters {
 
 // Status returns the state of this coordinator without asking other processes.
 func (c *Coordinator) Status(context.Context) coord.Status {
-	v, writer, state, copied := c.cluster.View(), c.cluster.Writer(), c.cluster.Stats(), c.rebalancer.Stats()
+	v, writer, state, copied := c.cluster.View(), c.cluster.Identity.Writer(), c.cluster.Stats(), c.rebalancer.Stats()
 	collected := c.collector.Stats()
-	nodes, target := c.cluster.NodeStates(v, c.handoff.Backlogs()), c.cluster.Self().Supports.Newest
+	nodes, target := c.cluster.NodeStates(v, c.handoff.Backlogs()), c.cluster.Identity.Self().Supports.Newest
 	for i := range nodes {
 		target = max(target, nodes[i].Supports.Newest)
 	}

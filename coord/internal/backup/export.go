@@ -44,9 +44,9 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 		x.salvage = &salvage{failed: map[string]error{}}
 	}
 	for {
-		began := s.cluster.Now()
+		began := time.Now()
 		page, err := x.page(ctx)
-		if err == nil && page.After != nil && s.cluster.Yield(ctx, began) {
+		if err == nil && page.After != nil && s.cluster.InFlight.Yield(ctx, time.Since(began)) {
 			x.limit = min(x.limit, busyExportPage)
 		}
 		if err == nil && page.After == nil {
@@ -81,15 +81,15 @@ type export struct {
 
 // page reads the next page with the current ring.
 func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
-	if err := x.service.cluster.Begin(); err != nil {
+	if err := x.service.cluster.InFlight.Begin(); err != nil {
 		return coord.ExportPage{}, err
 	}
-	defer x.service.cluster.End()
+	defer x.service.cluster.InFlight.End()
 	if own := x.service.cluster.View().Topology.Cluster; x.Cluster != "" && x.Cluster != own {
 		return coord.ExportPage{}, fmt.Errorf("%w: the export is of cluster %s, but this is cluster %s", coord.ErrInvalidRequest, x.Cluster, own)
 	}
 	for {
-		v, tenant, err := x.service.cluster.AwaitTenant(ctx, x.Tenant, time.Time{})
+		v, tenant, err := x.service.cluster.Tenants.Await(ctx, x.Tenant, time.Time{})
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
@@ -125,7 +125,7 @@ func (x *export) sameKeyspace(tenant *coord.Tenant) error {
 // stillThere returns ErrTenantNotFound if the tenant was deleted during the
 // export, before this coordinator knew about it.
 func (x *export) stillThere(ctx context.Context) error {
-	tenant, err := x.service.cluster.Tenant(ctx, x.Tenant)
+	tenant, err := x.service.cluster.Tenants.Tenant(ctx, x.Tenant)
 	if err != nil {
 		return err
 	}

@@ -22,12 +22,12 @@ import (
 // If a key was deleted after the backup and its tombstone was collected since,
 // an import restores the key.
 func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.KeyVersion) (result coord.ImportResult, err error) {
-	if err := s.cluster.Begin(); err != nil {
+	if err := s.cluster.InFlight.Begin(); err != nil {
 		return result, err
 	}
-	defer s.cluster.End()
+	defer s.cluster.InFlight.End()
 	for window := range slices.Chunk(versions, offerWindow) {
-		v, tenant, err := s.cluster.AwaitTenant(ctx, tenantID, time.Time{})
+		v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 		if err != nil {
 			return result, err
 		}
@@ -74,7 +74,7 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 // restore writes the versions of offers with quorum operations. It returns those that have met a
 // lock, once that is gone.
 func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) (again []cluster.Offer, err error) {
-	v, tenant, err := s.cluster.AwaitTenant(ctx, tenantID, time.Time{})
+	v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 	if err != nil {
 		return nil, err
 	}

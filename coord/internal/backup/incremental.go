@@ -36,15 +36,15 @@ const graceMargin = time.Minute
 // export since then contains everything that has changed. To be sure of that for an
 // export that has ended, call BeginBackup again.
 func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error) {
-	if err := s.cluster.Begin(); err != nil {
+	if err := s.cluster.InFlight.Begin(); err != nil {
 		return coord.BackupStart{}, err
 	}
-	defer s.cluster.End()
+	defer s.cluster.InFlight.End()
 	for ends := time.Now().Add(protocol.RequestPatience); ; {
 		v := s.cluster.View()
 		start := coord.BackupStart{
 			Cluster: v.Topology.Cluster,
-			Mark:    coord.BackupMark{At: s.cluster.Wall(), Epoch: v.Topology.Epoch, Nodes: make(map[string]coord.Moment, len(v.Members))},
+			Mark:    coord.BackupMark{At: s.cluster.Clock.Wall(), Epoch: v.Topology.Epoch, Nodes: make(map[string]coord.Moment, len(v.Members))},
 			Full:    s.fullReason(v, previous),
 		}
 		majority := cluster.AtLeast(coord.Majority(len(v.Members)))
@@ -82,7 +82,7 @@ func (s *Service) fullReason(v *cluster.View, previous *coord.BackupMark) string
 	if previous == nil {
 		return ""
 	}
-	age, most := s.cluster.Wall().Sub(previous.At), s.options.TombstoneGrace-graceMargin
+	age, most := s.cluster.Clock.Wall().Sub(previous.At), s.options.TombstoneGrace-graceMargin
 	switch {
 	case age > most:
 		return fmt.Sprintf("the previous backup began %v ago, and deleted keys are remembered for %v (tombstone_grace)",

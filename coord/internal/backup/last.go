@@ -31,7 +31,7 @@ func (s *Service) Record(ctx context.Context, clusterID string, age time.Duratio
 	if err != nil {
 		return err
 	}
-	now := s.cluster.Wall()
+	now := s.cluster.Clock.Wall()
 	if last > now.Unix() { // it would hide the age of all later backups
 		last = 0
 	}

@@ -22,32 +22,32 @@ func (c *Cluster) Coordinators(ctx context.Context) ([]coord.RunningCoordinator,
 	return c.catalog.Coordinators(ctx)
 }
 
-// announceSelf keeps the record of this coordinator until ctx ends, and then removes it.
-func (c *Cluster) announceSelf(ctx context.Context) {
+// announce keeps the record of this coordinator until ctx ends, and then removes it.
+func (k *Identity) announce(ctx context.Context) {
 	tick := time.NewTicker(announcementInterval)
 	defer tick.Stop()
 	for {
-		c.Report(ctx, "announce this coordinator", c.record(ctx, announcementTTL))
+		k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
 		select {
 		case <-ctx.Done():
 			last := context.WithoutCancel(ctx)
-			c.Report(last, "remove the record of this coordinator", c.record(last, 0))
+			k.report(last, "remove the record of this coordinator", k.record(last, 0))
 			return
 		case <-tick.C:
 		}
 	}
 }
 
-func (c *Cluster) record(ctx context.Context, ttl time.Duration) error {
+func (k *Identity) record(ctx context.Context, ttl time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, announcementTimeout)
 	defer cancel()
-	return c.catalog.Announce(bounded, c.Self(), ttl)
+	return k.catalog.Announce(bounded, k.Self(), ttl)
 }
 
 // Self returns the record of this coordinator.
-func (c *Cluster) Self() coord.RunningCoordinator {
+func (k *Identity) Self() coord.RunningCoordinator {
 	return coord.RunningCoordinator{
-		Writer: c.identity.writer(), Version: c.options.Version, Supports: c.options.Supports, StartedAt: c.startedAt,
-		GRPCAddress: c.options.GRPCAddress, OpsAddress: c.options.OpsAddress,
+		Writer: k.Writer(), Version: k.options.Version, Supports: k.options.Supports, StartedAt: k.startedAt,
+		GRPCAddress: k.options.GRPCAddress, OpsAddress: k.options.OpsAddress,
 	}
 }

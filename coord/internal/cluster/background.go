@@ -22,7 +22,7 @@ func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, 
 // Report passes an error of background work to Events.Background, unless the
 // work was stopped by the end of ctx.
 func (c *Cluster) Report(ctx context.Context, what string, err error) {
-	if f := c.events.Background; f != nil && err != nil && ctx.Err() == nil {
+	if f := c.options.Events.Background; f != nil && err != nil && ctx.Err() == nil {
 		f(what, err)
 	}
 }

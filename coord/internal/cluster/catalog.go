@@ -28,12 +28,12 @@ func (c *Cluster) callCatalog(ctx context.Context, n coord.StorageNode, req coor
 
 // catalogRestored discards what may have been read from a store that had gone back.
 func (c *Cluster) catalogRestored(r coord.Recovery) {
-	c.tenants.invalidateAll()
+	c.Tenants.invalidateAll()
 	select {
 	case c.restored <- struct{}{}:
 	default:
 	}
-	if f := c.events.MetadataRestored; f != nil {
+	if f := c.options.Events.MetadataRestored; f != nil {
 		f(r)
 	}
 }

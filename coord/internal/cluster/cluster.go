@@ -42,27 +42,19 @@ type Options struct {
 
 // Cluster is one coordinator's knowledge of its cluster. It is safe for concurrent use.
 type Cluster struct {
-	// HLC issues this coordinator's versions.
-	HLC *protocol.HLC
+	Clock    *Clock
+	HLC      *protocol.HLC // HLC issues the versions of this coordinator's writes.
+	Identity *Identity
+	Tenants  *Tenants
+	InFlight InFlight
 
 	options  Options
-	events   coord.Events
 	catalog  *catalog.Catalog
-	restored chan struct{} // capacity 1: the metadata store was restored
-	failed   chan error    // capacity 1
-	tenants  tenantCache
-	identity identityKeeper
-	clocks   nodeClocks
+	restored chan struct{} // restored signals that the metadata store was restored, and has capacity 1.
+	failed   chan error    // failed has capacity 1.
 
 	view     atomic.Pointer[View]
-	applying sync.Mutex // held while the view is replaced
-
-	origin    time.Time // the time of instant 0
-	startedAt time.Time
-
-	active  atomic.Int64 // operations in flight
-	closing atomic.Bool
-	idle    chan struct{} // capacity 1
+	applying sync.Mutex // applying is held while the view is replaced.
 
 	background sync.WaitGroup // closes the connections to former members
 	retired    chan struct{}  // closed when no operation can use them any more
@@ -72,13 +64,12 @@ type Cluster struct {
 // fails if the metadata store does not respond.
 func New(ctx context.Context, options Options) (*Cluster, error) {
 	c := &Cluster{
-		options: options, events: options.Events, restored: make(chan struct{}, 1), failed: make(chan error, 1),
-		origin: time.Now(), startedAt: options.Wall(),
-		idle: make(chan struct{}, 1), retired: make(chan struct{}),
+		InFlight: InFlight{idle: make(chan struct{}, 1)},
+		options:  options, restored: make(chan struct{}, 1), failed: make(chan error, 1), retired: make(chan struct{}),
 	}
-	c.identity = identityKeeper{c: c, held: options.Identity}
-	c.clocks.init()
-	c.HLC = protocol.NewHLC(versionWriter(options.Identity.Writer), c.Wall, options.MaxClockOffset)
+	startedAt := options.Wall()
+	c.Clock = newClock(options.Wall, func() []*Peer { return c.View().Members })
+	c.HLC = protocol.NewHLC(versionWriter(options.Identity.Writer), c.Clock.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	t, err := options.Metadata.Topology(ctx)
 	if err = cmp.Or(err, options.Supports.CheckEpoch(t.Epoch)); err != nil {
@@ -88,7 +79,8 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
 		Supports: options.Supports, Outdated: c.fail,
 	})
-	c.tenants.open(c.catalog.UsableTenant, options.TenantTTL, options.TenantCacheSize, c.Now, options.Events.TenantCache)
+	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, held: options.Identity}
+	c.Tenants = newTenants(c.catalog, &c.view, c.Refresh, c.Clock, &c.options)
 	if err := c.applyTopology(t); err != nil {
 		return nil, err
 	}
@@ -98,9 +90,11 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 // Run keeps the view, the tenants, the clock and the identity up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){c.catalog.Run, c.watchTopology, c.watchDisks, c.watchClock, c.identity.run, c.announceSelf} {
+	for _, task := range []func(context.Context){c.catalog.Run, c.watchTopology, c.watchDisks, c.Identity.announce} {
 		tasks.Go(func() { task(ctx) })
 	}
+	tasks.Go(func() { c.Identity.run(ctx, c.fail) })
+	tasks.Go(func() { c.Clock.watch(ctx, c.options.Events.ClockCorrected) })
 	if watcher, ok := c.options.Metadata.(coord.Watcher); ok {
 		watcher.Watch(ctx, func(event coord.MetadataEvent) { c.handleEvent(ctx, event) })
 	}
@@ -126,14 +120,8 @@ func (c *Cluster) fail(err error) {
 	}
 }
 
-// ReleaseIdentity gives the node id back.
-func (c *Cluster) ReleaseIdentity() error { return c.identity.release() }
-
 // View returns the current view.
 func (c *Cluster) View() *View { return c.view.Load() }
-
-// Writer returns the coordinator's current node id and incarnation.
-func (c *Cluster) Writer() coord.Writer { return c.identity.writer() }
 
 // Stats contains the current figures of a Cluster.
 type Stats struct {
@@ -147,7 +135,7 @@ type Stats struct {
 // Stats returns the current figures. It does no I/O.
 func (c *Cluster) Stats() Stats {
 	return Stats{
-		StartedAt: c.startedAt, InFlight: int(c.active.Load()), ClockCorrection: c.clockCorrection(),
-		CachedTenants: c.tenants.cache.EstimatedSize(), EvictedTenants: c.tenants.evicted.Load(),
+		StartedAt: c.Identity.startedAt, InFlight: int(c.InFlight.active.Load()), ClockCorrection: c.Clock.correction(),
+		CachedTenants: c.Tenants.cache.EstimatedSize(), EvictedTenants: c.Tenants.evicted.Load(),
 	}
 }

@@ -113,12 +113,12 @@ func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
 
 // NodeStates returns what is known of the nodes of a view, with their hint backlogs. It does no I/O.
 func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []coord.NodeState {
-	now := c.Now()
+	now := c.Clock.Now()
 	states := make([]coord.NodeState, 0, len(v.Topology.Nodes))
 	for _, n := range v.Topology.Nodes {
 		p := v.Peers[n.ID]
 		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: backlogs[n.ID]}
-		s.ClockOffset, s.ClockKnown = c.clockOffset(p)
+		s.ClockOffset, s.ClockKnown = c.Clock.offset(p)
 		if who := p.described.Load(); who != nil {
 			addDescription(&s, who, v.Topology.Epoch)
 		}

@@ -147,7 +147,7 @@ func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
 // RaiseDueGenerations raises the generations of nodes, and records them, if that was not
 // done for one of them within raiseEvery.
 func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error {
-	now := c.Now()
+	now := c.Clock.Now()
 	notFor := func(age time.Duration) func(*Peer) bool {
 		return func(p *Peer) bool {
 			return p.Unavailable() == nil && (p.NodeClock().Incarnation != p.Disk.raisedIn.Load() || now-protocol.Instant(p.Disk.raisedAt.Load()) >= protocol.Instant(age))
@@ -167,7 +167,7 @@ func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	if len(peers) == 0 {
 		return nil
 	}
-	now := c.Now()
+	now := c.Clock.Now()
 	// Another coordinator may have raised them just before. An older copy must not catch up.
 	if err := c.refreshWithin(ctx, BackgroundTimeout); err != nil {
 		return err

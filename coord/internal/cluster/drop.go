@@ -10,7 +10,7 @@ import (
 
 // DropAll removes versions from a node, unless it holds other versions of
 // their keys by now.
-func (c *Cluster) DropAll(ctx context.Context, v *View, p *Peer, items []coord.ScanItem) error {
+func (v *View) DropAll(ctx context.Context, p *Peer, items []coord.ScanItem) error {
 	for len(items) > 0 {
 		n := min(len(items), dropWindow)
 		group := NewCallGroup()

@@ -9,21 +9,26 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// identityKeeper holds the coordinator's identity. It acquires a new
-// incarnation in two cases:
+// Identity holds the coordinator's node id and incarnation, and announces the coordinator in the metadata
+// store. It is safe for concurrent use. Identity acquires a new incarnation in two cases:
 //
-//   - The lock on the node id may be lost (Identity.Lost). Writes continue, because
-//     another process that takes the id has another incarnation. The id is acquired
-//     again when the metadata store responds.
-//   - The wall clock has jumped back so far that replicas would reject the timestamps
-//     of the process clock, which never goes back. With a new incarnation, the process
-//     clock can start again from the wall clock.
-type identityKeeper struct {
-	c    *Cluster
-	mu   sync.Mutex
+//   - The lock on the node id may be lost (coord.Identity.Lost). Writes continue, because another process
+//     that takes the id has another incarnation. The id is acquired again when the metadata store responds.
+//   - The wall clock has jumped back so far that replicas would reject the timestamps of the hybrid logical
+//     clock (HLC), which never goes back. With a new incarnation, the HLC can start again from the wall clock.
+type Identity struct {
+	options   *Options
+	catalog   *catalog.Catalog
+	hlc       *protocol.HLC
+	report    func(ctx context.Context, what string, err error)
+	startedAt time.Time
+
+	mu   sync.Mutex // mu guards held.
 	held coord.Identity
 }
 
@@ -42,19 +47,21 @@ const (
 	identityTimeout = 2 * time.Second
 )
 
-func (k *identityKeeper) writer() coord.Writer {
+// Writer returns the current node id and incarnation.
+func (k *Identity) Writer() coord.Writer {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.held.Writer
 }
 
-func (k *identityKeeper) lost() <-chan struct{} {
+func (k *Identity) lost() <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.held.Lost
 }
 
-func (k *identityKeeper) release() error {
+// Release gives the node id back.
+func (k *Identity) Release() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.held.Release == nil {
@@ -64,20 +71,20 @@ func (k *identityKeeper) release() error {
 }
 
 // run renews the identity when necessary, until ctx ends.
-func (k *identityKeeper) run(ctx context.Context) {
+func (k *Identity) run(ctx context.Context, fail func(error)) {
 	for {
 		why := "the node id may be held by another process"
 		select {
 		case <-ctx.Done():
 			return
 		case <-k.lost():
-		case <-k.c.HLC.Stuck:
+		case <-k.hlc.Stuck:
 			why = "the wall clock has jumped back"
 		}
-		k.c.Report(ctx, "keep node id", fmt.Errorf("%s: acquiring a new incarnation", why))
+		k.report(ctx, "keep node id", fmt.Errorf("%s: acquiring a new incarnation", why))
 		if err := k.renew(ctx); err != nil {
 			if ctx.Err() == nil {
-				k.c.fail(err)
+				fail(err)
 			}
 			return
 		}
@@ -86,26 +93,26 @@ func (k *identityKeeper) run(ctx context.Context) {
 
 // renew acquires the id again. If another process holds it, renew takes a free one
 // if the options permit that, and fails otherwise.
-func (k *identityKeeper) renew(ctx context.Context) error {
-	was := k.writer().ID
+func (k *Identity) renew(ctx context.Context) error {
+	was := k.Writer().ID
 	id := was
-	_ = k.release() // the lock is lost, or is acquired again below
+	_ = k.Release() // the lock is lost, or is acquired again below
 	for {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
-		identity, err := k.c.catalog.AcquireIdentity(bounded, id)
+		identity, err := k.catalog.AcquireIdentity(bounded, id)
 		cancel()
 		switch {
 		case err == nil:
 			k.mu.Lock()
 			k.held = identity
 			k.mu.Unlock()
-			k.c.HLC.Reincarnate(versionWriter(identity.Writer))
-			if f := k.c.events.Renamed; f != nil && identity.Writer.ID != was {
+			k.hlc.Reincarnate(versionWriter(identity.Writer))
+			if f := k.options.Events.Renamed; f != nil && identity.Writer.ID != was {
 				f(identity.Writer.ID)
 			}
 			return nil
-		case errors.Is(err, coord.ErrNodeIDTaken) && k.c.options.AutoNodeID && id != coord.AutoNodeID:
-			k.c.Report(ctx, "keep node id", fmt.Errorf("taking a free one: %w", err))
+		case errors.Is(err, coord.ErrNodeIDTaken) && k.options.AutoNodeID && id != coord.AutoNodeID:
+			k.report(ctx, "keep node id", fmt.Errorf("taking a free one: %w", err))
 			id = coord.AutoNodeID
 			continue
 		case errors.Is(err, coord.ErrNodeIDTaken), ctx.Err() != nil:

@@ -3,6 +3,8 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -17,41 +19,70 @@ func AbandonError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", coord.ErrDeadlineExceeded, cause)
 }
 
+// InFlight counts the operations in progress, so that a shutdown can wait and bulk work can yield.
+// It is safe for concurrent use.
+type InFlight struct {
+	active  atomic.Int64
+	closing atomic.Bool
+	idle    chan struct{} // idle wakes Drain, and has capacity 1.
+}
+
 // Begin counts a new operation, or returns ErrShuttingDown.
-func (c *Cluster) Begin() error {
-	c.active.Add(1)
-	if c.closing.Load() {
-		c.End()
+func (f *InFlight) Begin() error {
+	f.active.Add(1)
+	if f.closing.Load() {
+		f.End()
 		return coord.ErrShuttingDown
 	}
 	return nil
 }
 
 // End ends an operation that Begin or Extend has counted.
-func (c *Cluster) End() {
-	if c.active.Add(-1) == 0 && c.closing.Load() {
+func (f *InFlight) End() {
+	if f.active.Add(-1) == 0 && f.closing.Load() {
 		select {
-		case c.idle <- struct{}{}:
+		case f.idle <- struct{}{}:
 		default:
 		}
 	}
 }
 
 // Extend counts work that continues an operation in flight, even during a shutdown.
-func (c *Cluster) Extend() { c.active.Add(1) }
+func (f *InFlight) Extend() { f.active.Add(1) }
 
 // Draining reports whether Drain was called.
-func (c *Cluster) Draining() bool { return c.closing.Load() }
+func (f *InFlight) Draining() bool { return f.closing.Load() }
 
 // Drain rejects new operations, and waits until those in flight have ended or ctx ends.
-func (c *Cluster) Drain(ctx context.Context) error {
-	c.closing.Store(true)
-	for c.active.Load() > 0 {
+func (f *InFlight) Drain(ctx context.Context) error {
+	f.closing.Store(true)
+	for f.active.Load() > 0 {
 		select {
-		case <-c.idle:
+		case <-f.idle:
 		case <-ctx.Done():
-			return fmt.Errorf("%d operations were still in progress: %w", c.active.Load(), ctx.Err())
+			return fmt.Errorf("%d operations were still in progress: %w", f.active.Load(), ctx.Err())
 		}
 	}
 	return nil
+}
+
+const (
+	// busyOperations is the number of operations in flight from which clients probably wait for each other.
+	busyOperations = 8
+	// Bulk work then rests yieldFactor times as long as it has worked, but at most maxYield.
+	yieldFactor = 2
+	maxYield    = 200 * time.Millisecond
+)
+
+// Yield lets the clients of this coordinator catch up after a piece of bulk work that began at an
+// instant. It reports whether they were busy. Otherwise it returns at once.
+func (f *InFlight) Yield(ctx context.Context, worked time.Duration) (busy bool) {
+	if f.active.Load() < busyOperations {
+		return false
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(min(yieldFactor*worked, maxYield)):
+	}
+	return true
 }

@@ -13,10 +13,10 @@ import (
 // coord.MaxSizes tenants. The share of nodes that do not respond is estimated from the
 // others, of which at least half must respond.
 func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
-	if err := c.Begin(); err != nil {
+	if err := c.InFlight.Begin(); err != nil {
 		return coord.StoredSizes{}, err
 	}
-	defer c.End()
+	defer c.InFlight.End()
 	keyspaces := make([]string, len(tenants))
 	for i := range tenants {
 		keyspaces[i] = tenants[i].Keyspace

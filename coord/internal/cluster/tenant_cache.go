@@ -10,18 +10,21 @@ import (
 	"github.com/maypok86/otter/v2"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// tenantCache caches a limited number of tenants for a limited time.
-// Concurrent requests for a tenant share one load. While the metadata store
-// does not respond, outdated tenants are still used, so an outage affects only
-// unknown tenants.
-type tenantCache struct {
-	source   func(ctx context.Context, id string) (coord.Tenant, error)
+// Tenants reads and changes tenants, and caches a limited number of tenants for a limited time.
+// Concurrent requests for a tenant share one load. While the metadata store does not respond, outdated
+// tenants stay in use, so an outage affects only uncached tenants. Tenants is safe for concurrent use.
+type Tenants struct {
+	catalog     *catalog.Catalog
+	view        *atomic.Pointer[View]
+	refreshView func(context.Context) error
+
 	ttl      protocol.Instant
-	now      func() protocol.Instant
+	clock    *Clock
 	onLookup func(hit bool)
 	cache    *otter.Cache[string, cachedTenant]
 	// changes is incremented when any tenant may have changed unnoticed.
@@ -33,15 +36,15 @@ type tenantCache struct {
 type cachedTenant struct {
 	tenant     *coord.Tenant
 	freshUntil protocol.Instant
-	changes    uint64 // tenantCache.changes when it was loaded
+	changes    uint64 // Tenants.changes when it was loaded
 }
 
-func (t *tenantCache) fresh(c cachedTenant) bool {
-	return t.now() < c.freshUntil && c.changes == t.changes.Load()
+func (t *Tenants) fresh(c cachedTenant) bool {
+	return t.clock.Now() < c.freshUntil && c.changes == t.changes.Load()
 }
 
 // invalidateAll marks every tenant as outdated.
-func (t *tenantCache) invalidateAll() { t.changes.Add(1) }
+func (t *Tenants) invalidateAll() { t.changes.Add(1) }
 
 const (
 	// tenantLoadTimeout is the timeout of one load.
@@ -54,13 +57,16 @@ const (
 	tenantRetry = time.Second
 )
 
-func (t *tenantCache) open(source func(context.Context, string) (coord.Tenant, error), ttl time.Duration, size int, now func() protocol.Instant, onLookup func(bool)) {
-	t.source, t.ttl, t.now, t.onLookup = source, protocol.Instant(ttl), now, onLookup
+func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView func(context.Context) error, clock *Clock, o *Options) *Tenants {
+	t := &Tenants{
+		catalog: store, view: view, refreshView: refreshView,
+		ttl: protocol.Instant(o.TenantTTL), clock: clock, onLookup: o.Events.TenantCache,
+	}
 	if t.onLookup == nil {
 		t.onLookup = func(bool) {}
 	}
 	t.cache = otter.Must(&otter.Options[string, cachedTenant]{
-		MaximumSize: size,
+		MaximumSize: o.TenantCacheSize,
 		// Refresh is called explicitly, because an outdated tenant must be
 		// loaded before it is used, not after.
 		RefreshCalculator: otter.RefreshWriting[string, cachedTenant](1 << 62),
@@ -71,11 +77,12 @@ func (t *tenantCache) open(source func(context.Context, string) (coord.Tenant, e
 			}
 		},
 	})
+	return t
 }
 
-// ready returns a tenant if get would return it without waiting. Nobody may
+// ifFresh returns a tenant if get would return it without waiting. Nobody may
 // change it.
-func (t *tenantCache) ready(id string) (*coord.Tenant, bool) {
+func (t *Tenants) ifFresh(id string) (*coord.Tenant, bool) {
 	cached, have := t.cache.GetIfPresent(id)
 	if !have || !t.fresh(cached) {
 		return nil, false
@@ -84,9 +91,9 @@ func (t *tenantCache) ready(id string) (*coord.Tenant, bool) {
 	return cached.tenant, true
 }
 
-// get returns a tenant, from memory if it is fresh. If atLeast is not 0, the
+// Cached returns a tenant, from memory if it is fresh. If atLeast is not 0, the
 // tenant was read at that epoch of the topology or later.
-func (t *tenantCache) get(ctx context.Context, id string, atLeast uint64) (*coord.Tenant, error) {
+func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord.Tenant, error) {
 	cached, have := t.cache.GetIfPresent(id)
 	have = have && cached.tenant.AsOf >= atLeast
 	if have && t.fresh(cached) {
@@ -123,7 +130,7 @@ func (t *tenantCache) get(ctx context.Context, id string, atLeast uint64) (*coor
 
 // carry applies the resizes of a topology to a cached tenant that was read before them. The result
 // is outdated, so it is used only if the metadata store does not respond.
-func (t *tenantCache) carry(id string, to *coord.Topology) {
+func (t *Tenants) carry(id string, to *coord.Topology) {
 	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
 		carried, ok := topology.Resized(to, *old.tenant)
 		if !ok {
@@ -134,26 +141,26 @@ func (t *tenantCache) carry(id string, to *coord.Topology) {
 }
 
 // extend keeps an outdated tenant in use for a moment, if it is still cached.
-func (t *tenantCache) extend(id string) {
+func (t *Tenants) extend(id string) {
 	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
 		if t.fresh(old) {
 			return old, otter.CancelOp // loaded in the meantime
 		}
-		old.freshUntil, old.changes = t.now().Add(tenantRetry), t.changes.Load()
+		old.freshUntil, old.changes = t.clock.Now().Add(tenantRetry), t.changes.Load()
 		return old, otter.WriteOp
 	})
 }
 
-func (t *tenantCache) load(ctx context.Context, id string) (cachedTenant, error) {
+func (t *Tenants) load(ctx context.Context, id string) (cachedTenant, error) {
 	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
 	defer cancel()
 	changes := t.changes.Load()
-	tenant, err := t.source(ctx, id)
+	tenant, err := t.catalog.UsableTenant(ctx, id)
 	if errors.Is(err, coord.ErrTenantNotFound) {
 		return cachedTenant{}, otter.ErrNotFound
 	}
 	if err != nil {
 		return cachedTenant{}, err
 	}
-	return cachedTenant{&tenant, t.now() + t.ttl, changes}, nil
+	return cachedTenant{&tenant, t.clock.Now() + t.ttl, changes}, nil
 }

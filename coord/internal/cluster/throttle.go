@@ -7,7 +7,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 // NewThrottle limits background work to a number of bytes per second. It
@@ -26,27 +25,6 @@ func Spend(ctx context.Context, throttle *rate.Limiter, bytes int64) error {
 		bytes -= n
 	}
 	return ctx.Err()
-}
-
-const (
-	// busyOperations is the number of operations in flight from which clients probably wait for each other.
-	busyOperations = 8
-	// Bulk work then rests yieldFactor times as long as it has worked, but at most maxYield.
-	yieldFactor = 2
-	maxYield    = 200 * time.Millisecond
-)
-
-// Yield lets the clients of this coordinator catch up after a piece of bulk work that began at an
-// instant. It reports whether they were busy. Otherwise it returns at once.
-func (c *Cluster) Yield(ctx context.Context, began protocol.Instant) (busy bool) {
-	if c.active.Load() < busyOperations {
-		return false
-	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(min(yieldFactor*time.Duration(c.Now()-began), maxYield)):
-	}
-	return true
 }
 
 // LatencyLimit returns how long a window of calls may take at a node that is not

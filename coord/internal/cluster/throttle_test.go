@@ -41,10 +41,10 @@ func TestBulkWorkYieldsToBusyClients(t *testing.T) {
 		{busyOperations, time.Minute, maxYield},
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
-			cluster := &Cluster{origin: time.Now().Add(-c.work)}
-			cluster.active.Store(c.operations)
+			var inFlight InFlight
+			inFlight.active.Store(c.operations)
 			began := time.Now()
-			if busy := cluster.Yield(t.Context(), 0); time.Since(began) != c.wanted || busy != (c.wanted > 0) {
+			if busy := inFlight.Yield(t.Context(), c.work); time.Since(began) != c.wanted || busy != (c.wanted > 0) {
 				t.Errorf("%+v: it rests for %v, busy: %t", c, time.Since(began), busy)
 			}
 		})

@@ -47,10 +47,10 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
 	c.catalog.Notice(change)
 	if change.Lost {
-		c.tenants.invalidateAll()
+		c.Tenants.invalidateAll()
 	}
 	if change.Tenant != "" {
-		c.tenants.cache.Invalidate(change.Tenant)
+		c.Tenants.cache.Invalidate(change.Tenant)
 	}
 	if change.Topology || change.Lost {
 		c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))

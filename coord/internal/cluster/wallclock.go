@@ -11,12 +11,6 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Timestamps and expiry depend on wall clocks. A storage node rejects a version
-// that is far ahead of its clock, and a version that is far behind may lose to
-// an older one. So a coordinator compares its clock with those of the storage
-// nodes, which come with every response. If a majority of them disagrees with it,
-// it uses their time instead.
-
 const (
 	// clockTolerance is how far the clock of a coordinator may be from those of
 	// most storage nodes.
@@ -48,22 +42,33 @@ func CorrectClock(own, low, high int64) int64 {
 	return own
 }
 
-// nodeClocks are the clocks in the middle of those of the storage nodes, when they
-// were compared last.
-type nodeClocks struct {
-	due       atomic.Int64 // instant of the next comparison
-	agreed    atomic.Bool  // with the coordinator's own clock
-	low, high atomic.Int64 // at instant 0; unlimited if most nodes are not heard
+// Clock is the coordinator's monotonic clock and its corrected wall clock. It is safe for concurrent use.
+//
+// Timestamps and expiry depend on wall clocks. A storage node rejects a version that is far ahead of the
+// node's clock, and a version that is far behind may lose to an older version. So Clock compares the local
+// wall clock with the clocks of the storage nodes, which come with every response. If a majority of the
+// nodes disagrees with the local clock, Clock uses the time of the nodes instead.
+type Clock struct {
+	origin    time.Time // origin is the time of instant 0.
+	localWall func() time.Time
+	members   func() []*Peer
+
+	due    atomic.Int64 // due is the instant of the next comparison.
+	agreed atomic.Bool  // agreed is set if the local clock needed no correction at the last comparison.
+	// low and high are the result of Middle at the last comparison, moved back to instant 0.
+	low, high atomic.Int64
 }
 
-func (k *nodeClocks) init() {
-	k.low.Store(math.MinInt64)
-	k.high.Store(math.MaxInt64)
+func newClock(localWall func() time.Time, members func() []*Peer) *Clock {
+	c := &Clock{origin: time.Now(), localWall: localWall, members: members}
+	c.low.Store(math.MinInt64)
+	c.high.Store(math.MaxInt64)
+	return c
 }
 
 // correct returns the time to use instead of a reading of the own clock at an instant.
-func (k *nodeClocks) correct(own time.Time, now protocol.Instant) int64 {
-	low, high := k.low.Load(), k.high.Load()
+func (c *Clock) correct(own time.Time, now protocol.Instant) int64 {
+	low, high := c.low.Load(), c.high.Load()
 	if low != math.MinInt64 {
 		low += int64(now)
 	}
@@ -74,19 +79,18 @@ func (k *nodeClocks) correct(own time.Time, now protocol.Instant) int64 {
 }
 
 // Wall returns the time by the wall clock, corrected if necessary.
-func (c *Cluster) Wall() time.Time { return c.WallAt(c.Now()) }
+func (c *Clock) Wall() time.Time { return c.WallAt(c.Now()) }
 
 // WallAt returns Wall for a recent reading of Now.
-func (c *Cluster) WallAt(now protocol.Instant) time.Time {
-	k := &c.clocks
-	if due := k.due.Load(); int64(now) >= due && k.due.CompareAndSwap(due, int64(now.Add(clockReading))) {
-		c.compareClocks(now)
+func (c *Clock) WallAt(now protocol.Instant) time.Time {
+	if due := c.due.Load(); int64(now) >= due && c.due.CompareAndSwap(due, int64(now.Add(clockReading))) {
+		c.compare(now)
 	}
-	own := c.options.Wall()
-	corrected := k.correct(own, now)
-	if corrected != own.UnixNano() && k.agreed.Load() { // the own clock has jumped, and the others may have, too
-		c.compareClocks(now)
-		corrected = k.correct(own, now)
+	own := c.localWall()
+	corrected := c.correct(own, now)
+	if corrected != own.UnixNano() && c.agreed.Load() { // the own clock has jumped, and the others may have, too
+		c.compare(now)
+		corrected = c.correct(own, now)
 	}
 	if corrected != own.UnixNano() {
 		return time.Unix(0, corrected)
@@ -96,8 +100,8 @@ func (c *Cluster) WallAt(now protocol.Instant) time.Time {
 
 // MedianWall returns a time that the clocks of a majority of the storage nodes have reached,
 // so that one fast clock cannot advance it. It reports false unless a majority is heard.
-func (c *Cluster) MedianWall() (median time.Time, known bool) {
-	members, now := c.view.Load().Members, time.Now()
+func (c *Clock) MedianWall() (median time.Time, known bool) {
+	members, now := c.members(), time.Now()
 	walls := wallsAt(members, now)
 	low, _ := Middle(walls, len(members))
 	switch {
@@ -106,7 +110,7 @@ func (c *Cluster) MedianWall() (median time.Time, known bool) {
 	case mutant.Planted == mutant.StripByFastestClock:
 		low = slices.Max(walls)
 	case len(walls) == 1: // the coordinator's is the only other clock
-		low = min(low, c.options.Wall().UnixNano())
+		low = min(low, c.localWall().UnixNano())
 	}
 	return time.Unix(0, low), true
 }
@@ -122,33 +126,33 @@ func wallsAt(members []*Peer, at time.Time) []int64 {
 	return walls
 }
 
-func (c *Cluster) compareClocks(now protocol.Instant) {
-	members, own := c.view.Load().Members, c.options.Wall()
+func (c *Clock) compare(now protocol.Instant) {
+	members, own := c.members(), c.localWall()
 	walls := wallsAt(members, c.TimeOf(now))
 	for i := range walls {
 		walls[i] -= int64(now)
 	}
 	low, high := Middle(walls, len(members))
-	c.clocks.low.Store(low)
-	c.clocks.high.Store(high)
-	c.clocks.agreed.Store(c.clocks.correct(own, now) == own.UnixNano())
+	c.low.Store(low)
+	c.high.Store(high)
+	c.agreed.Store(c.correct(own, now) == own.UnixNano())
 	if low == math.MinInt64 { // nodes may be heard at any moment
-		c.clocks.due.Store(int64(now))
+		c.due.Store(int64(now))
 	}
 }
 
-// clockCorrection returns what is added to the coordinator's own clock.
-func (c *Cluster) clockCorrection() time.Duration {
-	own := c.options.Wall()
+// correction returns what is added to the coordinator's own clock.
+func (c *Clock) correction() time.Duration {
+	own := c.localWall()
 	if by := c.Wall().Sub(own); by.Abs() > clockTolerance/2 { // time has passed in between
 		return by.Round(time.Millisecond)
 	}
 	return 0
 }
 
-// clockOffset returns how far the wall clock of a node is ahead of the time that
+// offset returns how far the wall clock of a node is ahead of the time that
 // the coordinator uses. Known is false if the node was never heard.
-func (c *Cluster) clockOffset(p *Peer) (ahead time.Duration, known bool) {
+func (c *Clock) offset(p *Peer) (ahead time.Duration, known bool) {
 	h := p.Replica.Heartbeat()
 	if h.Incarnation == 0 {
 		return 0, false
@@ -156,8 +160,8 @@ func (c *Cluster) clockOffset(p *Peer) (ahead time.Duration, known bool) {
 	return h.WallAt(time.Now()).Sub(c.Wall()), true
 }
 
-// watchClock reports when the correction begins, changes and ends, until ctx ends.
-func (c *Cluster) watchClock(ctx context.Context) {
+// watch reports when the correction begins, changes and ends, until ctx ends.
+func (c *Clock) watch(ctx context.Context, report func(correction time.Duration)) {
 	tick := time.NewTicker(clockPoll)
 	defer tick.Stop()
 	for reported := time.Duration(0); ; {
@@ -166,22 +170,22 @@ func (c *Cluster) watchClock(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		by := c.clockCorrection()
+		by := c.correction()
 		if (by == 0) == (reported == 0) && (by-reported).Abs() <= clockTolerance {
 			continue
 		}
 		reported = by
-		if f := c.events.ClockCorrected; f != nil {
-			f(by)
+		if report != nil {
+			report(by)
 		}
 	}
 }
 
 // Now reads the coordinator's monotonic clock.
-func (c *Cluster) Now() protocol.Instant { return protocol.Instant(time.Since(c.origin)) }
+func (c *Clock) Now() protocol.Instant { return protocol.Instant(time.Since(c.origin)) }
 
 // InstantOf converts a time of this process to the monotonic clock.
-func (c *Cluster) InstantOf(t time.Time) protocol.Instant { return protocol.Instant(t.Sub(c.origin)) }
+func (c *Clock) InstantOf(t time.Time) protocol.Instant { return protocol.Instant(t.Sub(c.origin)) }
 
 // TimeOf is the inverse of InstantOf.
-func (c *Cluster) TimeOf(t protocol.Instant) time.Time { return c.origin.Add(time.Duration(t)) }
+func (c *Clock) TimeOf(t protocol.Instant) time.Time { return c.origin.Add(time.Duration(t)) }

@@ -17,7 +17,7 @@ func (k *Collector) stripAll(ctx context.Context) {
 }
 
 func (k *Collector) stripOnce(ctx context.Context) error {
-	median, known := k.cluster.MedianWall()
+	median, known := k.cluster.Clock.MedianWall()
 	if !known {
 		return nil
 	}

@@ -63,7 +63,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 			return fmt.Errorf("read checkpoint %q: %w: %w", name, coord.ErrCorrupt, err)
 		}
 	}
-	now := k.cluster.Wall().UTC()
+	now := k.cluster.Clock.Wall().UTC()
 	if state.Since.IsZero() {
 		state.Since = now
 	}
@@ -114,7 +114,7 @@ func (k *Collector) purgeNode(ctx context.Context, v *cluster.View, peer *cluste
 		if err != nil {
 			return fmt.Errorf("scan storage node %s: %w", peer.Node.ID, err)
 		}
-		if err := k.cluster.DropAll(ctx, v, peer, page.Items); err != nil {
+		if err := v.DropAll(ctx, peer, page.Items); err != nil {
 			return err
 		}
 		if after = page.Next; after == nil {

@@ -72,7 +72,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		var abandoned []cluster.FoundKey
 		for i := range found {
 			key := &found[i]
-			tenant, err := k.cluster.TenantOf(ctx, v, key.Keyspace)
+			tenant, err := k.cluster.Tenants.OfKeyspace(ctx, v, key.Keyspace)
 			if err != nil {
 				return err
 			}
@@ -108,7 +108,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			return err
 		}
 		for p, items := range drops {
-			if err := k.cluster.DropAll(ctx, v, p, items); err != nil {
+			if err := v.DropAll(ctx, p, items); err != nil {
 				return fmt.Errorf("collect tombstones: %w", err)
 			}
 		}

@@ -30,7 +30,7 @@ func (h *Handoff) flush(ctx context.Context) error {
 func (h *Handoff) storeGroup(ctx context.Context, group []coord.Hint) error {
 	ctx, cancel := context.WithTimeout(ctx, hintStoreTimeout)
 	defer cancel()
-	if err := h.store.PutHints(ctx, h.cluster.Writer().ID, group); err != nil {
+	if err := h.store.PutHints(ctx, h.cluster.Identity.Writer().ID, group); err != nil {
 		h.mu.Lock()
 		for _, hint := range group {
 			h.admit(hint)

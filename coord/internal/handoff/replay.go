@@ -26,7 +26,7 @@ func (h *Handoff) poll(ctx context.Context) {
 	v := h.cluster.View()
 	for _, d := range h.stored { // only this goroutine changes it
 		p := v.Peers[d.Node]
-		if d.Hints == 0 || p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Now())) {
+		if d.Hints == 0 || p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Clock.Now())) {
 			continue
 		}
 		if _, busy := h.replaying.LoadOrStore(d.Node, struct{}{}); busy {
@@ -43,7 +43,7 @@ func (h *Handoff) poll(ctx context.Context) {
 // replays do not wait. It asks the store only if the backlog contains such
 // hints, because it runs every second.
 func (h *Handoff) expire(ctx context.Context) error {
-	before := h.cluster.Wall().Add(-h.options.HintLifetime)
+	before := h.cluster.Clock.Wall().Add(-h.options.HintLifetime)
 	// Only this goroutine changes the backlog.
 	if !slices.ContainsFunc(h.stored, func(d coord.HintBacklog) bool { return d.Hints > 0 && d.Oldest.Before(before) }) {
 		return nil
@@ -68,16 +68,16 @@ func (h *Handoff) replay(ctx context.Context, node string) error {
 	var after *coord.Position
 	for {
 		bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-		page, err := h.store.Hints(bounded, node, h.cluster.Writer().ID, h.cluster.Wall().Add(-orphanAge), after, replayPage, replayPageBytes)
+		page, err := h.store.Hints(bounded, node, h.cluster.Identity.Writer().ID, h.cluster.Clock.Wall().Add(-orphanAge), after, replayPage, replayPageBytes)
 		cancel()
 		if err != nil || len(page) == 0 {
 			return err
 		}
 		for len(page) > 0 {
 			n := min(window, len(page))
-			started := h.cluster.Now()
+			started := h.cluster.Clock.Now()
 			settled, failure := h.deliver(ctx, page[:n])
-			took := time.Duration(h.cluster.Now() - started)
+			took := time.Duration(h.cluster.Clock.Now() - started)
 			if len(settled) > 0 {
 				h.replayed.Add(uint64(len(settled)))
 				bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
@@ -113,7 +113,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 	for i := range hints {
 		hint := &hints[i]
 		id := coord.TenantOfKeyspace(hint.Keyspace)
-		tenant, err := h.cluster.CachedTenant(ctx, id, v.Topology.TenantsEpoch)
+		tenant, err := h.cluster.Tenants.Cached(ctx, id, v.Topology.TenantsEpoch)
 		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && tenant.Keyspace != hint.Keyspace {
 			continue // its data was deleted with the tenant
 		}
@@ -153,7 +153,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			// now, the tombstone that replaced its version may have been
 			// collected. If the pause comes after this check, the node rejects
 			// the call as too old.
-			if h.cluster.Wall().Sub(hint.Since) >= h.options.HintLifetime {
+			if h.cluster.Clock.Wall().Sub(hint.Since) >= h.options.HintLifetime {
 				call.Err = errHintExpired
 				continue
 			}

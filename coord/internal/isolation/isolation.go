@@ -101,7 +101,7 @@ func (d *Detector) step(ctx context.Context) {
 // heartbeats may be older than the question.
 func (d *Detector) respond(ctx context.Context) {
 	question, ok := d.load(ctx, questionName)
-	if ok && !bytes.Equal(question, d.question) && !d.cluster.Draining() && d.probeMajority(ctx) && d.save(ctx, reportName) {
+	if ok && !bytes.Equal(question, d.question) && !d.cluster.InFlight.Draining() && d.probeMajority(ctx) && d.save(ctx, reportName) {
 		d.question = question
 	}
 }

@@ -23,7 +23,7 @@ func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key)
 	started := 0
 	var failures []error
 	for _, k := range keys {
-		if err := x.cluster.Begin(); err != nil {
+		if err := x.cluster.InFlight.Begin(); err != nil {
 			failures = append(failures, err)
 			break
 		}
@@ -77,15 +77,15 @@ func (w resultWaiter) Found(r coord.ReadResult, err error) {
 // other keys: it needs no goroutine for each key, and responds as soon as a client's
 // read would.
 func (x *Executor) StartTransfer(ctx context.Context, tenant, key string, mode protocol.ReadMode, into *protocol.Transfer, w coord.Waiter) {
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
-	v, t, ok := x.cluster.ReadyTenant(tenant)
+	v, t, ok := x.cluster.Tenants.Ready(tenant)
 	if !ok {
-		x.cluster.End()
+		x.cluster.InFlight.End()
 		go func() {
-			if _, _, err := x.cluster.AwaitTenant(ctx, tenant, time.Time{}); err != nil {
+			if _, _, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{}); err != nil {
 				w.Found(coord.ReadResult{}, err)
 				return
 			}

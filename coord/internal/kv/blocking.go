@@ -61,15 +61,15 @@ func (x *Executor) enter(ctx context.Context, tenant string, due time.Time) (*cl
 	if ctx.Err() != nil {
 		return nil, nil, cluster.AbandonError(ctx)
 	}
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		return nil, nil, err
 	}
-	if v, t, ok := x.cluster.ReadyTenant(tenant); ok {
+	if v, t, ok := x.cluster.Tenants.Ready(tenant); ok {
 		return v, t, nil
 	}
-	v, t, err := x.cluster.AwaitTenant(ctx, tenant, due)
+	v, t, err := x.cluster.Tenants.Await(ctx, tenant, due)
 	if err != nil {
-		x.cluster.End()
+		x.cluster.InFlight.End()
 	}
 	return v, t, err
 }

@@ -13,11 +13,11 @@ import (
 // Explain describes where a key is stored, and in which order its replicas
 // would be asked now. It does not ask any of them.
 func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error) {
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.Explanation{}, err
 	}
-	defer x.cluster.End()
-	v, t, err := x.cluster.AwaitTenant(ctx, tenant, time.Time{})
+	defer x.cluster.InFlight.End()
+	v, t, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{})
 	if err != nil {
 		return coord.Explanation{}, err
 	}
@@ -29,7 +29,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	for i, p := range peers {
 		places[p] = i + 1
 	}
-	now := x.cluster.Now()
+	now := x.cluster.Clock.Now()
 	down := make([]error, len(peers))
 	cluster.Rank(peers, now, level, down)
 	backlogs := x.handoff.Backlogs()
@@ -58,11 +58,11 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 
 // Trip returns the usual round trip to the faster majority of a key's replicas.
 func (x *Executor) Trip(tenant, key string) time.Duration {
-	v, t, ok := x.cluster.ReadyTenant(tenant)
+	v, t, ok := x.cluster.Tenants.Ready(tenant)
 	if !ok {
 		return cluster.HedgeAfter(nil, 0)
 	}
 	peers := v.Natural(ring.KeyToken(tenant, key), t.ReplicationFactor)
-	cluster.Rank(peers, x.cluster.Now(), coord.Quorum, make([]error, len(peers)))
+	cluster.Rank(peers, x.cluster.Clock.Now(), coord.Quorum, make([]error, len(peers)))
 	return cluster.HedgeAfter(peers, coord.Majority(t.ReplicationFactor))
 }

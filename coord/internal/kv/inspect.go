@@ -14,11 +14,11 @@ import (
 // changes and repairs nothing. It waits for all replicas, up to the read
 // timeout or the deadline of ctx.
 func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error) {
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		return nil, err
 	}
-	defer x.cluster.End()
-	v, t, err := x.cluster.AwaitTenant(ctx, tenant, time.Time{})
+	defer x.cluster.InFlight.End()
+	v, t, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{})
 	if err != nil {
 		return nil, err
 	}
@@ -31,14 +31,14 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	if own, ok := ctx.Deadline(); ok && own.Before(deadline) {
 		deadline = own
 	}
-	started := x.cluster.Now()
+	started := x.cluster.Clock.Now()
 	for i, p := range peers {
 		copies[i].Node = p.Node.ID
 		call := &calls[i]
 		call.at, call.responses = i, responses
 		call.Call = coord.Call{Kind: coord.CallRead, Keyspace: t.Keyspace, Key: key, Token: token, Epoch: v.Topology.Epoch, Deadline: deadline, Caller: call}
 		call.Generation = p.Disk.Generation()
-		p.Sending(x.cluster.Now())
+		p.Sending(x.cluster.Clock.Now())
 		p.Replica.Do(&call.Call)
 	}
 	// Calls use their memory until their deadline, so this waits for all of
@@ -46,8 +46,8 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	for range peers {
 		call := <-responses
 		out := &copies[call.at]
-		out.Took = time.Duration(x.cluster.Now() - started)
-		peers[call.at].Responded(x.cluster.Now(), out.Took, false, call.Err)
+		out.Took = time.Duration(x.cluster.Clock.Now() - started)
+		peers[call.at].Responded(x.cluster.Clock.Now(), out.Took, false, call.Err)
 		if out.Err = call.Err; call.Err == nil {
 			out.Version = call.Held
 		}

@@ -25,12 +25,12 @@ type Locks interface {
 // deleted at the same time may or may not be listed. Locks may be nil with req.Undecided, which
 // lists all locked keys.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.KeysPage{}, err
 	}
-	defer x.cluster.End()
+	defer x.cluster.InFlight.End()
 	for {
-		v, tenant, err := x.cluster.AwaitTenant(ctx, req.Tenant, time.Time{})
+		v, tenant, err := x.cluster.Tenants.Await(ctx, req.Tenant, time.Time{})
 		if err != nil {
 			return coord.KeysPage{}, err
 		}
@@ -80,7 +80,7 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		} else if err != nil {
 			break // the page so far is valid
 		}
-		scan.After = l.add(found, next, responses, x.cluster.Wall())
+		scan.After = l.add(found, next, responses, x.cluster.Clock.Wall())
 		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}

@@ -60,7 +60,7 @@ func (o *operation) resume() {
 		o.dispatch()
 		return
 	}
-	if now := x.cluster.Now(); now >= o.deadline {
+	if now := x.cluster.Clock.Now(); now >= o.deadline {
 		// After a pause of the process, the operation's timer may fire later
 		// than this. The clocks that nodes reported before the pause are then
 		// too old for a new call.
@@ -69,13 +69,13 @@ func (o *operation) resume() {
 		o.dispatch()
 		return
 	}
-	v, t, ok := x.cluster.ReadyTenant(o.id)
+	v, t, ok := x.cluster.Tenants.Ready(o.id)
 	if !ok {
 		// The tenant may have another replication factor.
 		id, due := o.id, o.expires
 		o.mu.Unlock()
 		go func() {
-			_, _, err := x.cluster.AwaitTenant(context.Background(), id, due)
+			_, _, err := x.cluster.Tenants.Await(context.Background(), id, due)
 			if err != nil {
 				o.abort(err)
 				return
@@ -88,7 +88,7 @@ func (o *operation) resume() {
 	o.attempt++
 	o.rf = t.ReplicationFactor
 	o.place(v)
-	o.machine.Restart(x.cluster.Now(), &o.fx)
+	o.machine.Restart(x.cluster.Clock.Now(), &o.fx)
 	o.refs--
 	o.dispatch()
 }
@@ -167,7 +167,7 @@ func (x *Executor) Run(ctx context.Context) {
 	pause := ringRetryMin
 	for {
 		v := x.cluster.View()
-		ready, wanted := x.rings.take(v.Topology.Epoch, x.cluster.Now())
+		ready, wanted := x.rings.take(v.Topology.Epoch, x.cluster.Clock.Now())
 		for _, o := range ready {
 			o.resume()
 		}

@@ -97,10 +97,10 @@ func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation
 		}
 		o.machine = o.update
 	}
-	o.started = x.cluster.Now()
-	o.began = x.cluster.WallAt(o.started)
+	o.started = x.cluster.Clock.Now()
+	o.began = x.cluster.Clock.WallAt(o.started)
 	o.deadline = o.started.Add(timeout)
-	o.expires = x.cluster.TimeOf(o.deadline)
+	o.expires = x.cluster.Clock.TimeOf(o.deadline)
 	return o
 }
 
@@ -140,7 +140,7 @@ func (o *operation) start() {
 // Done continues the operation with a finished call.
 func (out *outCall) Done(call *coord.Call) {
 	o := out.o
-	now := o.x.cluster.Now()
+	now := o.x.cluster.Clock.Now()
 	took := time.Duration(now - out.sentAt)
 	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.send.Hedge, call.Err)
 	if call.Kind == coord.CallApply && call.Err == nil && took < protocol.RequestPatience {
@@ -184,7 +184,7 @@ func (o *operation) wake() {
 		// in between, the nodes reject what is sent afterwards as too old.
 		cluster.Revisit(o.peers, plan.Targets, o.clocks[:])
 	}
-	now := o.x.cluster.Now()
+	now := o.x.cluster.Clock.Now()
 	o.machine.Wake(now, &o.fx)
 	if now >= o.limit && !o.machine.Responded() {
 		o.expire()
@@ -202,7 +202,7 @@ func (o *operation) dispatch() {
 	var calls [2 * protocol.MaxTargets]*outCall
 	sends := fx.Sends()
 	if len(sends) > 0 {
-		now := o.x.cluster.Now()
+		now := o.x.cluster.Clock.Now()
 		for i, s := range sends {
 			calls[i] = o.prepare(&fx, s, now)
 		}
@@ -283,7 +283,7 @@ func (o *operation) setTimer() {
 		return // the timer is early enough; waking too early is harmless
 	}
 	o.wakeAt = at
-	wait := time.Duration(at - o.x.cluster.Now())
+	wait := time.Duration(at - o.x.cluster.Clock.Now())
 	if o.timer == nil {
 		o.timer = time.AfterFunc(wait, o.wake)
 	} else {
@@ -324,7 +324,7 @@ func (o *operation) recycle() {
 	if trace != nil && trace.Ended != nil {
 		trace.Ended(trace)
 	}
-	x.cluster.End()
+	x.cluster.InFlight.End()
 }
 
 // takeWrite fills in a write from its request. The operation is locked.

@@ -39,7 +39,7 @@ func (o *operation) store(step protocol.StoreStep) {
 	}
 	switch step {
 	case protocol.StepReserve, protocol.StepAssignVersion, protocol.StepRetract:
-		machine.Recorded(step, record, err, o.x.cluster.Now(), &o.fx)
+		machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx)
 	default:
 		// A failure of either only costs a later request some work.
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
@@ -54,7 +54,7 @@ const minReservation = 700 * time.Millisecond
 // reservationTime grows with the age of the operation. An owner that is slower than its
 // reservation must reserve again, and then gets enough time.
 func (o *operation) reservationTime() time.Duration {
-	return minReservation + time.Duration(o.x.cluster.Now()-o.started)
+	return minReservation + time.Duration(o.x.cluster.Clock.Now()-o.started)
 }
 
 // reserveWait is how long an update keeps others from its key while it waits for its reservation.

@@ -13,11 +13,11 @@ import (
 // StartWrite starts a write and returns at once. The waiter receives the
 // response, at the latest when the request's deadline has passed.
 func (x *Executor) StartWrite(req coord.WriteRequest, w coord.Waiter) {
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		w.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
 		return
 	}
-	if v, t, ok := x.cluster.ReadyTenant(req.Tenant); ok {
+	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
 		x.startWrite(v, t, &req, w)
 		return
 	}
@@ -25,9 +25,9 @@ func (x *Executor) StartWrite(req coord.WriteRequest, w coord.Waiter) {
 }
 
 func (x *Executor) awaitTenantOfWrite(req coord.WriteRequest, w coord.Waiter) {
-	v, t, err := x.cluster.AwaitTenant(context.Background(), req.Tenant, req.Deadline)
+	v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
 	if err != nil {
-		x.cluster.End()
+		x.cluster.InFlight.End()
 		w.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
 		return
 	}
@@ -46,11 +46,11 @@ func (x *Executor) startWrite(v *cluster.View, t *coord.Tenant, req *coord.Write
 // StartRead starts a read and returns at once. The waiter receives the response,
 // at the latest when the request's deadline has passed.
 func (x *Executor) StartRead(req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
-	if v, t, ok := x.cluster.ReadyTenant(req.Tenant); ok {
+	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
 		x.startRead(v, t, &req, options, w)
 		return
 	}
@@ -58,9 +58,9 @@ func (x *Executor) StartRead(req coord.ReadRequest, options protocol.ReadOptions
 }
 
 func (x *Executor) awaitTenantOfRead(req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
-	v, t, err := x.cluster.AwaitTenant(context.Background(), req.Tenant, req.Deadline)
+	v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
 	if err != nil {
-		x.cluster.End()
+		x.cluster.InFlight.End()
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
@@ -87,7 +87,7 @@ func (x *Executor) open(kind operationKind, v *cluster.View, t *coord.Tenant, ke
 		timeout = x.options.WriteTimeout
 	}
 	o := x.acquire(kind, timeout)
-	if at := x.cluster.InstantOf(due); !due.IsZero() && at < o.deadline {
+	if at := x.cluster.Clock.InstantOf(due); !due.IsZero() && at < o.deadline {
 		o.limit = at
 	}
 	o.id, o.rf = t.ID, t.ReplicationFactor

@@ -37,7 +37,7 @@ func (o *operation) traceReply(out *outCall, now protocol.Instant) {
 
 // traceEffects records what an event made the operation do besides calls.
 func (o *operation) traceEffects(fx *protocol.Effects) {
-	at := time.Duration(o.x.cluster.Now() - o.started)
+	at := time.Duration(o.x.cluster.Clock.Now() - o.started)
 	if fx.Store != protocol.NoStep {
 		o.trace.Record(coord.TraceStep{At: at, Kind: coord.TraceRecord, What: fx.Store.String()})
 	}
@@ -53,5 +53,5 @@ func (o *operation) traceEffects(fx *protocol.Effects) {
 }
 
 func (o *operation) traceStored(step protocol.StoreStep, err error) {
-	o.trace.Record(coord.TraceStep{At: time.Duration(o.x.cluster.Now() - o.started), Kind: coord.TraceRecorded, What: step.String(), Err: err})
+	o.trace.Record(coord.TraceStep{At: time.Duration(o.x.cluster.Clock.Now() - o.started), Kind: coord.TraceRecorded, What: step.String(), Err: err})
 }

@@ -21,12 +21,12 @@ func (x *Executor) enqueue(req coord.UpdateRequest, callback func(coord.UpdateRe
 		req.Key = coord.LeaseKey(req.Key)
 	}
 	t := &protocol.UpdateRequest{Request: req, Callback: callback}
-	if err := x.cluster.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		t.Leave(err)
 		return t
 	}
 	t.Callback = func(r coord.UpdateResult, err error) {
-		x.cluster.End()
+		x.cluster.InFlight.End()
 		callback(r, err)
 	}
 	if !req.Deadline.IsZero() {
@@ -60,16 +60,16 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 		close(turn)
 		return
 	}
-	x.cluster.Extend()
+	x.cluster.InFlight.Extend()
 	req := &requests[0].Request
-	if v, t, ok := x.cluster.ReadyTenant(req.Tenant); ok {
+	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
 		x.runBatch(v, t, requests)
 		return
 	}
 	go func() {
-		v, t, err := x.cluster.AwaitTenant(context.Background(), req.Tenant, req.Deadline)
+		v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
 		if err != nil {
-			x.cluster.End()
+			x.cluster.InFlight.End()
 			for _, waiting := range requests {
 				waiting.Leave(err)
 			}

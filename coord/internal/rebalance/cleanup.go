@@ -12,7 +12,7 @@ import (
 // cleanUpNext cleans up one node, if CleanupDelay has passed since the last migration. It
 // reports whether there was a node to clean up.
 func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, error) {
-	if r.cluster.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.CleanupDelay {
+	if r.cluster.Clock.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.CleanupDelay {
 		return false, nil
 	}
 	for i := range v.Topology.Nodes {
@@ -42,7 +42,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 		page := responses[0].Page
 		var drops []coord.ScanItem
 		for _, item := range page.Items {
-			tenant, err := r.cluster.TenantOf(ctx, v, item.Position.Keyspace)
+			tenant, err := r.cluster.Tenants.OfKeyspace(ctx, v, item.Position.Keyspace)
 			if err != nil {
 				return err
 			}
@@ -54,7 +54,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 				drops = append(drops, item)
 			}
 		}
-		if err := r.cluster.DropAll(ctx, v, p, drops); err != nil {
+		if err := v.DropAll(ctx, p, drops); err != nil {
 			return err
 		}
 		if after = page.Next; after == nil {

@@ -62,7 +62,7 @@ func (r *Rebalancer) heal(ctx context.Context, v *cluster.View, p *cluster.Peer)
 	}
 	defer r.notify()
 	return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) {
-		return topology.BeginHealing(t, m, damaged, r.cluster.Wall().UTC())
+		return topology.BeginHealing(t, m, damaged, r.cluster.Clock.Wall().UTC())
 	})
 }
 

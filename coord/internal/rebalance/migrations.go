@@ -175,9 +175,9 @@ func (r *Rebalancer) begin(ctx context.Context, id string) error {
 			return coord.TopologyStep{}, err
 		}
 		if reason != "" {
-			step.Next, err = topology.Fail(t, id, reason, r.cluster.Wall().UTC())
+			step.Next, err = topology.Fail(t, id, reason, r.cluster.Clock.Wall().UTC())
 		} else {
-			step.Next, err = topology.Begin(t, id, r.cluster.Wall().UTC())
+			step.Next, err = topology.Begin(t, id, r.cluster.Clock.Wall().UTC())
 			if next.Kind == coord.MigrationRemove && !next.Force {
 				step.MostReplicas = t.Members() - 1 // covers tenants that are created at the same time, too
 			}
@@ -240,7 +240,7 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 		if now := t.Current(); now == nil || now.ID != v.Migration.ID || now.Attempt != v.Migration.Attempt || t.Epoch != v.Topology.Epoch {
 			return coord.TopologyStep{}, cluster.ErrUnchanged // cancelled, finished by another coordinator, or continued with other rules
 		}
-		step.Next, step.Resize, err = topology.Finish(t, r.cluster.Wall().UTC())
+		step.Next, step.Resize, err = topology.Finish(t, r.cluster.Clock.Wall().UTC())
 		return step, err
 	})
 	if err != nil {

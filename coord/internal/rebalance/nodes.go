@@ -124,7 +124,7 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 			m.AcceptLoss = true
 			step.Next, err = topology.BeginHealing(t, m, damaged, m.CreatedAt)
 		} else {
-			step.Next, err = topology.AcceptLostDisks(t, id, r.cluster.Wall().UTC())
+			step.Next, err = topology.AcceptLostDisks(t, id, r.cluster.Clock.Wall().UTC())
 		}
 		if err != nil {
 			return step, err
@@ -170,7 +170,7 @@ func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.Storag
 }
 
 func (r *Rebalancer) newMigration(kind coord.MigrationKind, node string) coord.Migration {
-	return coord.Migration{ID: newMigrationID(), Kind: kind, Node: node, CreatedAt: r.cluster.Wall().UTC()}
+	return coord.Migration{ID: newMigrationID(), Kind: kind, Node: node, CreatedAt: r.cluster.Clock.Wall().UTC()}
 }
 
 func newMigrationID() string { return "migration-" + strings.ToLower(rand.Text()[:12]) }

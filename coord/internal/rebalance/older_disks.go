@@ -155,7 +155,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 			if m == nil {
 				return step, cluster.ErrUnchanged
 			}
-			step.Next, err = topology.Cancel(t, m.ID, r.cluster.Wall().UTC())
+			step.Next, err = topology.Cancel(t, m.ID, r.cluster.Clock.Wall().UTC())
 			return step, err
 		}); err != nil {
 			return nil, err

@@ -122,7 +122,7 @@ func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster
 		p.nodes[next[n].ID].ShareAfter += r.Share() / float64(len(r.New))
 	}
 	for _, keyspace := range cluster.KeyspacesOf(responded) {
-		tenant, err := p.r.cluster.TenantOf(ctx, p.v, keyspace)
+		tenant, err := p.r.cluster.Tenants.OfKeyspace(ctx, p.v, keyspace)
 		if err != nil {
 			return err
 		}

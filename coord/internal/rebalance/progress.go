@@ -51,7 +51,7 @@ func (r *Rebalancer) saveProgress(ctx context.Context, m *coord.Migration, p *co
 // with ErrMigrationConflict if the migration has ended or cannot be cancelled.
 func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {
 	err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		step.Next, err = topology.Cancel(t, id, r.cluster.Wall().UTC())
+		step.Next, err = topology.Cancel(t, id, r.cluster.Clock.Wall().UTC())
 		return step, err
 	})
 	if err != nil {
@@ -121,7 +121,7 @@ func (r *Rebalancer) stateOf(ctx context.Context, m *coord.Migration) (coord.Mig
 	case coord.MigrationFailed, coord.MigrationCancelled:
 		s.Ends = m.EndedAt
 	case coord.MigrationInProgress:
-		if elapsed := r.cluster.Wall().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 {
+		if elapsed := r.cluster.Clock.Wall().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 {
 			s.Ends = m.StartedAt.Add(time.Duration(float64(elapsed) / s.Part))
 		}
 	}

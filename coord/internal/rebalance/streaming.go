@@ -59,11 +59,11 @@ func (cp *streaming) run(ctx context.Context) error {
 			after = nil
 		}
 		for more := true; more; {
-			began := cp.r.cluster.Now()
+			began := time.Now()
 			if after, err = cp.page(ctx, s, after); err != nil {
 				return err
 			}
-			cp.r.cluster.Yield(ctx, began)
+			cp.r.cluster.InFlight.Yield(ctx, time.Since(began))
 			more = after != nil
 			// The remaining keys of the span come after this position.
 			cp.After = after
@@ -128,7 +128,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	var unused int64     // bytes of values that the scan has moved in vain
 	for i := range found {
 		k := &found[i]
-		tenant, err := cp.r.cluster.TenantOf(ctx, cp.v, k.Keyspace)
+		tenant, err := cp.r.cluster.Tenants.OfKeyspace(ctx, cp.v, k.Keyspace)
 		if err != nil {
 			return nil, err
 		}
@@ -189,7 +189,7 @@ const offersPerRead = 4
 // inWindows copies a number of keys, a window times scale at once, at the pace that the nodes and the throttle allow.
 func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale int, copyKeys func(from, to int) (copied int, bytes int64, err error)) error {
 	for from := 0; from < keys; {
-		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Now()
+		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Clock.Now()
 		copied, bytes, err := copyKeys(from, to)
 		if err != nil {
 			return err
@@ -197,7 +197,7 @@ func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale in
 		cp.Bytes += bytes
 		cp.r.keys.Add(int64(copied))
 		cp.r.bytes.Add(bytes)
-		cp.adapt(time.Duration(cp.r.cluster.Now()-started), s)
+		cp.adapt(time.Duration(cp.r.cluster.Clock.Now()-started), s)
 		if err := cluster.Spend(ctx, cp.throttle, bytes); err != nil {
 			return err
 		}

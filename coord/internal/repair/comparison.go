@@ -40,7 +40,7 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 			p.r.skipped.Add(1)
 		}
 		for _, keyspace := range cluster.KeyspacesOf(responded) {
-			tenant, err := p.r.cluster.TenantOf(ctx, p.v, keyspace)
+			tenant, err := p.r.cluster.Tenants.OfKeyspace(ctx, p.v, keyspace)
 			if err != nil {
 				return err
 			}

@@ -103,7 +103,7 @@ func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 // the topology changes.
 func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback func(coord.RepairProgress)) error {
 	if req.Tenant != "" {
-		if _, err := r.cluster.CachedTenant(ctx, req.Tenant, 0); err != nil {
+		if _, err := r.cluster.Tenants.Cached(ctx, req.Tenant, 0); err != nil {
 			return err
 		}
 	}
@@ -135,7 +135,7 @@ func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.D
 	pass := newComparison(r, v, progress)
 	pass.throttle = cluster.NewThrottle(r.options.CopyRate)
 	if req.Tenant != "" {
-		t, err := r.cluster.CachedTenant(ctx, req.Tenant, v.Topology.TenantsEpoch)
+		t, err := r.cluster.Tenants.Cached(ctx, req.Tenant, v.Topology.TenantsEpoch)
 		if err != nil {
 			return nil, err
 		}

@@ -69,7 +69,7 @@ func survey(ctx context.Context, c *cluster.Cluster, t *coord.Topology) (coord.U
 	}
 	u := coord.Upgrade{Current: t.ClusterVersion(), Target: t.ClusterVersion()}
 	// The record of this coordinator may be missing, or that of its predecessor.
-	self := c.Self()
+	self := c.Identity.Self()
 	coordinators = append(slices.DeleteFunc(coordinators, func(r coord.RunningCoordinator) bool { return r.Writer.ID == self.Writer.ID }), self)
 	for _, r := range coordinators {
 		u.Processes = append(u.Processes, coord.Process{Coordinator: true, ID: r.Writer.ID, Version: r.Version, Supports: r.Supports})

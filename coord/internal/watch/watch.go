@@ -56,7 +56,7 @@ type watch struct {
 // Watch sends the newest state of each key that changes, until ctx ends, send fails, or the tenant
 // is deleted. Each change is sent at least once, usually after a few milliseconds.
 func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error {
-	_, tenant, err := h.cluster.AwaitTenant(ctx, req.Tenant, time.Time{})
+	_, tenant, err := h.cluster.Tenants.Await(ctx, req.Tenant, time.Time{})
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (w *watch) run(ctx context.Context) error {
 
 // step sends what is new.
 func (w *watch) step(ctx context.Context) error {
-	if w.hub.cluster.Draining() {
+	if w.hub.cluster.InFlight.Draining() {
 		return coord.ErrShuttingDown
 	}
 	if err := w.follow(ctx); err != nil {
@@ -148,7 +148,7 @@ func (w *watch) step(ctx context.Context) error {
 // follow makes the follower use the logs of the current ring.
 func (w *watch) follow(ctx context.Context) error {
 	for {
-		v, tenant, err := w.hub.cluster.AwaitTenant(ctx, w.req.Tenant, time.Time{})
+		v, tenant, err := w.hub.cluster.Tenants.Await(ctx, w.req.Tenant, time.Time{})
 		if err != nil {
 			return err
 		}
@@ -344,7 +344,7 @@ func (w *watch) followLocks() (overdue bool) {
 }
 
 func (w *watch) emit(keys []coord.KeyVersion) error {
-	u := coord.WatchUpdate{Keys: keys, Now: w.hub.cluster.Wall(), Resync: w.listing}
+	u := coord.WatchUpdate{Keys: keys, Now: w.hub.cluster.Clock.Wall(), Resync: w.listing}
 	if !w.listing {
 		u.Token = append([]byte{}, w.follower.token...)
 	}
