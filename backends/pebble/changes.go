@@ -103,27 +103,25 @@ func (l *changeLog) load(n *Node) error {
 			return fmt.Errorf("read the change log of %q: %w", it.Key()[1:], coord.ErrCorrupt)
 		}
 		keyspace, since := string(it.Key()[1:]), binary.BigEndian.Uint64(it.Value())
-		last, err := n.lastChange(keyspace, l.last)
+		last, err := n.lastChange(keyspace, since, l.last)
 		if err != nil {
 			return err
 		}
-		last = max(last, since)
 		l.keyspaces[keyspace] = &watchedKeyspace{since: since, written: last, durable: last, asked: time.Now()}
 	}
 	l.watching.Store(int32(len(l.keyspaces)))
 	return explain(it.Error())
 }
 
-// lastChange returns the position of a keyspace's newest change that is not after a position,
-// or 0.
-func (n *Node) lastChange(keyspace string, at uint64) (uint64, error) {
-	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: changeKey(keyspace, 0), UpperBound: changeKey(keyspace, at+1)})
+// lastChange returns the position of a keyspace's newest change in (since, upTo], or since if there is none.
+func (n *Node) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
+	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: changeKey(keyspace, since+1), UpperBound: changeKey(keyspace, max(since, upTo)+1)})
 	if err != nil {
 		return 0, fmt.Errorf("read the change log: %w", explain(err))
 	}
 	defer it.Close()
 	if !it.Last() {
-		return 0, explain(it.Error())
+		return since, explain(it.Error())
 	}
 	return binary.BigEndian.Uint64(it.Key()[len(it.Key())-8:]), nil
 }
@@ -206,7 +204,7 @@ func (l *changeLog) trim(b *batch, now time.Duration) {
 	for keyspace, k := range l.keyspaces {
 		if time.Since(k.asked) > coord.ChangeMemory {
 			b.remove(watchKey(keyspace))
-			b.keep(b.DeleteRange(changeKey(keyspace, 0), changeKey(keyspace, ^uint64(0)), nil))
+			k.dropUpTo(b, keyspace, k.written)
 			delete(l.keyspaces, keyspace)
 			k.notify()
 			continue
@@ -221,14 +219,22 @@ func (l *changeLog) trim(b *batch, now time.Duration) {
 // forget makes a batch remove a keyspace's changes up to a position. The last of them remains a
 // valid position: nothing is missing after it.
 func (l *changeLog) forget(b *batch, keyspace string, k *watchedKeyspace, upTo uint64) {
-	since, err := b.node.lastChange(keyspace, upTo)
+	since, err := b.node.lastChange(keyspace, k.since, upTo)
 	if err != nil || since <= k.since {
 		b.keep(err)
 		return
 	}
-	k.since = since
 	b.set(watchKey(keyspace), binary.BigEndian.AppendUint64(nil, since))
-	b.keep(b.DeleteRange(changeKey(keyspace, 0), changeKey(keyspace, since+1), nil))
+	k.dropUpTo(b, keyspace, since)
+}
+
+// dropUpTo makes a batch delete the changes up to a position. Each range deletion begins where the previous
+// deletion ended, because Pebble keeps n nested deletions of a memtable as n*n/2 fragments on the heap.
+func (k *watchedKeyspace) dropUpTo(b *batch, keyspace string, upTo uint64) {
+	if upTo > k.since {
+		b.keep(b.DeleteRange(changeKey(keyspace, k.since+1), changeKey(keyspace, upTo+1), nil))
+		k.since = upTo
+	}
 }
 
 // clear forgets everything, because the disk was cleared.
