@@ -11,14 +11,12 @@ import (
 
 // Catalog changes and reads the node's copy of the catalog.
 func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	m, err := c.stub.Catalog(ctx, &storagepb.CatalogRequest{
+	m, err := unary(ctx, c, "catalog of", c.waits(), c.stub.Catalog, &storagepb.CatalogRequest{
 		NodeId: req.NodeID, Uuid: req.UUID, Stamp: stampMessage(req.Stamp), Topology: req.Topology,
 		Tenants: tenantMessages(req.Tenants), From: req.From, Limit: int32(req.Limit),
-	}, c.waits())
+	})
 	if err != nil {
-		return coord.CatalogResponse{}, unaryError(ctx, "catalog of "+c.opts.name(), err)
+		return coord.CatalogResponse{}, err
 	}
 	resp := coord.CatalogResponse{
 		NodeID: strings.Clone(m.NodeId), UUID: strings.Clone(m.Uuid), Epoch: m.Epoch, Stamp: readStamp(m.Stamp),
@@ -32,11 +30,6 @@ func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 
 // Catalog changes and reads the replica's copy of the catalog.
 func (s *service) Catalog(ctx context.Context, m *storagepb.CatalogRequest) (*storagepb.CatalogResponse, error) {
-	if s.server.isStopping() {
-		return nil, errStopping
-	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	resp, err := s.server.opts.Replica.Catalog(ctx, coord.CatalogRequest{
 		NodeID: m.NodeId, UUID: m.Uuid, Stamp: readStamp(m.Stamp), Topology: m.Topology,
 		Tenants: readTenants(m.Tenants), From: m.From, Limit: int(m.Limit),

@@ -180,19 +180,37 @@ func (c *Client) Unavailable() error { return c.small.unavailable() }
 // reports them with each response, and at least every 5 s.
 func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 
-// waits returns the option of unary calls. A call waits for its connection, which
-// may be in backoff, only if the node responds to operations.
+// waits returns the option that lets a unary call wait for its connection, which may be in backoff.
+// The call waits only if the node responds on the stream of operations.
 func (c *Client) waits() grpc.CallOption {
 	return grpc.WaitForReady(c.small.unavailable() == nil)
 }
 
-// Describe returns the identity of the node and how full it is.
-func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
+// failFast is the option of a unary call that never waits for a connection in backoff.
+var failFast = grpc.WaitForReady(false)
+
+// unary makes a unary call that takes at most maxUnaryTime, and converts a failure to the errors of
+// package coord. The text of an error begins with action and the node's name. A response that reports
+// a stale epoch becomes a *coord.StaleRingError.
+func unary[Request, Response any](ctx context.Context, c *Client, action string, wait grpc.CallOption,
+	method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), req *Request) (*Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
-	resp, err := c.stub.Describe(ctx, new(storagepb.DescribeRequest), c.waits())
+	resp, err := method(ctx, req, wait)
 	if err != nil {
-		return coord.NodeDescription{}, unaryError(ctx, "describe "+c.opts.name(), err)
+		return nil, unaryError(ctx, action+" "+c.opts.name(), err)
+	}
+	if m, ok := any(resp).(interface{ GetStaleEpoch() uint64 }); ok && m.GetStaleEpoch() != 0 {
+		return nil, fmt.Errorf("%s: %w", c.opts.name(), &coord.StaleRingError{Epoch: m.GetStaleEpoch()})
+	}
+	return resp, nil
+}
+
+// Describe returns the identity of the node and how full it is.
+func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
+	resp, err := unary(ctx, c, "describe", c.waits(), c.stub.Describe, new(storagepb.DescribeRequest))
+	if err != nil {
+		return coord.NodeDescription{}, err
 	}
 	return coord.NodeDescription{
 		ID:               resp.Id,
@@ -213,11 +231,9 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 
 // Sizes returns how many bytes the node stores in keyspaces.
 func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := c.stub.Sizes(ctx, &storagepb.SizesRequest{Keyspaces: keyspaces}, c.waits())
+	resp, err := unary(ctx, c, "sizes of keyspaces on", c.waits(), c.stub.Sizes, &storagepb.SizesRequest{Keyspaces: keyspaces})
 	if err != nil {
-		return nil, unaryError(ctx, "sizes of keyspaces on "+c.opts.name(), err)
+		return nil, err
 	}
 	if len(resp.Bytes) != len(keyspaces) {
 		return nil, fmt.Errorf("%w: %s sent %d sizes for %d keyspaces", coord.ErrReplicaUnavailable, c.opts.name(), len(resp.Bytes), len(keyspaces))
@@ -227,31 +243,21 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
 
 // DropExpiredValues drops the bytes of expired values.
 func (c *Client) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := c.stub.Strip(ctx, &storagepb.StripRequest{Before: before}, c.waits())
-	if err != nil {
-		return false, unaryError(ctx, "strip expired values on "+c.opts.name(), err)
-	}
-	return resp.More, nil
+	resp, err := unary(ctx, c, "strip expired values on", c.waits(), c.stub.Strip, &storagepb.StripRequest{Before: before})
+	return resp.GetMore(), err
 }
 
 // Scan lists keys in the order of their positions.
 func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return coord.ScanPage{}, notSent("scan %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
 	}
-	resp, err := c.stub.Scan(ctx, &storagepb.ScanRequest{
+	resp, err := unary(ctx, c, "scan", c.waits(), c.stub.Scan, &storagepb.ScanRequest{
 		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
 		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span), DeadFor: int64(req.DeadFor),
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged, ValueBytes: uint32(req.ValueBytes),
-	}, c.waits())
+	})
 	if err != nil {
-		return coord.ScanPage{}, unaryError(ctx, "scan "+c.opts.name(), err)
-	}
-	if err := staleRing(c.opts.name(), resp.StaleEpoch); err != nil {
 		return coord.ScanPage{}, err
 	}
 	page := coord.ScanPage{Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At)}
@@ -280,17 +286,12 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 
 // Checksums returns checksums of what the node holds in spans.
 func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, notSent("checksums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
 	m := &storagepb.ChecksumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: spanMessages(req.Spans)}
-	resp, err := c.stub.Checksums(ctx, m, c.waits())
+	resp, err := unary(ctx, c, "checksums of", c.waits(), c.stub.Checksums, m)
 	if err != nil {
-		return nil, unaryError(ctx, "checksums of "+c.opts.name(), err)
-	}
-	if err := staleRing(c.opts.name(), resp.StaleEpoch); err != nil {
 		return nil, err
 	}
 	checksums, err := readChecksums(resp, len(req.Spans))
@@ -302,13 +303,8 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 
 // LowWaterMarks raises low-water marks of the node and returns all of them.
 func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := c.stub.Floors(ctx, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise)}, c.waits())
+	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise)})
 	if err != nil {
-		return nil, unaryError(ctx, "low-water marks of "+c.opts.name(), err)
-	}
-	if err := staleRing(c.opts.name(), resp.StaleEpoch); err != nil {
 		return nil, err
 	}
 	marks, err := readLowWaterMarks(resp.LowWaterMarks)
@@ -320,16 +316,14 @@ func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, ra
 
 // Changes returns which keys have changed, or waits for the next change.
 func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return coord.ChangesPage{}, notSent("changes of %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
 	}
-	resp, err := c.stub.Changes(ctx, &storagepb.ChangesRequest{
+	resp, err := unary(ctx, c, "changes of", c.waits(), c.stub.Changes, &storagepb.ChangesRequest{
 		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit), WaitMs: uint32(req.Wait.Milliseconds()), Generation: req.Generation,
-	}, c.waits())
+	})
 	if err != nil {
-		return coord.ChangesPage{}, unaryError(ctx, "changes of "+c.opts.name(), err)
+		return coord.ChangesPage{}, err
 	}
 	if resp.Forgotten {
 		return coord.ChangesPage{}, fmt.Errorf("changes of %s: %w", c.opts.name(), coord.ErrChangesForgotten)
@@ -344,34 +338,20 @@ func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.C
 
 // RaiseGeneration raises the generation of the node's disk.
 func (c *Client) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := c.stub.Advance(ctx, &storagepb.AdvanceRequest{Known: known, Least: least})
-	if err != nil {
-		return 0, unaryError(ctx, "raise the generation of "+c.opts.name(), err)
-	}
-	return resp.Generation, nil
+	resp, err := unary(ctx, c, "raise the generation of", failFast, c.stub.Advance, &storagepb.AdvanceRequest{Known: known, Least: least})
+	return resp.GetGeneration(), err
 }
 
 // Wipe deletes everything on the node's disk if that is an older copy.
 func (c *Client) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := c.stub.Clear(ctx, &storagepb.ClearRequest{Below: below, Uuid: uuid})
-	if err != nil {
-		return false, unaryError(ctx, "clear the disk of "+c.opts.name(), err)
-	}
-	return resp.Cleared, nil
+	resp, err := unary(ctx, c, "clear the disk of", failFast, c.stub.Clear, &storagepb.ClearRequest{Below: below, Uuid: uuid})
+	return resp.GetCleared(), err
 }
 
 // DropDamaged deletes the keys of the node's damaged spans.
 func (c *Client) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	if _, err := c.stub.Discard(ctx, &storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)}, c.waits()); err != nil {
-		return unaryError(ctx, "discard the damaged ranges of "+c.opts.name(), err)
-	}
-	return nil
+	_, err := unary(ctx, c, "discard the damaged ranges of", c.waits(), c.stub.Discard, &storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)})
+	return err
 }
 
 // Close closes the connections. Calls in flight fail with coord.ErrReplicaUnavailable.

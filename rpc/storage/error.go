@@ -68,19 +68,9 @@ func unaryStatus(err error) error {
 	return status.Error(code, text)
 }
 
-// staleRing returns the error of a call that a node rejected for its epoch, and
-// nil for epoch 0.
-func staleRing(node string, epoch uint64) error {
-	if epoch == 0 {
-		return nil
-	}
-	return fmt.Errorf("%s: %w", node, &coord.StaleRingError{Epoch: epoch})
-}
-
 // epochOf returns the epoch in a *coord.StaleRingError, and 0 for other errors.
 func epochOf(err error) uint64 {
-	var stale *coord.StaleRingError
-	if errors.As(err, &stale) {
+	if stale, ok := errors.AsType[*coord.StaleRingError](err); ok {
 		return stale.Epoch
 	}
 	return 0
@@ -88,11 +78,8 @@ func epochOf(err error) uint64 {
 
 // preemptionOf returns the *coord.PreemptedError in an error, or nil.
 func preemptionOf(err error) *coord.PreemptedError {
-	var preempted *coord.PreemptedError
-	if errors.As(err, &preempted) {
-		return preempted
-	}
-	return nil
+	preempted, _ := errors.AsType[*coord.PreemptedError](err)
+	return preempted
 }
 
 // codeOf returns the code and text that describe an error of an operation.

@@ -111,6 +111,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 	s.life, s.end = context.WithCancel(context.Background())
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
 		grpc.MaxConcurrentStreams(4096),
+		grpc.UnaryInterceptor(s.interceptUnary),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
 	)
 	if opts.Tracing != nil {
@@ -158,6 +159,20 @@ func (s *Server) isStopping() bool { return s.life.Err() != nil }
 
 var errStopping = status.Error(codes.Unavailable, "the storage node is shutting down")
 
+// interceptUnary rejects the unary calls of the storage service during shutdown, and otherwise limits each
+// call to maxUnaryTime. Health checks pass unchanged, so that a client can see the shutdown.
+func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	if _, storage := info.Server.(*service); !storage {
+		return handle(ctx, req)
+	}
+	if s.isStopping() {
+		return nil, errStopping
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
+	defer cancel()
+	return handle(ctx, req)
+}
+
 // service contains the gRPC handlers.
 type service struct {
 	server *Server
@@ -167,9 +182,6 @@ var _ storagepb.StorageServiceServer = (*service)(nil)
 
 // Describe returns the identity of the node and how full it is.
 func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*storagepb.DescribeResponse, error) {
-	if s.server.isStopping() {
-		return nil, errStopping
-	}
 	d, err := s.server.opts.Replica.Describe(ctx)
 	if err != nil {
 		return nil, unaryStatus(err)
@@ -184,10 +196,7 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 
 // Sizes returns how many bytes the replica stores in keyspaces.
 func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*storagepb.SizesResponse, error) {
-	switch {
-	case s.server.isStopping():
-		return nil, errStopping
-	case len(req.Keyspaces) > coord.MaxSizes:
+	if len(req.Keyspaces) > coord.MaxSizes {
 		return nil, status.Errorf(codes.InvalidArgument, "%d keyspaces are named, want at most %d", len(req.Keyspaces), coord.MaxSizes)
 	}
 	sizes, err := s.server.opts.Replica.Sizes(ctx, req.Keyspaces)
@@ -199,11 +208,6 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 
 // Strip drops the bytes of expired values.
 func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*storagepb.StripResponse, error) {
-	if s.server.isStopping() {
-		return nil, errStopping
-	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	more, err := s.server.opts.Replica.DropExpiredValues(ctx, req.Before)
 	if err != nil {
 		return nil, unaryStatus(err)
@@ -213,15 +217,10 @@ func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*stor
 
 // LowWaterMarks raises low-water marks and returns all of them.
 func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*storagepb.FloorsResponse, error) {
-	if s.server.isStopping() {
-		return nil, errStopping
-	}
 	raise, err := readLowWaterMarks(req.Raise)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	marks, err := s.server.opts.Replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
@@ -234,11 +233,6 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 
 // Advance raises the generation of the disk.
 func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*storagepb.AdvanceResponse, error) {
-	if s.server.isStopping() {
-		return nil, errStopping
-	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	generation, err := s.server.opts.Replica.RaiseGeneration(ctx, req.Known, req.Least)
 	if err != nil {
 		return nil, unaryStatus(err)
@@ -248,14 +242,9 @@ func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*
 
 // Clear deletes everything on a disk that is an older copy.
 func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*storagepb.ClearResponse, error) {
-	switch {
-	case s.server.isStopping():
-		return nil, errStopping
-	case req.Uuid == "" || len(req.Uuid) > coord.MaxIDBytes:
+	if req.Uuid == "" || len(req.Uuid) > coord.MaxIDBytes {
 		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d", len(req.Uuid), coord.MaxIDBytes)
 	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	cleared, err := s.server.opts.Replica.Wipe(ctx, req.Below, req.Uuid)
 	if err != nil {
 		return nil, unaryStatus(err)
@@ -265,14 +254,9 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 
 // Discard deletes the keys of damaged spans.
 func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*storagepb.DiscardResponse, error) {
-	switch {
-	case s.server.isStopping():
-		return nil, errStopping
-	case len(req.Spans) > coord.MaxDamagedSpans:
+	if len(req.Spans) > coord.MaxDamagedSpans {
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxDamagedSpans)
 	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	if err := s.server.opts.Replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -284,8 +268,6 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)
 	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	end, err := s.server.beginScan(ctx)
 	if err != nil {
 		return nil, err
@@ -324,9 +306,9 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)
 	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stop := context.AfterFunc(s.server.life, cancel)
+	stop := context.AfterFunc(s.server.life, cancel) // Stop must not wait for the next change.
 	defer stop()
 	page, err := s.server.opts.Replica.Changes(ctx, coord.ChangesRequest{
 		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit), Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation,
@@ -352,8 +334,6 @@ func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxChecksumSpans)
 	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
 	end, err := s.server.beginScan(ctx)
 	if err != nil {
 		return nil, err
@@ -373,9 +353,6 @@ func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest
 
 // beginScan waits until another scan may run. The caller must call end after it.
 func (s *Server) beginScan(ctx context.Context) (end func(), err error) {
-	if s.isStopping() {
-		return nil, errStopping
-	}
 	select {
 	case s.scans <- struct{}{}:
 		return func() { <-s.scans }, nil
