@@ -60,7 +60,7 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 			offers[i].To = peers[len(peers)-tenant.ReplicationFactor:]
 		}
 	}
-	cluster.NewOfferer(v, v.Members).Send(offers, protocol.RequestPatience)
+	cluster.NewOfferer(v, v.Members).Send(offers, protocol.RequestStragglerWait)
 	return slices.DeleteFunc(offers, func(o cluster.Offer) bool {
 		if o.Accepted && o.Stored {
 			result.Written++

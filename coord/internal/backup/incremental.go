@@ -40,7 +40,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 		return coord.BackupStart{}, err
 	}
 	defer s.cluster.InFlight.End()
-	for ends := time.Now().Add(protocol.RequestPatience); ; {
+	for ends := time.Now().Add(protocol.RequestStragglerWait); ; {
 		v := s.cluster.View()
 		start := coord.BackupStart{
 			Cluster: v.Topology.Cluster,
@@ -48,7 +48,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 			Full:    s.fullReason(v, previous),
 		}
 		majority := cluster.AtLeast(coord.Majority(len(v.Members)))
-		pages, errs := cluster.AskEnough(ctx, v.Members, majority, protocol.RequestPatience, func(ctx context.Context, p *cluster.Peer) (coord.ScanPage, error) {
+		pages, errs := cluster.AskEnough(ctx, v.Members, majority, protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (coord.ScanPage, error) {
 			return p.Scan(ctx, coord.ScanRequest{Epoch: v.Topology.Epoch, Span: ring.Span{}, Limit: 1})
 		})
 		stale := (*coord.StaleRingError)(nil)

@@ -142,4 +142,4 @@ func (l *Lag) Clear() {
 }
 
 // Lagging reports whether maintenance has recently waited for the node in vain.
-func (p *Peer) Lagging() bool { return p.questions.Waited() >= protocol.MaintenancePatience }
+func (p *Peer) Lagging() bool { return p.questions.Waited() >= protocol.MaintenanceStragglerWait }

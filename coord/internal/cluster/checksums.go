@@ -49,7 +49,7 @@ func (v *View) firstChecksums(ctx context.Context, replicaRanges []ReplicaRange,
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	replicas := slices.Collect(maps.Keys(held))
-	responses, errs := AskEnough(ctx, replicas, AtLeast(1), protocol.MaintenancePatience, func(ctx context.Context, replica *Peer) ([]coord.SpanChecksums, error) {
+	responses, errs := AskEnough(ctx, replicas, AtLeast(1), protocol.MaintenanceStragglerWait, func(ctx context.Context, replica *Peer) ([]coord.SpanChecksums, error) {
 		req := coord.ChecksumRequest{Epoch: v.Topology.Epoch, Keyspace: keyspace}
 		for _, i := range held[replica] {
 			req.Spans = append(req.Spans, replicaRanges[i].Span)

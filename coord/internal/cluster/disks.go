@@ -112,7 +112,7 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 		}
 		// Other coordinators may have recorded higher generations. If metadata
 		// does not respond, those that are known must do.
-		_ = c.refreshWithin(ctx, protocol.MaintenancePatience)
+		_ = c.refreshWithin(ctx, protocol.MaintenanceStragglerWait)
 		c.compareDisks(ctx, c.view.Load().uncompared())
 	}
 }

@@ -49,7 +49,7 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 	}
 	share := shareOf(req.Limit)
 	covered := func(responded []*Peer) bool { return v.gap(tenant.ReplicationFactor, responded) == nil }
-	pages, errs := AskEnough(ctx, members, covered, protocol.RequestPatience, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+	pages, errs := AskEnough(ctx, members, covered, protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 		return scan(ctx, p, req.After, share)
 	})
 	failed := &coord.QuorumError{Phase: "list keys", Level: coord.Quorum}
@@ -103,7 +103,7 @@ func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int
 		if len(peers) == 0 {
 			return
 		}
-		rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestPatience, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+		rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 			return scan(ctx, p, short[p].Next, more)
 		})
 		for i, p := range peers {

@@ -30,7 +30,7 @@ type ScanResponse struct {
 func ScanAll(ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest) (responses []ScanResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	pages, errs := AskEnough(ctx, peers, enough, protocol.MaintenancePatience, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+	pages, errs := AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 		return p.Scan(ctx, req)
 	})
 	for i, p := range peers {

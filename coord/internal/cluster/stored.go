@@ -23,7 +23,7 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 	}
 	v := c.view.Load()
 	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
-	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestPatience, func(ctx context.Context, p *Peer) ([]int64, error) {
+	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) ([]int64, error) {
 		return p.Replica.Sizes(ctx, keyspaces)
 	})
 	sizes := coord.StoredSizes{Bytes: make([]int64, len(tenants)), Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology)}

@@ -19,7 +19,7 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	if !cached {
 		return t.catalog.Tenant(ctx, id)
 	}
-	bounded, cancel := context.WithTimeout(ctx, protocol.RequestPatience)
+	bounded, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
 	defer cancel()
 	tenant, err := t.catalog.Tenant(bounded, id)
 	if errors.Is(err, coord.ErrMetadataUnavailable) {

@@ -143,7 +143,7 @@ func (out *outCall) Done(call *coord.Call) {
 	now := o.x.cluster.Clock.Now()
 	took := time.Duration(now - out.sentAt)
 	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.send.Hedge, call.Err)
-	if call.Kind == coord.CallApply && call.Err == nil && took < protocol.RequestPatience {
+	if call.Kind == coord.CallApply && call.Err == nil && took < protocol.RequestStragglerWait {
 		out.peer.Repairs.Clear()
 	}
 	if f := o.x.options.Events.ReplicaCall; f != nil {

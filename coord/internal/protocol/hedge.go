@@ -49,11 +49,11 @@ const (
 	// preemptedWait is how long a phase that a replica has preempted waits for the other
 	// replicas, before it competes for a ballot.
 	preemptedWait = 100 * time.Millisecond
-	// RequestPatience is how long a client's request waits for nodes that it can do without.
-	RequestPatience = 400 * time.Millisecond
-	// MaintenancePatience is the same for repairs and migrations, which should not
+	// RequestStragglerWait is how long a client's request waits for nodes that it can do without.
+	RequestStragglerWait = 400 * time.Millisecond
+	// MaintenanceStragglerWait is the same for repairs and migrations, which should not
 	// leave out a node that is only slow.
-	MaintenancePatience = time.Second
+	MaintenanceStragglerWait = time.Second
 )
 
 // nextHedge returns when a phase that has just hedged does so again. The replicas that it

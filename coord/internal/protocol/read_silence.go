@@ -59,7 +59,7 @@ func (r *Read) askValue(i int, fx *Effects) {
 // continues as if the responses of the holders had been lost. That is safe, because best was
 // neither returned nor sent to anybody.
 func (r *Read) bypassHolders(now Instant, fx *Effects) {
-	if !r.giveUp.lasts(now, RequestPatience) {
+	if !r.giveUp.lasts(now, RequestStragglerWait) {
 		others := r.asks.tally
 		others.yes &^= r.holders()
 		if others.verdict() == won {
@@ -109,11 +109,11 @@ func (r *Read) lingers(outstanding Set, now Instant) bool {
 	}
 	outstanding &^= r.stragglers
 	for i := range r.Targets {
-		if r.Targets[i].Lag >= r.patience() {
+		if r.Targets[i].Lag >= r.stragglerWait() {
 			outstanding = outstanding.without(i)
 		}
 	}
-	if outstanding != 0 && r.linger.lasts(now, min(r.patience(), time.Duration(r.deadline-now)/2)) {
+	if outstanding != 0 && r.linger.lasts(now, min(r.stragglerWait(), time.Duration(r.deadline-now)/2)) {
 		return true
 	}
 	r.stragglers |= outstanding
@@ -121,11 +121,11 @@ func (r *Read) lingers(outstanding Set, now Instant) bool {
 	return false
 }
 
-func (r *Read) patience() time.Duration {
+func (r *Read) stragglerWait() time.Duration {
 	if r.awaitRepair && (r.mode == ModeCopy || r.mode == ModeRepair) {
-		return MaintenancePatience
+		return MaintenanceStragglerWait
 	}
-	return RequestPatience
+	return RequestStragglerWait
 }
 
 // WaitedInVain returns how long the read has waited in vain for target i after it had its
@@ -134,5 +134,5 @@ func (r *Read) WaitedInVain(i int) time.Duration {
 	if !r.stragglers.has(i) {
 		return 0
 	}
-	return r.patience()
+	return r.stragglerWait()
 }

@@ -188,7 +188,7 @@ func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise, enough cl
 	for i, r := range raises {
 		peers[i], raise[r.peer] = r.peer, r.marks
 	}
-	marks, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenancePatience, func(ctx context.Context, p *cluster.Peer) ([]coord.LowWaterMark, error) {
+	marks, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait, func(ctx context.Context, p *cluster.Peer) ([]coord.LowWaterMark, error) {
 		return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
 	})
 	for i, r := range raises {

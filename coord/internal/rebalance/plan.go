@@ -91,7 +91,7 @@ type planning struct {
 func (p *planning) run(ctx context.Context) error {
 	most := p.factors[len(p.factors)-1]
 	p.size = map[*cluster.Peer]float64{}
-	described, errs := cluster.AskEnough(ctx, p.v.Members, cluster.AtLeast(1), protocol.MaintenancePatience, func(ctx context.Context, peer *cluster.Peer) (coord.NodeDescription, error) {
+	described, errs := cluster.AskEnough(ctx, p.v.Members, cluster.AtLeast(1), protocol.MaintenanceStragglerWait, func(ctx context.Context, peer *cluster.Peer) (coord.NodeDescription, error) {
 		return peer.Describe(ctx)
 	})
 	for i, who := range described {

@@ -155,7 +155,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		return nil, err
 	}
 	err := cp.inWindows(ctx, s, len(offers), offersPerRead, func(from, to int) (copied int, bytes int64, err error) {
-		offerer.Send(offers[from:to], protocol.MaintenancePatience)
+		offerer.Send(offers[from:to], protocol.MaintenanceStragglerWait)
 		for i := from; i < to; i++ {
 			if offers[i].Accepted {
 				copied, bytes = copied+1, bytes+int64(len(offers[i].Version.Value))

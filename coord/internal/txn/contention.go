@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// patientTrips is how many round trips a request waits before it claims its keys, and before
+	// graceTrips is how many round trips a request waits before it claims its keys, and before
 	// it suspects that the owner of a lock has died.
-	patientTrips = 8
+	graceTrips = 8
 	// claimTrips is how many round trips a claim lasts at least.
 	claimTrips = 4
 	// minTrip is the shortest result of Store.Trip.
@@ -52,10 +52,10 @@ func (t *transaction) wait() error {
 // must last until the next read, however many keys there are.
 func (t *transaction) claiming(options protocol.ReadOptions) protocol.ReadOptions {
 	age := time.Since(t.began)
-	if age < patientTrips*minTrip || mutant.Planted == mutant.NoClaims {
+	if age < graceTrips*minTrip || mutant.Planted == mutant.NoClaims {
 		return options
 	}
-	if trip := t.trip(); age >= patientTrips*trip {
+	if trip := t.trip(); age >= graceTrips*trip {
 		options.Priority = coord.Priority{Since: t.since, Exclusive: true}
 		options.PriorityFor = max(claimTrips*trip, 2*(t.collectTook+t.checkTook))
 		if mutant.Planted == mutant.ShortClaims {

@@ -69,7 +69,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 	one := req.Level == coord.One || req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One
 	if one = one && mutant.Planted != mutant.OneWaitsLikeQuorum; one {
 		deadline, _ := ctx.Deadline()
-		waiting, cancel = context.WithTimeout(ctx, min(patientTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
+		waiting, cancel = context.WithTimeout(ctx, min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
 		defer cancel()
 	}
 	req.Trace = nil // it ends with the first operation
@@ -136,7 +136,7 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 }
 
 // inspectTimeout is how long LockOf waits for a silent replica.
-const inspectTimeout = protocol.RequestPatience
+const inspectTimeout = protocol.RequestStragglerWait
 
 // LockOf returns the lock of a key, or nil. It goes by the highest versions among the replicas that
 // respond, and changes nothing.

@@ -61,11 +61,11 @@ func (ws *waits) leave(v *verdict) {
 // resolve removes the lock of the key if its transaction has ended, and ends one that takes too long.
 func (w *wait) resolve(v *verdict, trip time.Duration) error {
 	m, age := w.m, time.Since(v.found)
-	if age < patientTrips*trip || mutant.Planted == mutant.WaitsForever {
+	if age < graceTrips*trip || mutant.Planted == mutant.WaitsForever {
 		return nil
 	}
 	m.waits.mu.Lock()
-	if !v.ended && !v.asking && time.Since(v.asked) >= max(trip, min(age/patientTrips, maxPause)/2) {
+	if !v.ended && !v.asking && time.Since(v.asked) >= max(trip, min(age/graceTrips, maxPause)/2) {
 		v.asking = true
 		m.waits.mu.Unlock()
 		changes, ended, err := m.ask(m.life, w.tenant, v.lock, age >= abortAfter)

@@ -135,10 +135,10 @@ func (w *wait) run() {
 		trip := m.store.Trip(w.tenant, w.key)
 		longest := trip
 		if current != nil { // a lock that has lasted long is unlikely to go in a moment
-			longest = max(trip, min(time.Since(current.found)/patientTrips, maxPause))
+			longest = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
 		}
 		if w.unattended() {
-			pause(m.life, min(patientTrips*trip, maxPause), w.wake)
+			pause(m.life, min(graceTrips*trip, maxPause), w.wake)
 		}
 		pause(m.life, rand.N(longest), nil)
 		head, err := m.store.Read(m.life, coord.ReadRequest{Tenant: w.tenant, Key: w.key, Level: coord.Quorum}, w.beginPoll(trip, longest))
@@ -175,7 +175,7 @@ func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	w.news = false
 	options := protocol.ReadOptions{HeadOnly: true, PriorityFor: (claimTrips-1)*trip + pause}
 	for request := range w.waiters {
-		if time.Since(request.began) >= patientTrips*trip && mutant.Planted != mutant.NoClaims {
+		if time.Since(request.began) >= graceTrips*trip && mutant.Planted != mutant.NoClaims {
 			options.Priority = options.Priority.Older(coord.Priority{Since: request.since})
 		}
 	}

@@ -101,7 +101,7 @@ func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (
 	}
 	f.mu.Unlock()
 	enough := func([]*cluster.Peer) bool { return othersSuffice }
-	pages, errs := cluster.AskEnough(ctx, []*cluster.Peer{t.peer}, enough, protocol.RequestPatience, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
+	pages, errs := cluster.AskEnough(ctx, []*cluster.Peer{t.peer}, enough, protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
 		return p.Changes(ctx, f.keyspace, after, 0)
 	})
 	return pages[0], errs[0]

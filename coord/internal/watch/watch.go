@@ -166,7 +166,7 @@ func (w *watch) follow(ctx context.Context) error {
 			}
 		}
 		enough := func(responded []*cluster.Peer) bool { return w.follower.logs != nil || ring.coveredBy(responded) }
-		pages, errs := cluster.AskEnough(ctx, fresh, enough, protocol.RequestPatience, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
+		pages, errs := cluster.AskEnough(ctx, fresh, enough, protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
 			return p.Changes(ctx, w.keyspace, 0, 0)
 		})
 		ends, newest := map[uint64]coord.ChangesPage{}, v.Topology.Epoch
