@@ -32,11 +32,6 @@ type Machine interface {
 	Responded() bool
 	// Cancel ends the operation with an error, because nobody can continue it.
 	Cancel(err error, fx *Effects)
-	// Decided returns the version that the operation has written or found, and a
-	// pair of concurrent versions that it has seen. Each may be zero.
-	Decided() (version, winner, loser coord.Head)
-	// Snapshot shows the state to a checker.
-	Snapshot() Snapshot
 
 	// outgoing returns the version that a call of a phase carries.
 	outgoing(p Phase) *coord.Version

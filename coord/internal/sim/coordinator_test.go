@@ -141,7 +141,7 @@ type simAttempt struct {
 	key               *simKey
 	level             coord.Level
 	reading           bool
-	machine           protocol.Machine // write, read or update
+	machine           checkedMachine // write, read or update
 	write             protocol.Write
 	read              protocol.Read
 	update            *protocol.Update // nil for a write or read
@@ -513,4 +513,10 @@ func (a *simAttempt) err() (err error) {
 		_, err = a.write.Response()
 	}
 	return err
+}
+
+// checkedMachine is a state machine that shows its state to the checks of invariants.
+type checkedMachine interface {
+	protocol.Machine
+	Snapshot() protocol.Snapshot
 }
