@@ -69,10 +69,10 @@ func (o *operation) resume() {
 		o.dispatch()
 		return
 	}
-	v, t, ok := x.cluster.Tenants.Ready(o.id)
+	v, t, ok := x.cluster.Tenants.Ready(o.tenantID)
 	if !ok {
 		// The tenant may have another replication factor.
-		id, due := o.id, o.expires
+		id, due := o.tenantID, o.expires
 		o.mu.Unlock()
 		go func() {
 			_, _, err := x.cluster.Tenants.Await(context.Background(), id, due)
@@ -84,10 +84,8 @@ func (o *operation) resume() {
 		}()
 		return
 	}
-	o.calls = nil // calls of the previous attempt still use them
-	o.attempt++
-	o.rf = t.ReplicationFactor
-	o.place(v)
+	o.route.nextAttempt()
+	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, o.kind, o.started)
 	o.machine.Restart(x.cluster.Clock.Now(), &o.fx)
 	o.refs--
 	o.dispatch()

@@ -7,7 +7,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // operation runs one write, read or update over real replicas and stores. It passes
@@ -24,7 +23,7 @@ type operation struct {
 
 	mu      sync.Mutex
 	kind    operationKind
-	machine protocol.Machine // write, read or update
+	machine machine // write, read or update
 	write   protocol.Write
 	read    protocol.Read
 	update  *protocol.Update // nil before the first update
@@ -33,11 +32,10 @@ type operation struct {
 	wakeAt  protocol.Instant // when the timer fires
 	timer   *time.Timer      // calls wake; nil before its first use
 
-	keyspace string
-	key      string
-	token    ring.Token
-	level    coord.Level
-	deletes  bool // it is a write of a tombstone
+	tenantID  string
+	key       string
+	deletes   bool // deletes is set if the write stores a tombstone.
+	transfers bool // transfers is set if a backup or a watch reads. Write-backs then do not count as read repairs.
 
 	record   coord.IdempotentRequest
 	began    time.Time // by the wall clock
@@ -49,16 +47,15 @@ type operation struct {
 	trace    *coord.Trace            // nil: not traced
 	waiter   coord.Waiter            // receives the response; nil once it has, and for an update
 
-	peers      []*cluster.Peer // in the order of the replica plan's targets
-	peersBuf   [protocol.MaxTargets]*cluster.Peer
-	targetsBuf [protocol.MaxTargets]protocol.Target
-	clocks     [protocol.MaxTargets]cluster.NodeClock // by the peers, before the operation's version was decided on
-	calls      []outCall
-	used       int
-	attempt    uint32 // number of rings that the operation was tried with
-	rf         int    // of the tenant
-	transfers  bool   // it reads for a backup or a watch, so its write-backs are no read repairs
-	id         string // of the tenant; calls contain its keyspace
+	route route
+}
+
+// machine is a state machine that also reports versions for traces and events.
+type machine interface {
+	protocol.Machine
+	// Decided returns the version that the operation has written or found, and a pair of concurrent
+	// versions that the operation has seen. Each result may be zero.
+	Decided() (version, winner, loser coord.Head)
 }
 
 type operationKind uint8
@@ -104,33 +101,6 @@ func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation
 	return o
 }
 
-// place chooses the replicas from the view and ranks them.
-func (o *operation) place(v *cluster.View) {
-	var down [protocol.MaxTargets]error
-	var p cluster.Placement
-	v.Place(&p, o.keyspace, o.token, o.rf)
-	o.peers = append(o.peersBuf[:0], p.Peers()...)
-	cluster.Rank(o.peers, o.started, o.level, down[:])
-	targets := o.targetsBuf[:len(o.peers)]
-	for i, peer := range o.peers {
-		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i], Lag: peer.Repairs.Waited()}
-		o.clocks[i] = peer.NodeClock()
-	}
-	asked := coord.Majority(o.rf)
-	if o.kind == opRead {
-		asked = protocol.Needed(o.level, o.rf)
-	}
-	o.machine.Plan().Place(v.Topology.Epoch, o.rf, targets, p.Sets(o.peers), cluster.HedgeAfter(o.peers, asked))
-	// A replica is asked once in each phase, and a read has three. More calls
-	// are only made after a wait for replicas.
-	if size := 3 * len(o.peers); cap(o.calls) < size {
-		o.calls = make([]outCall, size)
-	} else {
-		o.calls = o.calls[:size]
-	}
-	o.used = 0
-}
-
 // start starts the operation. It must be locked, and is unlocked afterwards.
 func (o *operation) start() {
 	o.machine.Start(o.started, &o.fx)
@@ -155,13 +125,13 @@ func (out *outCall) Done(call *coord.Call) {
 	}
 	newer := protocol.NewerEpoch(call.Err)
 	switch {
-	case !o.machine.Plan().Counts(out.attempt, o.attempt):
+	case !o.machine.Plan().Counts(out.attempt, o.route.attempt):
 	case newer != 0 && !o.machine.Responded():
 		o.outdate(newer)
 	default:
 		if out.send.Phase == protocol.PhasePrepare {
 			// The operation may have waited for longer than a message lives.
-			o.clocks[out.send.Target] = out.peer.NodeClock()
+			o.route.clocks[out.send.Target] = out.peer.NodeClock()
 		}
 		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
 	}
@@ -182,7 +152,7 @@ func (o *operation) wake() {
 		o.doubtRing()
 		// The nodes' clocks are read before the time. If the process is paused
 		// in between, the nodes reject what is sent afterwards as too old.
-		cluster.Revisit(o.peers, plan.Targets, o.clocks[:])
+		cluster.Revisit(o.route.peers, plan.Targets, o.route.clocks[:])
 	}
 	now := o.x.cluster.Clock.Now()
 	o.machine.Wake(now, &o.fx)
@@ -245,20 +215,14 @@ func (o *operation) dispatch() {
 
 // prepare fills in a call that is sent now.
 func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.Instant) *outCall {
-	var out *outCall
-	if o.used < len(o.calls) {
-		out = &o.calls[o.used]
-		o.used++
-	} else {
-		out = new(outCall)
-	}
+	out := o.route.newCall()
 	out.Call = coord.Call{Deadline: o.expires, Caller: out}
-	out.o, out.attempt, out.send, out.peer = o, o.attempt, s, o.peers[s.Target]
+	out.o, out.attempt, out.send, out.peer = o, o.route.attempt, s, o.route.peers[s.Target]
 	if mutates := fx.FillCall(&out.Call, o.machine, s); mutates {
-		clock := &o.clocks[s.Target]
+		clock := &o.route.clocks[s.Target]
 		out.Incarnation, out.NodeClock = clock.Incarnation, clock.Clock
 		if s.Phase == protocol.PhaseRepair && !o.transfers {
-			o.x.noteRepair(o.id, o.key, out.peer.Node.ID)
+			o.x.noteRepair(o.tenantID, o.key, out.peer.Node.ID)
 		}
 	}
 	out.Generation = out.peer.Disk.Generation()
@@ -305,9 +269,7 @@ func (o *operation) recycle() {
 		o.timer.Stop()
 	}
 	// A pooled operation must not keep values, keys and errors alive.
-	clear(o.calls[:o.used])
-	clear(o.peersBuf[:])
-	clear(o.targetsBuf[:])
+	o.route.reset()
 	switch o.kind {
 	case opWrite:
 		o.write = protocol.Write{}
@@ -317,8 +279,8 @@ func (o *operation) recycle() {
 		*o.update = protocol.Update{}
 	}
 	trace := o.trace
-	o.kind, o.wakeAt, o.record, o.peers, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil, nil
-	o.attempt, o.id, o.keyspace, o.key, o.transfers = 0, "", "", "", false
+	o.kind, o.wakeAt, o.record, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil
+	o.tenantID, o.key, o.transfers = "", "", false
 	o.mu.Unlock()
 	x.pool.Put(o)
 	if trace != nil && trace.Ended != nil {

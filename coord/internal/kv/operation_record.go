@@ -127,7 +127,7 @@ func (o *operation) newAttempt(idempotencyKey string) coord.AttemptID {
 	if idempotencyKey == "" {
 		return coord.AttemptID{}
 	}
-	o.record = coord.IdempotentRequest{Tenant: o.keyspace, Key: o.key, IdempotencyKey: idempotencyKey}
+	o.record = coord.IdempotentRequest{Tenant: o.route.keyspace, Key: o.key, IdempotencyKey: idempotencyKey}
 	var attempt coord.AttemptID
 	rand.Read(attempt[:])
 	return attempt

@@ -119,13 +119,13 @@ func (o *operation) noteResponse() {
 	}
 	_, winner, loser := o.machine.Decided()
 	if f := o.x.options.Events.Conflict; f != nil && winner.Exists() {
-		f(o.id, o.key, winner, loser)
+		f(o.tenantID, o.key, winner, loser)
 	}
 }
 
 // noteStragglers keeps later reads from waiting for the replicas that this one has waited for in vain.
 func (o *operation) noteStragglers() {
-	for i, p := range o.peers {
+	for i, p := range o.route.peers {
 		if waited := o.read.WaitedInVain(i); waited > 0 {
 			p.Repairs.Note(waited)
 		}

@@ -90,9 +90,9 @@ func (x *Executor) open(kind operationKind, v *cluster.View, t *coord.Tenant, ke
 	if at := x.cluster.Clock.InstantOf(due); !due.IsZero() && at < o.deadline {
 		o.limit = at
 	}
-	o.id, o.rf = t.ID, t.ReplicationFactor
-	o.keyspace, o.key, o.token, o.level = t.Keyspace, key, ring.KeyToken(t.ID, key), level
-	*o.machine.Plan() = protocol.NewReplicaPlan(o.keyspace, key, o.token, level, min(o.limit, o.deadline))
-	o.place(v)
+	o.tenantID, o.key = t.ID, key
+	o.route.keyspace, o.route.token, o.route.level = t.Keyspace, ring.KeyToken(t.ID, key), level
+	*o.machine.Plan() = protocol.NewReplicaPlan(o.route.keyspace, key, o.route.token, level, min(o.limit, o.deadline))
+	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, kind, o.started)
 	return o
 }
