@@ -263,10 +263,14 @@ func (c *Idempotency) cleanUp(ctx context.Context) {
 	}
 }
 
+// deleteExpired removes at most $1 expired records. The statement uses now(), because the volatile
+// clock_timestamp() cannot be an index condition. The array keeps a generic plan from joining the whole table.
+const deleteExpired = `DELETE FROM idempotency_records WHERE id = ANY (ARRAY(
+	SELECT id FROM idempotency_records WHERE ends <= now() ORDER BY ends LIMIT $1 FOR UPDATE SKIP LOCKED))`
+
 func (c *Idempotency) cleanUpBatch(ctx context.Context) (removed int, err error) {
 	err = c.db.retrying(ctx, func(ctx context.Context) error {
-		gone, err := c.db.pool.Exec(ctx, `DELETE FROM idempotency_records WHERE id IN (
-			SELECT id FROM idempotency_records WHERE ends <= clock_timestamp() ORDER BY ends LIMIT $1 FOR UPDATE SKIP LOCKED)`, cleanupBatch)
+		gone, err := c.db.pool.Exec(ctx, deleteExpired, cleanupBatch)
 		removed = int(gone.RowsAffected())
 		return err
 	})

@@ -117,6 +117,34 @@ func TestRecordsAreSwept(t *testing.T) {
 	}
 }
 
+func TestCleanupDoesNotReadLiveRecords(t *testing.T) {
+	t.Parallel()
+	const live = 20_000
+	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
+	must(c.db.pool.Exec(t.Context(), `INSERT INTO idempotency_records (id, state, level, fingerprint, attempt, ends)
+		SELECT decode(md5(i::text), 'hex'), 1, 0, '', '', now() + i * interval '1 hour' FROM generate_series(0, $1) AS i`, live))(t)
+	must(c.db.pool.Exec(t.Context(), "ANALYZE idempotency_records"))(t)
+	for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
+		t.Run(mode, func(t *testing.T) {
+			tx := must(c.db.pool.Begin(t.Context()))(t)
+			defer func() { _ = tx.Rollback(t.Context()) }()
+			rowsRead := func() (n int64) {
+				const query = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'idempotency_records'"
+				if err := tx.QueryRow(t.Context(), query).Scan(&n); err != nil {
+					t.Fatal(err)
+				}
+				return n
+			}
+			must(tx.Exec(t.Context(), "SET LOCAL plan_cache_mode = "+mode))(t)
+			before := rowsRead()
+			removed := must(tx.Exec(t.Context(), deleteExpired, cleanupBatch))(t).RowsAffected()
+			if read := rowsRead() - before; removed != 1 || read < 1 || read > 10 {
+				t.Errorf("read %d rows to remove %d of %d records; want 1 to 10 rows, and 1 record", read, removed, live+1)
+			}
+		})
+	}
+}
+
 func TestRecordsThatAreRejected(t *testing.T) {
 	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
 	for what, version := range map[string]coord.Head{
