@@ -172,3 +172,26 @@ func (e StalledError) Error() string {
 
 // Unwrap returns ErrReplicaUnavailable.
 func (StalledError) Unwrap() error { return ErrReplicaUnavailable }
+
+// ErrCorrupt is wrapped by every decoding error.
+var ErrCorrupt = errors.New("corrupt record")
+
+// PreemptedError is how a replica rejects a ballot that is too low. It wraps
+// ErrReplicaRejected.
+type PreemptedError struct {
+	// Above is the timestamp that the next ballot must exceed.
+	Above int64
+	// Busy means that another operation is about to propose a version. The
+	// rejection then says nothing about the ballot.
+	Busy bool
+}
+
+func (e *PreemptedError) Error() string {
+	if e.Busy {
+		return fmt.Sprintf("%v: another operation is changing the key", ErrReplicaRejected)
+	}
+	return fmt.Sprintf("%v: a later operation has changed the key or is about to", ErrReplicaRejected)
+}
+
+// Unwrap returns ErrReplicaRejected.
+func (e *PreemptedError) Unwrap() error { return ErrReplicaRejected }

@@ -70,9 +70,9 @@ func (h *Head) plain() (Ballot, []UpdateID) {
 	return h.History.Plain, h.History.Updates
 }
 
-// conditional reports whether a version comes from a conditional operation. A plain write
+// Conditional reports whether a version comes from a conditional operation. A plain write
 // may have a history only to expire before its timestamp.
-func (h *Head) conditional() bool { return h.History != nil && h.History.Plain != h.Ballot() }
+func (h *Head) Conditional() bool { return h.History != nil && h.History.Plain != h.Ballot() }
 
 // Changed returns the history of a version that replaces h by a conditional change
 // under a ballot. Part is the number of the change among those proposed together.

@@ -234,6 +234,10 @@ type Heartbeat struct {
 // WallAt returns the node's wall clock at a moment of this process.
 func (h *Heartbeat) WallAt(now time.Time) time.Time { return h.Wall.Add(now.Sub(h.At)) }
 
+// DefaultMaxClockOffset is how far ahead of a replica's clock a new version's
+// timestamp may be. A higher offset is treated as the sign of a broken clock.
+const DefaultMaxClockOffset = time.Minute
+
 // MessageLifetime is how long a mutation may take to reach a node. A later one
 // is rejected, because it might bring back a value that was deleted and
 // collected in the meantime.

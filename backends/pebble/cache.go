@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
 // held is what a node holds for a key.
@@ -46,7 +47,7 @@ func (s *scratch) record(e *entry) resident.Record {
 		return resident.Record{}
 	}
 	head := binary.AppendUvarint(binary.AppendUvarint(s[:0], uint64(e.changed)), uint64(e.size))
-	return resident.Record{Head: coord.AppendHead(head, &e.head), Value: e.value}
+	return resident.Record{Head: headcodec.AppendHead(head, &e.head), Value: e.value}
 }
 
 // get fills in the entry of e.key, with a copy of the value if that has at most the wanted size. It
@@ -58,7 +59,7 @@ func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 		}
 		changed, n := binary.Uvarint(r.Head)
 		size, m := binary.Uvarint(r.Head[n:])
-		head, _, err := coord.DecodeHead(r.Head[n+m:], c.intern)
+		head, _, err := headcodec.DecodeHead(r.Head[n+m:], c.intern)
 		if err != nil {
 			found = false // the database reports it
 			return

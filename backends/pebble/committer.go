@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
@@ -194,7 +195,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		store = current.head.Compare(&call.Version.Head) == 0
 	default:
 		var err error
-		if store, err = coord.Admit(&current.head, lowWater, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset); err != nil {
+		if store, err = acceptor.Admit(&current.head, lowWater, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset); err != nil {
 			return err
 		}
 		c.cover(&key, n.promises.Accept(&key, &call.Version.Head, store, c.now.clock))
@@ -236,7 +237,7 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found respons
 }
 
 // cover makes a promise durable with the next commit.
-func (c *committer) cover(key *coord.Position, cover coord.Cover) {
+func (c *committer) cover(key *coord.Position, cover acceptor.Cover) {
 	c.promise = max(c.promise, cover.Stored)
 	if cover.LowWaterMark != 0 {
 		c.lowWaterMarks = append(c.lowWaterMarks, coord.LowWaterMark{Range: coord.RangeOf(key.Token), Timestamp: cover.LowWaterMark})

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
 )
 
 // ErrInUse is returned if another store has the data directory open.
@@ -36,7 +37,7 @@ type Node struct {
 	epoch         epochState
 	catalog       catalog
 	lowWaterMarks lowWaterMarks
-	promises      *coord.Promises
+	promises      *acceptor.Promises
 	claims        claims.Table
 	promised      atomic.Int64 // all ballots that were promised before the current epoch are below it
 	generation    generation
@@ -170,7 +171,7 @@ func (n *Node) loadState() error {
 	if err != nil {
 		return err
 	}
-	n.promises = coord.NewPromises(int64(promised), n.opts.Wall, n.opts.MaxClockOffset)
+	n.promises = acceptor.NewPromises(int64(promised), n.opts.Wall, n.opts.MaxClockOffset)
 	n.promised.Store(int64(promised))
 	if err := n.generation.load(n); err != nil {
 		return err

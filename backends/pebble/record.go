@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
 // A record is stored under the record key of a key:
@@ -45,7 +46,7 @@ func appendRecord(dst []byte, h *held, value []byte, now moment) []byte {
 	dst = binary.AppendUvarint(dst, now.incarnation)
 	dst = binary.AppendUvarint(dst, uint64(now.clock))
 	dst = binary.AppendUvarint(dst, uint64(h.size))
-	dst = coord.AppendHead(dst, &h.head)
+	dst = headcodec.AppendHead(dst, &h.head)
 	if h.size <= inlineBytes {
 		dst = append(dst, value...)
 	}
@@ -69,7 +70,7 @@ func decodeRecord(b []byte, intern func([]byte) string) (r record, err error) {
 		return r, fmt.Errorf("decode record: %w: a value of %d bytes", coord.ErrCorrupt, fields[2])
 	}
 	r.stored, r.size = moment{fields[0], time.Duration(fields[1])}, int(fields[2])
-	if r.head, r.inline, err = coord.DecodeHead(b, intern); err != nil {
+	if r.head, r.inline, err = headcodec.DecodeHead(b, intern); err != nil {
 		return r, err
 	}
 	inline := r.size

@@ -4,14 +4,14 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
 // The complete script compares versionPrefix with the beginning of the stored head.
 func TestVersionPrefix(t *testing.T) {
 	h := head(3)
 	h.Tombstone = true
-	full := coord.AppendHead(nil, &h)
+	full := headcodec.AppendHead(nil, &h)
 	prefix := versionPrefix(&h)
 	if !bytes.HasPrefix(full[2:], prefix[2:]) || full[0] != prefix[0] {
 		t.Errorf("head % x does not begin with % x", full, prefix)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/internal/race"
 	"github.com/pairdb/coordinator/ops/test/cluster"
@@ -29,7 +30,7 @@ func (m *memory) Do(c *coord.Call) {
 	m.mu.Lock()
 	held := m.data[c.Key]
 	if c.Kind == coord.CallApply {
-		if store, _ := coord.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), time.Minute); store {
+		if store, _ := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), time.Minute); store {
 			held = c.Version
 			m.data[c.Key] = held
 		}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/backup"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -39,7 +40,7 @@ func saved(t *testing.T, id string, keys ...string) []byte {
 		if strings.HasSuffix(key, "expired") {
 			head.Expires = time.Millisecond.Nanoseconds()
 		}
-		v.Head = coord.AppendHead(nil, &head)
+		v.Head = headcodec.AppendHead(nil, &head)
 		block.Versions = append(block.Versions, v)
 	}
 	for _, err := range []error{
@@ -257,7 +258,7 @@ func (o *origin) server() *server {
 		},
 		export: func(q *pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) {
 			o.since.Store(len(q.GetSince()) > 0)
-			head := coord.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}})
+			head := headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}})
 			v := &pb.StoredVersion{Key: "a", Head: head, Value: []byte(o.value)}
 			switch {
 			case q.GetClusterId() != o.cluster:
@@ -284,7 +285,7 @@ func interrupted(t *testing.T, contents backup.Contents) []byte {
 		t.Fatal(err)
 	}
 	contents.Tenants = []string{"shop"}
-	head := coord.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}})
+	head := headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}})
 	if err := errors.Join(w.Contents(&contents), w.Tenant(&backup.Tenant{ID: "shop", ReplicationFactor: 3, Keyspace: "k1"}),
 		w.Versions(&backup.Versions{Token: "a", Versions: []backup.Version{{Key: "a", Head: head, Value: []byte("first")}}})); err != nil {
 		t.Fatal(err)

@@ -30,6 +30,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -325,7 +326,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case f.Message() != nil:
 			m.Set(f, protoreflect.ValueOfMessage(request(f.Message()).ProtoReflect()))
 		case d.Name() == "StoredVersion" && f.Name() == "head":
-			m.Set(f, protoreflect.ValueOfBytes(coord.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}})))
+			m.Set(f, protoreflect.ValueOfBytes(headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}})))
 		case f.Kind() == protoreflect.StringKind:
 			m.Set(f, protoreflect.ValueOfString(text))
 		case f.Kind() == protoreflect.Int32Kind && f.Name() != "page_size":

@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/api"
@@ -64,7 +65,7 @@ func (c *capped) serve(each time.Duration) {
 			name := call.Keyspace + ":" + call.Key
 			held := c.held[name]
 			if call.Kind == coord.CallApply {
-				store, err := coord.Admit(&held.Head, 0, coord.Ballot{}, &call.Version.Head, call.Intent, time.Now(), time.Minute)
+				store, err := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &call.Version.Head, call.Intent, time.Now(), time.Minute)
 				if err != nil {
 					call.Finish(err)
 					continue

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -129,7 +130,7 @@ func methodNames() (names []string) {
 
 func storedExample() *coordinatorpb.StoredVersion {
 	head := coord.Head{Timestamp: 5, Writer: coord.Writer{ID: "c", Incarnation: 1}, Clock: clockOf("c")}
-	return &coordinatorpb.StoredVersion{Key: "k", Head: coord.AppendHead(nil, &head), Value: []byte("v")}
+	return &coordinatorpb.StoredVersion{Key: "k", Head: headcodec.AppendHead(nil, &head), Value: []byte("v")}
 }
 
 func badRequests() []badRequest {
@@ -245,7 +246,7 @@ func badRequests() []badRequest {
 		"head of another form":  func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head[0]++ },
 		"bytes behind the head": func(m *coordinatorpb.ImportVersionsRequest) { m.Versions[0].Head = append(m.Versions[0].Head, 0) },
 		"deletion with a value": func(m *coordinatorpb.ImportVersionsRequest) {
-			m.Versions[0].Head = coord.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}, Tombstone: true})
+			m.Versions[0].Head = headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c"}, Tombstone: true})
 		},
 		"second version without a key": func(m *coordinatorpb.ImportVersionsRequest) {
 			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{Head: m.Versions[0].Head})

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -41,7 +42,7 @@ func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, strea
 		m := &coordinatorpb.ExportVersionsResponse{ResumeToken: next, MissingNodes: missing}
 		for i := range part {
 			v := &part[i]
-			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{Key: v.Key, Head: coord.AppendHead(nil, &v.Version.Head), Value: v.Version.Value})
+			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{Key: v.Key, Head: headcodec.AppendHead(nil, &v.Version.Head), Value: v.Version.Value})
 		}
 		if m.SizeVT() > limit {
 			return fmt.Errorf("export %q: %w", part[0].Key, errBatchedValue)
@@ -85,7 +86,7 @@ func decodeHead(m *coordinatorpb.StoredVersion) (coord.Head, error) {
 	if m == nil {
 		return coord.Head{}, errors.New("it is absent")
 	}
-	head, rest, err := coord.DecodeHead(m.Head, nil)
+	head, rest, err := headcodec.DecodeHead(m.Head, nil)
 	if err == nil && len(rest) > 0 {
 		err = fmt.Errorf("head has %d trailing bytes", len(rest))
 	}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -79,7 +80,7 @@ func TestExportVersions(t *testing.T) {
 		}
 	}
 	v := messages[0].Versions[0]
-	head, rest, err := coord.DecodeHead(v.Head, nil)
+	head, rest, err := headcodec.DecodeHead(v.Head, nil)
 	if want := all[0].Version; err != nil || len(rest) != 0 || head.String() != want.Head.String() || head.Expires != 9 || !bytes.Equal(v.Value, want.Value) {
 		t.Errorf("exported %v, %v, want %v", &head, err, &want.Head)
 	}
@@ -231,7 +232,7 @@ func TestImportVersions(t *testing.T) {
 	want := []coord.KeyVersion{keyVersion("a", 0), keyVersion("b", 70_000)}
 	for i := range want {
 		req.Versions = append(req.Versions, &coordinatorpb.StoredVersion{
-			Key: want[i].Key, Head: coord.AppendHead(nil, &want[i].Version.Head), Value: want[i].Version.Value,
+			Key: want[i].Key, Head: headcodec.AppendHead(nil, &want[i].Version.Head), Value: want[i].Version.Value,
 		})
 	}
 	resp, err := client.ImportVersions(testContext(t), req)
@@ -279,7 +280,7 @@ func TestImportOfAbsentKeys(t *testing.T) {
 	req := &coordinatorpb.ImportVersionsRequest{TenantId: "acme", AsNew: true}
 	head := coord.Head{Timestamp: 7, Writer: coord.Writer{ID: "c", Incarnation: 2}}
 	for _, key := range []string{"absent", "same", "recreated"} {
-		req.Versions = append(req.Versions, &coordinatorpb.StoredVersion{Key: key, Head: coord.AppendHead(nil, &head), Value: []byte("old")})
+		req.Versions = append(req.Versions, &coordinatorpb.StoredVersion{Key: key, Head: headcodec.AppendHead(nil, &head), Value: []byte("old")})
 	}
 	for _, test := range []struct {
 		onlyAbsent bool

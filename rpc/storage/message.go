@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -52,12 +53,12 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	}
 	v.History = nil
 	if len(m.History) > 0 {
-		if v.History, err = coord.DecodeHistory(m.History, m.Timestamp, func(id []byte) string { return string(id) }); err != nil {
+		if v.History, err = headcodec.DecodeHistory(m.History, m.Timestamp, func(id []byte) string { return string(id) }); err != nil {
 			return false, err
 		}
 	}
 	if v.Lock = nil; len(m.Lock) > 0 {
-		if v.Lock, err = coord.DecodeLock(m.Lock); err != nil {
+		if v.Lock, err = headcodec.DecodeLock(m.Lock); err != nil {
 			return false, err
 		}
 	}
@@ -94,11 +95,11 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 	o.version.Clock = o.entries[:len(h.Clock)]
 	o.version.Tombstone, o.version.Stripped, o.version.Expires = h.Tombstone, h.Stripped, h.Expires
 	if o.version.History = nil; h.History != nil {
-		o.history = coord.AppendHistory(o.history[:0], h.History)
+		o.history = headcodec.AppendHistory(o.history[:0], h.History)
 		o.version.History = o.history
 	}
 	if o.version.Lock = nil; h.Lock != nil {
-		o.lock = coord.AppendLock(o.lock[:0], h.Lock)
+		o.lock = headcodec.AppendLock(o.lock[:0], h.Lock)
 		o.version.Lock = o.lock
 	}
 	o.version.Value, o.version.Type = value, uint32(h.Type)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -128,7 +129,7 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 		}
 	case coord.CallApply:
 		r.callIncarnation, r.callHeartbeat = c.Incarnation, c.NodeClock
-		store, err := coord.Admit(&held.Head, r.mark, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), coord.DefaultMaxClockOffset)
+		store, err := acceptor.Admit(&held.Head, r.mark, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(), coord.DefaultMaxClockOffset)
 		if err != nil {
 			return err
 		}

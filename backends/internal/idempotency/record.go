@@ -10,6 +10,7 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
 // ErrOlderCopy means that a store rejects calls because it knows that it has gone back.
@@ -39,8 +40,8 @@ func EncodeAssigned(version *coord.Head, response []byte) ([]byte, error) {
 	if !version.Exists() || version.Timestamp < 0 || version.Writer.ID == "" {
 		return nil, fmt.Errorf("assign version in idempotency record: %w: version %s", coord.ErrInvalidRequest, version)
 	}
-	b := coord.AppendHead(make([]byte, 0, 96), version)
-	if _, _, err := coord.DecodeHead(b, nil); err != nil {
+	b := headcodec.AppendHead(make([]byte, 0, 96), version)
+	if _, _, err := headcodec.DecodeHead(b, nil); err != nil {
 		return nil, fmt.Errorf("assign version in idempotency record: %w: %w", coord.ErrInvalidRequest, err)
 	}
 	return append(b, response...), nil
@@ -48,7 +49,7 @@ func EncodeAssigned(version *coord.Head, response []byte) ([]byte, error) {
 
 // DecodeAssigned decodes what EncodeAssigned returns into a record.
 func DecodeAssigned(c *coord.IdempotencyRecord, b []byte) error {
-	head, response, err := coord.DecodeHead(b, nil)
+	head, response, err := headcodec.DecodeHead(b, nil)
 	if err != nil {
 		return fmt.Errorf("decode idempotency record: %w", err)
 	}
@@ -97,7 +98,7 @@ func Append(dst []byte, c *coord.IdempotencyRecord) []byte {
 	dst = append(dst, c.Fingerprint[:]...)
 	dst = append(dst, c.Attempt[:]...)
 	if c.State != coord.RecordReserved {
-		dst = append(coord.AppendHead(dst, &c.Version), c.Response...)
+		dst = append(headcodec.AppendHead(dst, &c.Version), c.Response...)
 	}
 	return dst
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -68,7 +69,7 @@ func findHints(tx Tx, hints []coord.Hint) (map[hintKey]storedHint, error) {
 }
 
 func decodeHead(b []byte, node, key string) (coord.Head, error) {
-	head, rest, err := coord.DecodeHead(b, nil)
+	head, rest, err := headcodec.DecodeHead(b, nil)
 	if err == nil && len(rest) > 0 {
 		err = fmt.Errorf("%w: %d trailing bytes after the version", coord.ErrCorrupt, len(rest))
 	}
@@ -134,7 +135,7 @@ func (s *Store) writeHints(tx Tx, coordinator string, hints map[hintKey]*coord.H
 		if h.Committed {
 			committed = 1
 		}
-		rows = append(rows, append(k.args(), coordinator, nanos(h.Since), h.Size(), coord.AppendHead(nil, &h.Version.Head), value, committed))
+		rows = append(rows, append(k.args(), coordinator, nanos(h.Since), h.Size(), headcodec.AppendHead(nil, &h.Version.Head), value, committed))
 	}
 	return tx(`INSERT INTO hints (node, token, keyspace, key, coordinator, stored, since, size, head, value, committed)
 		VALUES ($1, $2, $3, $4, $5, `+s.dialect.Now+`, $6, $7, $8, $9, $10)

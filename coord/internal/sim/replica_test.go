@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
@@ -19,8 +20,8 @@ func (c *simClock) read(now protocol.Instant) int64 {
 	return worldEpoch.UnixNano() + int64(now) + int64(c.skew) + int64(now)/1_000_000*c.drift
 }
 
-// simReplica is a storage node, reduced to one register per key. coord.Admit and
-// coord.Promises make its decisions. A crash loses nothing that was acknowledged.
+// simReplica is a storage node, reduced to one register per key. acceptor.Admit and
+// acceptor.Promises make its decisions. A crash loses nothing that was acknowledged.
 // Versions that were being synced may or may not survive.
 type simReplica struct {
 	s           *sim
@@ -30,7 +31,7 @@ type simReplica struct {
 	clock       simClock
 	data        []simHeld        // by simKey.index; durable
 	marks       map[uint16]int64 // its low-water marks, by range; durable
-	promises    *coord.Promises
+	promises    *acceptor.Promises
 	promised    int64   // all ballots that were promised before the current epoch are below it; durable
 	dropped     []int64 // highest timestamps that it dropped for any reason
 	epoch       uint64  // the highest it knows; durable
@@ -69,7 +70,7 @@ func (n *simReplica) start() {
 	if n.promises != nil {
 		stored = n.promises.Stored()
 	}
-	n.promises = coord.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) }, coord.DefaultMaxClockOffset)
+	n.promises = acceptor.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) }, coord.DefaultMaxClockOffset)
 	for _, c := range n.s.coordinators {
 		if n.s.healed || n.s.chance(0.8) { // the coordinator has noticed that the connection broke
 			c.links[n.index].heartbeat = cluster.NodeClock{}
@@ -177,7 +178,7 @@ func (n *simReplica) prepare(call *simCall) {
 		call.err = n.fresh(call)
 	}
 	held := &n.data[k.index].version
-	var cover coord.Cover
+	var cover acceptor.Cover
 	if call.err == nil {
 		_, call.undecided = n.promises.Report(&k.position, &held.Head, n.lowWaterMark(k))
 		cover, call.err = n.promises.Prepare(&k.position, call.version.Ballot(), call.intent, call.repeats, &held.Head, n.lowWaterMark(k), n.elapsed(), call.hold)
@@ -197,7 +198,7 @@ func (n *simReplica) prepare(call *simCall) {
 }
 
 // cover makes a promise durable.
-func (n *simReplica) cover(k *simKey, cover coord.Cover) {
+func (n *simReplica) cover(k *simKey, cover acceptor.Cover) {
 	n.s.agreed = max(n.s.agreed, cover.Stored)
 	if cover.LowWaterMark != 0 {
 		n.raise(k, cover.LowWaterMark)
@@ -228,7 +229,7 @@ func (n *simReplica) apply(call *simCall) {
 		return
 	}
 	wall, promised := time.Unix(0, n.clock.read(s.now)), n.promises.Of(&call.key.position)
-	store, err := coord.Admit(&held.version.Head, n.lowWaterMark(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
+	store, err := acceptor.Admit(&held.version.Head, n.lowWaterMark(call.key), promised, &call.version.Head, call.intent, wall, coord.DefaultMaxClockOffset)
 	if err != nil {
 		call.err = err
 		if s.traced(call.key) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
@@ -141,7 +142,7 @@ func (n *simNode) handle(c *coord.Call, wall time.Time) (coord.Version, error) {
 	case coord.CallHead:
 		return coord.Version{Head: held.Head}, nil
 	}
-	store, err := coord.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, wall.Add(n.offset), coord.DefaultMaxClockOffset)
+	store, err := acceptor.Admit(&held.Head, 0, coord.Ballot{}, &c.Version.Head, c.Intent, wall.Add(n.offset), coord.DefaultMaxClockOffset)
 	if err != nil {
 		return coord.Version{}, err
 	}

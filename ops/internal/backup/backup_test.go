@@ -14,10 +14,11 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
 func head(timestamp int64, tombstone bool) []byte {
-	return coord.AppendHead(nil, &coord.Head{
+	return headcodec.AppendHead(nil, &coord.Head{
 		Timestamp: timestamp, Writer: coord.Writer{ID: "c1", Incarnation: 3}, Clock: coord.Clock{}.With("c1", 7, timestamp), Tombstone: tombstone,
 	})
 }
@@ -352,7 +353,7 @@ func FuzzVersions(f *testing.F) {
 			return
 		}
 		for _, one := range v.Versions {
-			if h, _, err := coord.DecodeHead(one.Head, nil); err != nil || one.Key == "" || len(one.Key) > coord.MaxKeyBytes || len(one.Value) > coord.MaxValueBytes || h.Tombstone && len(one.Value) > 0 {
+			if h, _, err := headcodec.DecodeHead(one.Head, nil); err != nil || one.Key == "" || len(one.Key) > coord.MaxKeyBytes || len(one.Value) > coord.MaxValueBytes || h.Tombstone && len(one.Value) > 0 {
 				t.Errorf("%+v is taken for a version: %v", one, err)
 			}
 		}

@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -108,11 +108,11 @@ func (c *Chain) least() (least *cursor, err error) {
 }
 
 func (v *Version) newer(than *Version) (bool, error) {
-	head, _, err := coord.DecodeHead(v.Head, nil)
+	head, _, err := headcodec.DecodeHead(v.Head, nil)
 	if err != nil {
 		return false, err
 	}
-	other, _, err := coord.DecodeHead(than.Head, nil)
+	other, _, err := headcodec.DecodeHead(than.Head, nil)
 	return head.Compare(&other) > 0, err
 }
 

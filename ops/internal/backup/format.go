@@ -17,7 +17,7 @@
 // The number is a varint. The other fields are a length as a varint, followed by the
 // bytes. The token says where the export continues after this block. It is empty at
 // the end of a tenant. The head is a version without its value, in the binary form
-// of coord.AppendHead, which has a format byte of its own.
+// of headcodec.AppendHead, which has a format byte of its own.
 //
 // A reader rejects files with unknown formats, kinds or fields, because they might
 // be important. Each block of an incomplete file is valid by itself,
@@ -31,6 +31,7 @@ import (
 	"hash/crc32"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/coord/keyname"
 )
 
@@ -230,7 +231,7 @@ func decodeVersions(b []byte) (*Versions, error) {
 		if d.err != nil {
 			break
 		}
-		head, rest, err := coord.DecodeHead(one.Head, nil)
+		head, rest, err := headcodec.DecodeHead(one.Head, nil)
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("key %q: %w", one.Key, err)

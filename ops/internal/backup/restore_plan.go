@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -34,7 +35,7 @@ type Change struct {
 func planCreated(versions []Version) (*pb.ImportVersionsResponse, error) {
 	plan := new(pb.ImportVersionsResponse)
 	for i := range versions {
-		head, _, err := coord.DecodeHead(versions[i].Head, nil)
+		head, _, err := headcodec.DecodeHead(versions[i].Head, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -72,7 +73,7 @@ func (r *restoreJob) list(ctx context.Context, tenant string, versions []Version
 // compare describes the difference between a key and its version in the backup.
 func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Change, error) {
 	c := Change{Tenant: tenant, Key: v.Key}
-	head, _, err := coord.DecodeHead(v.Head, nil)
+	head, _, err := headcodec.DecodeHead(v.Head, nil)
 	if err != nil {
 		return c, err
 	}

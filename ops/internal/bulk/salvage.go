@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -18,7 +18,7 @@ func (d *dumper) salvage(ctx context.Context, w io.Writer) (missing remote.Missi
 	err = d.conn.Export(ctx, req, func(m *pb.ExportVersionsResponse) error {
 		missing.Add(m)
 		for _, v := range m.GetVersions() {
-			head, _, err := coord.DecodeHead(v.GetHead(), nil)
+			head, _, err := headcodec.DecodeHead(v.GetHead(), nil)
 			if err != nil {
 				return fmt.Errorf("read %q: %w", v.GetKey(), err)
 			}

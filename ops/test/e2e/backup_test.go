@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -297,7 +297,7 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 	}
 	wrong, deletions, ending := 0, 0, 0
 	for key, w := range want {
-		head, _, err := coord.DecodeHead(w.GetHead(), nil)
+		head, _, err := headcodec.DecodeHead(w.GetHead(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -309,7 +309,7 @@ func sameStored(t *testing.T, got, want map[string]*pb.StoredVersion) {
 		}
 		if g := got[key]; !bytes.Equal(g.GetHead(), w.GetHead()) || !bytes.Equal(g.GetValue(), w.GetValue()) {
 			if wrong++; wrong < 5 {
-				have, _, _ := coord.DecodeHead(g.GetHead(), nil)
+				have, _, _ := headcodec.DecodeHead(g.GetHead(), nil)
 				t.Errorf("%s is %v, want %v", key, &have, &head)
 			}
 		}

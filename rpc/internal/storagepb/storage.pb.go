@@ -813,9 +813,9 @@ type Version struct {
 	Tombstone         bool                   `protobuf:"varint,5,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
 	Value             []byte                 `protobuf:"bytes,6,opt,name=value,proto3" json:"value,omitempty"`
 	Expires           int64                  `protobuf:"fixed64,7,opt,name=expires,proto3" json:"expires,omitempty"`  // nanoseconds since 1970; 0: never
-	History           []byte                 `protobuf:"bytes,8,opt,name=history,proto3" json:"history,omitempty"`    // of a conditional version, as coord.AppendHistory encodes it
+	History           []byte                 `protobuf:"bytes,8,opt,name=history,proto3" json:"history,omitempty"`    // of a conditional version, as headcodec.AppendHistory encodes it
 	Stripped          bool                   `protobuf:"varint,9,opt,name=stripped,proto3" json:"stripped,omitempty"` // the value has expired, and its bytes were dropped
-	Lock              []byte                 `protobuf:"bytes,10,opt,name=lock,proto3" json:"lock,omitempty"`         // of a transaction, as coord.AppendLock encodes it
+	Lock              []byte                 `protobuf:"bytes,10,opt,name=lock,proto3" json:"lock,omitempty"`         // of a transaction, as headcodec.AppendLock encodes it
 	Type              uint32                 `protobuf:"varint,11,opt,name=type,proto3" json:"type,omitempty"`        // of the value, as coord.ValueType
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache

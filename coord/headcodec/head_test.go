@@ -1,32 +1,34 @@
-package coord
+package headcodec
 
 import (
 	"errors"
 	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
-func randomHead(rng *rand.Rand) Head {
-	h := Head{Timestamp: 1 + rng.Int64N(1<<60), Writer: Writer{"coordinator-1", rng.Uint64N(1000)}, Tombstone: rng.IntN(2) == 0}
-	for i := range rng.IntN(MaxClockEntries + 1) {
-		h.Clock = append(h.Clock, ClockEntry{string(rune('a' + i)), rng.Int64N(1 << 40), h.Timestamp - rng.Int64N(h.Timestamp)})
+func randomHead(rng *rand.Rand) coord.Head {
+	h := coord.Head{Timestamp: 1 + rng.Int64N(1<<60), Writer: coord.Writer{ID: "coordinator-1", Incarnation: rng.Uint64N(1000)}, Tombstone: rng.IntN(2) == 0}
+	for i := range rng.IntN(coord.MaxClockEntries + 1) {
+		h.Clock = append(h.Clock, coord.ClockEntry{ID: string(rune('a' + i)), Counter: rng.Int64N(1 << 40), Updated: h.Timestamp - rng.Int64N(h.Timestamp)})
 	}
 	if rng.IntN(2) == 0 {
-		before := Head{Timestamp: 1 + rng.Int64N(h.Timestamp), Writer: Writer{"coordinator-2", rng.Uint64N(1000)}}
+		before := coord.Head{Timestamp: 1 + rng.Int64N(h.Timestamp), Writer: coord.Writer{ID: "coordinator-2", Incarnation: rng.Uint64N(1000)}}
 		if rng.IntN(4) == 0 {
-			before = Head{}
+			before = coord.Head{}
 		}
 		h.History = before.Repeated()
-		for range rng.IntN(MaxUpdates + 2) {
+		for range rng.IntN(coord.MaxUpdates + 2) {
 			before.History = h.History
-			h.History = before.Changed(Ballot{1 + rng.Int64N(h.Timestamp), h.Writer}, rng.Uint32N(100))
+			h.History = before.Changed(coord.Ballot{Timestamp: 1 + rng.Int64N(h.Timestamp), Writer: h.Writer}, rng.Uint32N(100))
 		}
 		if !h.Tombstone && rng.IntN(2) == 0 {
 			h.Expires = 1 + rng.Int64N(1<<60)
 		}
 		if rng.IntN(2) == 0 {
-			h.Lock = &Lock{ID: TransactionID{1, 15: byte(rng.Uint32())}, Record: "coordinator-3/17", Since: Since(1 + rng.Int64N(1<<60))}
+			h.Lock = &coord.Lock{ID: coord.TransactionID{1, 15: byte(rng.Uint32())}, Record: "coordinator-3/17", Since: coord.Since(1 + rng.Int64N(1<<60))}
 		}
 	}
 	return h
@@ -42,7 +44,7 @@ func TestHeadRoundTrip(t *testing.T) {
 			t.Fatalf("%v came back as %v, rest %q, error %v", &h, &got, rest, err)
 		}
 		for cut := range len(b) - 5 {
-			if _, _, err := DecodeHead(b[5:5+cut], nil); !errors.Is(err, ErrCorrupt) {
+			if _, _, err := DecodeHead(b[5:5+cut], nil); !errors.Is(err, coord.ErrCorrupt) {
 				t.Fatalf("%d of %d bytes: error %v", cut, len(b)-5, err)
 			}
 		}
@@ -58,7 +60,7 @@ func FuzzDecodeHead(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, rest, err := DecodeHead(b, nil)
 		if err != nil {
-			if !errors.Is(err, ErrCorrupt) {
+			if !errors.Is(err, coord.ErrCorrupt) {
 				t.Errorf("error %v", err)
 			}
 			return

@@ -1,22 +1,25 @@
-package coord
+package acceptor
 
 import (
 	"errors"
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
 
 func TestPromises(t *testing.T) {
 	wall := time.Unix(1000, 0)
 	second := int64(time.Second)
-	at := func(s int64, id string) Ballot { return Ballot{wall.UnixNano() + s, Writer{id, 1}} }
-	key, other := &Position{1, "t", "k"}, &Position{2, "t", "other"}
-	prepare := func(p *Promises, k *Position, b Ballot, held *Head, mark int64, now time.Duration) *PreemptedError {
+	at := func(s int64, id string) coord.Ballot {
+		return coord.Ballot{Timestamp: wall.UnixNano() + s, Writer: coord.Writer{ID: id, Incarnation: 1}}
+	}
+	key, other := &coord.Position{Token: 1, Keyspace: "t", Key: "k"}, &coord.Position{Token: 2, Keyspace: "t", Key: "other"}
+	prepare := func(p *Promises, k *coord.Position, b coord.Ballot, held *coord.Head, mark int64, now time.Duration) *coord.PreemptedError {
 		t.Helper()
-		_, err := p.Prepare(k, b, IntentWrite, false, held, mark, now, 10*time.Millisecond)
-		preempted := (*PreemptedError)(nil)
+		_, err := p.Prepare(k, b, coord.IntentWrite, false, held, mark, now, 10*time.Millisecond)
+		preempted := (*coord.PreemptedError)(nil)
 		if err != nil && !errors.As(err, &preempted) {
 			t.Fatal(err)
 		}
@@ -24,29 +27,29 @@ func TestPromises(t *testing.T) {
 	}
 	clock := func() time.Time { return wall }
 	p := NewPromises(0, clock, time.Minute)
-	if err := prepare(p, key, at(5, "a"), new(Head), 0, 0); err != nil || p.Of(key) != at(5, "a") || p.Of(other) != (Ballot{}) {
+	if err := prepare(p, key, at(5, "a"), new(coord.Head), 0, 0); err != nil || p.Of(key) != at(5, "a") || p.Of(other) != (coord.Ballot{}) {
 		t.Fatalf("promised %v and %v, error %v", p.Of(key), p.Of(other), err)
 	}
-	if err := prepare(p, key, at(9, "b"), new(Head), 0, 5*time.Millisecond); err == nil || !err.Busy {
+	if err := prepare(p, key, at(9, "b"), new(coord.Head), 0, 5*time.Millisecond); err == nil || !err.Busy {
 		t.Errorf("a second ballot at the same time: %v, want busy", err)
 	}
 	p.Release(key, at(5, "a"))
-	if err := prepare(p, key, at(4, "b"), new(Head), 0, 5*time.Millisecond); err == nil || err.Busy || err.Above != at(5, "").Timestamp {
+	if err := prepare(p, key, at(4, "b"), new(coord.Head), 0, 5*time.Millisecond); err == nil || err.Busy || err.Above != at(5, "").Timestamp {
 		t.Errorf("a lower ballot: %+v", err)
 	}
-	held := &Head{Timestamp: at(7, "").Timestamp, Writer: Writer{"c", 1}}
+	held := &coord.Head{Timestamp: at(7, "").Timestamp, Writer: coord.Writer{ID: "c", Incarnation: 1}}
 	if err := prepare(p, key, at(7, "b"), held, 0, 5*time.Millisecond); err == nil {
 		t.Error("a ballot below the version that is held is accepted")
 	}
 	if err := prepare(p, key, at(8, "b"), held, at(8, "").Timestamp, 5*time.Millisecond); err == nil {
 		t.Error("a ballot at the low-water mark is accepted")
 	}
-	if _, err := p.Prepare(key, at(3600*second, "b"), IntentWrite, false, held, 0, 5*time.Millisecond, 0); !errors.Is(err, ErrReplicaRejected) || errors.As(err, new(*PreemptedError)) {
+	if _, err := p.Prepare(key, at(3600*second, "b"), coord.IntentWrite, false, held, 0, 5*time.Millisecond, 0); !errors.Is(err, coord.ErrReplicaRejected) || errors.As(err, new(*coord.PreemptedError)) {
 		t.Errorf("a ballot an hour ahead: %v", err)
 	}
 
 	stored := p.Stored()
-	if cover, err := p.Prepare(key, at(6, "a"), IntentWrite, false, new(Head), 0, 0, 0); stored <= at(6, "").Timestamp || cover != (Cover{}) || err != nil {
+	if cover, err := p.Prepare(key, at(6, "a"), coord.IntentWrite, false, new(coord.Head), 0, 0, 0); stored <= at(6, "").Timestamp || cover != (Cover{}) || err != nil {
 		t.Errorf("the stored number is %d, then %+v, %v", stored, cover, err)
 	}
 	promised := p.Of(key).Timestamp
@@ -59,13 +62,13 @@ func TestPromises(t *testing.T) {
 		t.Errorf("the low-water mark is %d", mark)
 	}
 	restarted := NewPromises(stored, clock, time.Minute)
-	if err := prepare(restarted, other, at(6, "b"), new(Head), 0, 0); err == nil || err.Above != stored {
+	if err := prepare(restarted, other, at(6, "b"), new(coord.Head), 0, 0); err == nil || err.Above != stored {
 		t.Errorf("a ballot below the stored number: %+v", err)
 	}
 
 	// Promises are forgotten after a while, and then count for all keys.
 	for i := range int64(4) {
-		if err := prepare(p, other, at(10*(i+1), "a"), new(Head), 0, time.Duration(i)*time.Minute); err != nil {
+		if err := prepare(p, other, at(10*(i+1), "a"), new(coord.Head), 0, time.Duration(i)*time.Minute); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -77,43 +80,43 @@ func TestPromises(t *testing.T) {
 func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
 	wall := time.Unix(1000, 0)
 	p := NewPromises(0, func() time.Time { return wall }, time.Minute)
-	far := Ballot{wall.Add(time.Hour).UnixNano(), Writer{"c1", 1}}
+	far := coord.Ballot{Timestamp: wall.Add(time.Hour).UnixNano(), Writer: coord.Writer{ID: "c1", Incarnation: 1}}
 	for i, key := range []string{"a", "b", "c", "d"} {
-		cover, err := p.Prepare(&Position{Key: key}, far, IntentPropose, false, new(Head), 0, time.Duration(i)*time.Minute, 0)
+		cover, err := p.Prepare(&coord.Position{Key: key}, far, coord.IntentPropose, false, new(coord.Head), 0, time.Duration(i)*time.Minute, 0)
 		if err != nil || cover != (Cover{LowWaterMark: far.Timestamp}) {
 			t.Fatalf("%s: %+v, %v", key, cover, err)
 		}
 	}
-	if got := p.Of(&Position{Key: "other"}); got != (Ballot{}) {
+	if got := p.Of(&coord.Position{Key: "other"}); got != (coord.Ballot{}) {
 		t.Errorf("another key is promised to %v", got)
 	}
 }
 
 func TestMarkRejectsProposals(t *testing.T) {
 	wall := time.Unix(1000, 0)
-	proposal := Head{Timestamp: wall.UnixNano(), Writer: Writer{ID: "c1", Incarnation: 1}}
+	proposal := coord.Head{Timestamp: wall.UnixNano(), Writer: coord.Writer{ID: "a", Incarnation: 1}}
 	for ahead, want := range map[time.Duration]bool{-1: true, 0: false, time.Minute: false, time.Hour: false} {
-		if store, err := Admit(new(Head), wall.Add(ahead).UnixNano(), Ballot{}, &proposal, IntentPropose, wall, time.Minute); store != want {
+		if store, err := Admit(new(coord.Head), wall.Add(ahead).UnixNano(), coord.Ballot{}, &proposal, coord.IntentPropose, wall, time.Minute); store != want {
 			t.Errorf("a low-water mark %v ahead: stored %t, %v", ahead, store, err)
 		}
 	}
 }
 
-func lowWaterMark(p *Promises, key *Position, mark int64) int64 {
-	mark, _ = p.Report(key, new(Head), mark)
+func lowWaterMark(p *Promises, key *coord.Position, mark int64) int64 {
+	mark, _ = p.Report(key, new(coord.Head), mark)
 	return mark
 }
 
 func TestUndecidedBallotsOutlastTheirPromises(t *testing.T) {
 	p := NewPromises(0, func() time.Time { return time.Unix(1000, 0) }, time.Minute)
-	keys := map[string]*Position{}
-	prepare := func(name string, timestamp int64, repeats bool, now time.Duration) Ballot {
+	keys := map[string]*coord.Position{}
+	prepare := func(name string, timestamp int64, repeats bool, now time.Duration) coord.Ballot {
 		t.Helper()
 		if keys[name] == nil { // each in a range of its own
-			keys[name] = &Position{Token: ring.Token(len(keys)) << (64 - RangeBits), Key: name}
+			keys[name] = &coord.Position{Token: ring.Token(len(keys)) << (64 - coord.RangeBits), Key: name}
 		}
-		b := Ballot{timestamp, Writer{ID: "a"}}
-		if _, err := p.Prepare(keys[name], b, IntentWrite, repeats, new(Head), 0, now, 0); err != nil {
+		b := coord.Ballot{Timestamp: timestamp, Writer: coord.Writer{ID: "a"}}
+		if _, err := p.Prepare(keys[name], b, coord.IntentWrite, repeats, new(coord.Head), 0, now, 0); err != nil {
 			t.Fatal(err)
 		}
 		return b
@@ -121,7 +124,7 @@ func TestUndecidedBallotsOutlastTheirPromises(t *testing.T) {
 	check := func(when string, want map[string]int64) {
 		t.Helper()
 		for name, key := range keys {
-			if _, got := p.Report(key, &Head{Timestamp: 1}, 0); got != want[name] {
+			if _, got := p.Report(key, &coord.Head{Timestamp: 1}, 0); got != want[name] {
 				t.Errorf("%s: key %q is undecided up to %d, want %d", when, name, got, want[name])
 			}
 		}
@@ -133,7 +136,7 @@ func TestUndecidedBallotsOutlastTheirPromises(t *testing.T) {
 	p.Release(keys["released"], released)
 	prepare("read", 30, true, 0)
 	b := prepare("accepted", 40, false, 0)
-	p.Accept(keys["accepted"], &Head{Timestamp: b.Timestamp, Writer: b.Writer, History: new(Head).Changed(b, 0)}, true, 0)
+	p.Accept(keys["accepted"], &coord.Head{Timestamp: b.Timestamp, Writer: b.Writer, History: new(coord.Head).Changed(b, 0)}, true, 0)
 	check("in memory", map[string]int64{"abandoned": 10, "accepted": 40})
 
 	for i := range 2 {
@@ -143,7 +146,7 @@ func TestUndecidedBallotsOutlastTheirPromises(t *testing.T) {
 
 	stored := p.Stored()
 	p = NewPromises(stored, p.wall, time.Minute)
-	if _, got := p.Report(keys["abandoned"], &Head{Timestamp: 1}, 0); got != stored {
+	if _, got := p.Report(keys["abandoned"], &coord.Head{Timestamp: 1}, 0); got != stored {
 		t.Errorf("after a restart: undecided up to %d, want %d", got, stored)
 	}
 }

@@ -1,10 +1,12 @@
-package coord
+// Package headcodec encodes the heads of versions for disks, backups and messages.
+package headcodec
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 // The binary form of a Head, as storage nodes and idempotency stores keep it:
@@ -38,11 +40,8 @@ const (
 	typeShift     = 5
 )
 
-// ErrCorrupt is wrapped by every decoding error.
-var ErrCorrupt = errors.New("corrupt record")
-
 // AppendHead appends the binary form of h to dst. h must exist.
-func AppendHead(dst []byte, h *Head) []byte {
+func AppendHead(dst []byte, h *coord.Head) []byte {
 	flags := byte(h.Type) << typeShift
 	if h.Tombstone {
 		flags |= flagTombstone
@@ -84,12 +83,12 @@ func AppendHead(dst []byte, h *Head) []byte {
 }
 
 // AppendLock appends the binary form of l to dst.
-func AppendLock(dst []byte, l *Lock) []byte {
+func AppendLock(dst []byte, l *coord.Lock) []byte {
 	return appendString(binary.AppendUvarint(append(dst, l.ID[:]...), uint64(l.Since)), l.Record)
 }
 
 // AppendHistory appends the binary form of h to dst.
-func AppendHistory(dst []byte, h *History) []byte {
+func AppendHistory(dst []byte, h *coord.History) []byte {
 	dst = binary.AppendUvarint(dst, uint64(h.Part))
 	dst = binary.AppendUvarint(dst, uint64(h.Plain.Timestamp))
 	if h.Plain.Timestamp != 0 {
@@ -113,30 +112,30 @@ func appendString(dst []byte, s string) []byte {
 // follow it. The head does not refer to b. If intern is not nil, it converts
 // the bytes of a coordinator's id to a string, so that a reader of many heads
 // can share the few ids that exist.
-func DecodeHead(b []byte, intern func([]byte) string) (h Head, rest []byte, err error) {
+func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte, err error) {
 	if intern == nil {
 		intern = func(b []byte) string { return string(b) }
 	}
 	if len(b) < 2 {
-		return Head{}, nil, fmt.Errorf("decode version: %w: %d bytes", ErrCorrupt, len(b))
+		return coord.Head{}, nil, fmt.Errorf("decode version: %w: %d bytes", coord.ErrCorrupt, len(b))
 	}
-	if h.Type = ValueType(b[1] >> typeShift); b[0] != headFormat || !h.Type.Known() {
-		return Head{}, nil, fmt.Errorf("decode version: %w: format %d, flags %#x; this release knows format %d",
-			ErrCorrupt, b[0], b[1], headFormat)
+	if h.Type = coord.ValueType(b[1] >> typeShift); b[0] != headFormat || !h.Type.Known() {
+		return coord.Head{}, nil, fmt.Errorf("decode version: %w: format %d, flags %#x; this release knows format %d",
+			coord.ErrCorrupt, b[0], b[1], headFormat)
 	}
 	d := decoder{rest: b[2:], intern: intern}
-	if h.Tombstone = b[1]&flagTombstone != 0; h.Tombstone && h.Type != TypeString {
+	if h.Tombstone = b[1]&flagTombstone != 0; h.Tombstone && h.Type != coord.TypeString {
 		d.fail("tombstone with a type")
 	}
 	h.Timestamp = d.int63("timestamp")
 	h.Writer.ID = d.id("writer")
 	h.Writer.Incarnation = d.uvarint("incarnation")
 	entries := d.uvarint("clock size")
-	if entries > MaxClockEntries {
+	if entries > coord.MaxClockEntries {
 		d.fail("clock size")
 	}
 	if d.err == nil && entries > 0 {
-		h.Clock = make(Clock, entries)
+		h.Clock = make(coord.Clock, entries)
 		for i := range h.Clock {
 			e := &h.Clock[i]
 			e.ID = d.id("clock entry")
@@ -173,7 +172,7 @@ func DecodeHead(b []byte, intern func([]byte) string) (h Head, rest []byte, err 
 		d.fail("timestamp")
 	}
 	if d.err != nil {
-		return Head{}, nil, d.err
+		return coord.Head{}, nil, d.err
 	}
 	return h, d.rest, nil
 }
@@ -187,7 +186,7 @@ type decoder struct {
 
 func (d *decoder) fail(field string) {
 	if d.err == nil {
-		d.err = fmt.Errorf("decode version: %w: %s", ErrCorrupt, field)
+		d.err = fmt.Errorf("decode version: %w: %s", coord.ErrCorrupt, field)
 	}
 }
 
@@ -212,7 +211,7 @@ func (d *decoder) int63(field string) int64 {
 }
 
 // DecodeHistory decodes the history of a version with a timestamp.
-func DecodeHistory(b []byte, timestamp int64, intern func([]byte) string) (*History, error) {
+func DecodeHistory(b []byte, timestamp int64, intern func([]byte) string) (*coord.History, error) {
 	d := decoder{rest: b, intern: intern}
 	h := d.history(timestamp)
 	if d.err == nil && len(d.rest) > 0 {
@@ -222,22 +221,22 @@ func DecodeHistory(b []byte, timestamp int64, intern func([]byte) string) (*Hist
 }
 
 // history decodes the history of a version with a timestamp.
-func (d *decoder) history(timestamp int64) *History {
-	h := new(History)
+func (d *decoder) history(timestamp int64) *coord.History {
+	h := new(coord.History)
 	part := d.uvarint("part")
 	h.Part = uint32(part)
 	if h.Plain.Timestamp = d.int63("plain write"); h.Plain.Timestamp != 0 {
-		h.Plain.Writer = Writer{d.id("writer of the plain write"), d.uvarint("incarnation of the plain write")}
+		h.Plain.Writer = coord.Writer{ID: d.id("writer of the plain write"), Incarnation: d.uvarint("incarnation of the plain write")}
 	}
 	updates := d.uvarint("number of updates")
-	if part > math.MaxUint32 || updates > MaxUpdates || h.Plain.Timestamp > timestamp {
+	if part > math.MaxUint32 || updates > coord.MaxUpdates || h.Plain.Timestamp > timestamp {
 		d.fail("history")
 	}
 	for range updates {
 		if d.err != nil {
 			return nil
 		}
-		e := UpdateID{Timestamp: d.int63("update")}
+		e := coord.UpdateID{Timestamp: d.int63("update")}
 		if len(d.rest) < 4 || e.Timestamp == 0 || e.Timestamp > timestamp {
 			d.fail("update")
 			return nil
@@ -249,7 +248,7 @@ func (d *decoder) history(timestamp int64) *History {
 }
 
 // DecodeLock decodes a lock, which does not refer to b.
-func DecodeLock(b []byte) (*Lock, error) {
+func DecodeLock(b []byte) (*coord.Lock, error) {
 	d := decoder{rest: b}
 	l := d.lock()
 	if len(d.rest) > 0 {
@@ -258,12 +257,12 @@ func DecodeLock(b []byte) (*Lock, error) {
 	return l, d.err
 }
 
-func (d *decoder) lock() *Lock {
-	l := new(Lock)
+func (d *decoder) lock() *coord.Lock {
+	l := new(coord.Lock)
 	d.rest = d.rest[copy(l.ID[:], d.rest):]
-	l.Since = Since(d.int63("lock"))
+	l.Since = coord.Since(d.int63("lock"))
 	size := d.uvarint("record of the lock")
-	if l.Since == 0 || size == 0 || size > min(MaxRecordNameBytes, uint64(len(d.rest))) {
+	if l.Since == 0 || size == 0 || size > min(coord.MaxRecordNameBytes, uint64(len(d.rest))) {
 		d.fail("lock")
 		return nil
 	}
@@ -273,7 +272,7 @@ func (d *decoder) lock() *Lock {
 
 func (d *decoder) id(field string) string {
 	size := d.uvarint(field)
-	if size == 0 || size > MaxIDBytes || size > uint64(len(d.rest)) {
+	if size == 0 || size > coord.MaxIDBytes || size > uint64(len(d.rest)) {
 		d.fail(field)
 		return ""
 	}

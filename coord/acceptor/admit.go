@@ -1,14 +1,17 @@
-package coord
+// Package acceptor makes the decisions of a storage node in its role as a Paxos acceptor
+// (Lamport, "Paxos Made Simple", 2001). The package does no I/O, so real and simulated nodes share the code.
+//
+// Promises.Prepare is phase 1, and Admit followed by Promises.Accept is phase 2. The invariant: after a node has
+// promised a ballot for a key, the node stores no uncommitted version with a lower ballot, even after a restart.
+// For example, a node that has promised ballot 7 rejects a write at timestamp 5 with a *coord.PreemptedError.
+package acceptor
 
 import (
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
-
-// DefaultMaxClockOffset is how far ahead of a replica's clock a new version's
-// timestamp may be. A higher offset is treated as the sign of a broken clock.
-const DefaultMaxClockOffset = time.Minute
 
 // justAbove is how far a new version may always be above what a replica holds
 // or has dropped, no matter how far both are ahead of the replica's clock. A
@@ -31,7 +34,7 @@ const justAbove = time.Second
 // replica's own time, fails with ErrReplicaRejected, unless it is just above held or the low-water mark
 // (see Call.LowWaterMark). The timestamps of other versions have passed this check before, or
 // follow one that has.
-func Admit(held *Head, mark int64, promised Ballot, incoming *Head, intent Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
+func Admit(held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head, intent coord.Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
 	if mutant.Planted == mutant.BlindApply || mutant.Planted == mutant.TombstoneAbsent && held.Tombstone {
 		return true, nil
 	}
@@ -39,22 +42,22 @@ func Admit(held *Head, mark int64, promised Ballot, incoming *Head, intent Inten
 	if order == 0 || order < 0 && mutant.Planted == mutant.AckBelowHeld {
 		return false, nil
 	}
-	if intent != IntentRepair && !(intent == IntentWrite && mutant.Planted == mutant.PlainPasses) {
-		if held.conditional() && held.Ballot().Compare(promised) > 0 {
+	if intent != coord.IntentRepair && !(intent == coord.IntentWrite && mutant.Planted == mutant.PlainPasses) {
+		if held.Conditional() && held.Ballot().Compare(promised) > 0 {
 			promised = held.Ballot()
 		}
 		own := incoming.Ballot() == promised && mark > wall.Add(maxOffset).UnixNano()
 		if mark >= promised.Timestamp && !own && mutant.Planted != mutant.BallotBelowLowWaterMark {
-			promised = Ballot{mark, lastWriter}
+			promised = coord.Ballot{Timestamp: mark, Writer: lastWriter}
 		}
 		if incoming.Ballot().Compare(promised) < 0 {
-			return false, &PreemptedError{Above: promised.Timestamp}
+			return false, &coord.PreemptedError{Above: promised.Timestamp}
 		}
 	}
 	if order < 0 {
 		return false, nil
 	}
-	if intent == IntentWrite {
+	if intent == coord.IntentWrite {
 		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, mark, promised.Timestamp), wall, maxOffset); err != nil {
 			return false, err
 		}

@@ -1,4 +1,4 @@
-package coord
+package acceptor
 
 import (
 	"fmt"
@@ -8,28 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
-
-// PreemptedError is how a replica rejects a ballot that is too low. It wraps
-// ErrReplicaRejected.
-type PreemptedError struct {
-	// Above is the timestamp that the next ballot must exceed.
-	Above int64
-	// Busy means that another operation is about to propose a version. The
-	// rejection then says nothing about the ballot.
-	Busy bool
-}
-
-func (e *PreemptedError) Error() string {
-	if e.Busy {
-		return fmt.Sprintf("%v: another operation is changing the key", ErrReplicaRejected)
-	}
-	return fmt.Sprintf("%v: a later operation has changed the key or is about to", ErrReplicaRejected)
-}
-
-// Unwrap returns ErrReplicaRejected.
-func (e *PreemptedError) Unwrap() error { return ErrReplicaRejected }
 
 const (
 	// promiseMemory is how long a replica remembers the promise for a key at
@@ -65,13 +46,13 @@ type Promises struct {
 
 	mu            sync.RWMutex
 	stored        int64
-	recent, older map[Position]promise
+	recent, older map[coord.Position]promise
 	turned        time.Duration
 	undecided     map[uint16]int64 // by range: the highest among the promises that were forgotten
 }
 
 type promise struct {
-	ballot    Ballot
+	ballot    coord.Ballot
 	busyUntil time.Duration
 	marked    bool // the low-water mark of its range covers it
 	// undecided is the highest timestamp that was promised for a change and not released. A release
@@ -90,7 +71,7 @@ type Cover struct {
 // it has stored, or 0. Wall is its wall clock. A ballot that is more than maxOffset ahead of
 // it is far ahead.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
-	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[Position]promise{}, undecided: map[uint16]int64{}}
+	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[coord.Position]promise{}, undecided: map[uint16]int64{}}
 	if mutant.Planted != mutant.PromiseInMemory {
 		p.rest.Store(stored)
 	}
@@ -98,10 +79,10 @@ func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *
 }
 
 // lastWriter is higher than every writer.
-var lastWriter = Writer{"\xff", math.MaxUint64}
+var lastWriter = coord.Writer{ID: "\xff", Incarnation: math.MaxUint64}
 
 // Of returns the ballot that is promised for a key.
-func (p *Promises) Of(key *Position) Ballot {
+func (p *Promises) Of(key *coord.Position) coord.Ballot {
 	if p.size.Load() > 0 {
 		p.mu.RLock()
 		defer p.mu.RUnlock()
@@ -111,24 +92,24 @@ func (p *Promises) Of(key *Position) Ballot {
 }
 
 // general returns the ballot that is promised for keys without a promise of their own.
-func (p *Promises) general() Ballot {
+func (p *Promises) general() coord.Ballot {
 	if rest := p.rest.Load(); rest != 0 {
-		return Ballot{rest, lastWriter}
+		return coord.Ballot{Timestamp: rest, Writer: lastWriter}
 	}
-	return Ballot{}
+	return coord.Ballot{}
 }
 
 // Report returns Call.LowWaterMark and Call.Undecided for a key. Held is the version that the
 // replica holds, and mark the low-water mark of the key's range. A promise far ahead of the
 // clock is left out of the low-water mark unless the range is, too: the other replicas may be
 // a quorum without it.
-func (p *Promises) Report(key *Position, held *Head, mark int64) (lowWaterMark, undecided int64) {
+func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lowWaterMark, undecided int64) {
 	// The mark contains the promises of the range's former replicas.
 	promised, undecided := p.rest.Load(), max(mark, p.started)
 	if p.size.Load() > 0 {
 		p.mu.RLock()
 		known := p.find(key)
-		promised, undecided = known.ballot.Timestamp, max(undecided, known.undecided, p.undecided[RangeOf(key.Token)])
+		promised, undecided = known.ballot.Timestamp, max(undecided, known.undecided, p.undecided[coord.RangeOf(key.Token)])
 		p.mu.RUnlock()
 	}
 	if undecided <= held.Timestamp {
@@ -145,7 +126,7 @@ func (p *Promises) farAhead(timestamp int64) bool {
 }
 
 // find returns the promise for a key. mu is held.
-func (p *Promises) find(key *Position) promise {
+func (p *Promises) find(key *coord.Position) promise {
 	if known, ok := p.recent[*key]; ok {
 		return known
 	}
@@ -161,7 +142,7 @@ func (p *Promises) find(key *Position) promise {
 // above these. Other ballots, even of the same writer, are rejected as busy for the
 // time of hold: a proposal that is preempted may end in doubt. Now is the replica's own clock.
 // Repeats is Call.Repeats.
-func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, repeats bool, held *Head, mark int64, now, hold time.Duration) (Cover, error) {
+func (p *Promises) Prepare(key *coord.Position, b coord.Ballot, intent coord.Intent, repeats bool, held *coord.Head, mark int64, now, hold time.Duration) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.find(key)
@@ -172,13 +153,13 @@ func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, repeats bool,
 	order := b.Compare(known.ballot)
 	switch {
 	case known.busyUntil > now && order != 0:
-		return Cover{}, &PreemptedError{Above: above, Busy: true}
+		return Cover{}, &coord.PreemptedError{Above: above, Busy: true}
 	case order < 0 && mutant.Planted != mutant.AnyBallot,
 		b.Timestamp <= mark && mutant.Planted != mutant.BallotBelowLowWaterMark,
 		b.Compare(held.Ballot()) <= 0 && mutant.Planted != mutant.BallotBelowHeld:
-		return Cover{}, &PreemptedError{Above: above}
+		return Cover{}, &coord.PreemptedError{Above: above}
 	}
-	if intent != IntentPropose {
+	if intent != coord.IntentPropose {
 		if err := checkAhead(b.Timestamp, above, p.wall(), p.maxOffset); err != nil {
 			return Cover{}, err
 		}
@@ -198,8 +179,8 @@ func (p *Promises) Prepare(key *Position, b Ballot, intent Intent, repeats bool,
 
 // Accept records that Admit has let a version pass. A conditional version promises its ballot
 // if it is stored. If not, a plain write has overtaken it, and others need not wait any more.
-func (p *Promises) Accept(key *Position, h *Head, stored bool, now time.Duration) Cover {
-	if !h.conditional() {
+func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now time.Duration) Cover {
+	if !h.Conditional() {
 		return Cover{}
 	}
 	p.mu.Lock()
@@ -217,15 +198,15 @@ func (p *Promises) Accept(key *Position, h *Head, stored bool, now time.Duration
 }
 
 // Release lets others prepare a key, because nothing will be proposed under a ballot.
-func (p *Promises) Release(key *Position, b Ballot) {
+func (p *Promises) Release(key *coord.Position, b coord.Ballot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.amend(key, b, func(known *promise) { known.busyUntil, known.undecided = 0, known.before })
 }
 
 // amend changes the promise for a key if that has a certain ballot. mu is held.
-func (p *Promises) amend(key *Position, b Ballot, change func(*promise)) {
-	for _, m := range []map[Position]promise{p.recent, p.older} {
+func (p *Promises) amend(key *coord.Position, b coord.Ballot, change func(*promise)) {
+	for _, m := range []map[coord.Position]promise{p.recent, p.older} {
 		if known, ok := m[*key]; ok && known.ballot == b {
 			change(&known)
 			m[*key] = known
@@ -234,7 +215,7 @@ func (p *Promises) amend(key *Position, b Ballot, change func(*promise)) {
 }
 
 // keep records a promise. mu is held.
-func (p *Promises) keep(key *Position, made promise, now time.Duration) (cover Cover) {
+func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (cover Cover) {
 	switch timestamp := made.ballot.Timestamp; {
 	case p.farAhead(timestamp):
 		made.marked, cover.LowWaterMark = true, timestamp
@@ -251,11 +232,11 @@ func (p *Promises) keep(key *Position, made promise, now time.Duration) (cover C
 				continue
 			}
 			if _, renewed := p.recent[position]; !renewed && position != *key {
-				at := RangeOf(position.Token)
+				at := coord.RangeOf(position.Token)
 				p.undecided[at] = max(p.undecided[at], old.undecided)
 			}
 		}
-		p.older, p.recent, p.turned = p.recent, map[Position]promise{}, now
+		p.older, p.recent, p.turned = p.recent, map[coord.Position]promise{}, now
 	}
 	if _, known := p.recent[*key]; !known {
 		own := *key
@@ -281,5 +262,5 @@ func checkAhead(timestamp, known int64, wall time.Time, maxOffset time.Duration)
 		return nil
 	}
 	return fmt.Errorf("%w: timestamp is %v ahead of the replica's clock, at most %v is accepted",
-		ErrReplicaRejected, time.Unix(0, timestamp).Sub(wall).Round(time.Millisecond), maxOffset)
+		coord.ErrReplicaRejected, time.Unix(0, timestamp).Sub(wall).Round(time.Millisecond), maxOffset)
 }
