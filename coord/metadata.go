@@ -88,14 +88,24 @@ const MaxCheckpoint = 64 << 10
 // and leases. Methods are safe for concurrent use and return when their
 // context ends. They wrap ErrMetadataUnavailable if the store did not respond.
 type Metadata interface {
-	// AcquireIdentity takes nodeID for this process and increments its
-	// incarnation, which starts at 1. If another running process holds the id,
-	// it waits until ctx ends. It then fails with ErrNodeIDTaken and names the
-	// holder. With AutoNodeID it takes a free id, which the Identity contains.
-	AcquireIdentity(ctx context.Context, nodeID string) (Identity, error)
+	TenantStore
+	CatalogStore
+	Checkpoints
+	LeaseStore
+	Registry
+	Connection
+}
 
+// TenantStore keeps the tenants.
+type TenantStore interface {
 	// Tenant returns a tenant, or ErrTenantNotFound.
 	Tenant(ctx context.Context, id string) (Tenant, error)
+	// Tenants lists at most limit tenants whose ids are higher than after, in
+	// byte order of their ids.
+	Tenants(ctx context.Context, after string, limit int) ([]Tenant, error)
+	// ReplicationFactors lists the distinct replication factors of all tenants
+	// in ascending order.
+	ReplicationFactors(ctx context.Context) ([]int, error)
 	// CreateTenant creates a tenant, or returns ErrTenantExists. If epoch is
 	// neither 0 nor the current epoch of the topology, the decision to create
 	// the tenant is outdated, and the call fails with ErrMigrationConflict.
@@ -112,13 +122,10 @@ type Metadata interface {
 	DeletedKeyspaces(ctx context.Context, after string, limit int) ([]string, error)
 	// ForgetKeyspace removes a keyspace from that list, if it is there.
 	ForgetKeyspace(ctx context.Context, keyspace string) error
-	// Tenants lists at most limit tenants whose ids are higher than after, in
-	// byte order of their ids.
-	Tenants(ctx context.Context, after string, limit int) ([]Tenant, error)
-	// ReplicationFactors lists the distinct replication factors of all tenants
-	// in ascending order.
-	ReplicationFactors(ctx context.Context) ([]int, error)
+}
 
+// CatalogStore keeps the topology, and restores the catalog from the copies on storage nodes.
+type CatalogStore interface {
 	// Topology returns a consistent snapshot. It is the zero Topology before
 	// the first SetTopology.
 	Topology(ctx context.Context) (Topology, error)
@@ -130,7 +137,6 @@ type Metadata interface {
 	// 1, or if a condition of the step does not hold. If the store did not
 	// respond, the step may have taken effect.
 	SetTopology(ctx context.Context, step TopologyStep) error
-
 	// TenantRecords lists at most limit records of tenants and deletions whose ids are not
 	// below from, in byte order of their ids.
 	TenantRecords(ctx context.Context, from string, limit int) ([]TenantRecord, error)
@@ -138,27 +144,44 @@ type Metadata interface {
 	// the topology has another version than r.Replaces. DeletedKeyspaces lists the keyspaces
 	// whose deletion was restored.
 	Restore(ctx context.Context, r Restoration) error
+}
 
+// Checkpoints keeps small documents by name, such as the progress of background work.
+type Checkpoints interface {
 	// Checkpoint returns the data that was last saved under a name, or nil.
 	Checkpoint(ctx context.Context, name string) ([]byte, error)
 	// SaveCheckpoint replaces the data that is saved under a name. It accepts
 	// up to MaxCheckpoint bytes; nil removes the checkpoint.
 	SaveCheckpoint(ctx context.Context, name string, data []byte) error
+}
 
+// LeaseStore grants each named lease to one coordinator at a time.
+type LeaseStore interface {
 	// AcquireLease gives holder a lease that lasts for ttl by the store's
 	// clock, unless someone else holds it. The holder renews it in the same
 	// way. It reports whether holder has the lease now.
 	AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error)
 	// ReleaseLease ends the lease of holder, if it has one.
 	ReleaseLease(ctx context.Context, name, holder string) error
+}
 
+// Registry assigns node ids to coordinators and lists the running coordinators.
+type Registry interface {
+	// AcquireIdentity takes nodeID for this process and increments its
+	// incarnation, which starts at 1. If another running process holds the id,
+	// it waits until ctx ends. It then fails with ErrNodeIDTaken and names the
+	// holder. With AutoNodeID it takes a free id, which the Identity contains.
+	AcquireIdentity(ctx context.Context, nodeID string) (Identity, error)
 	// Announce records a running coordinator for ttl by the store's clock. It
 	// replaces the record of an earlier incarnation with the same node id. A ttl
 	// of 0 removes the record.
 	Announce(ctx context.Context, self RunningCoordinator, ttl time.Duration) error
 	// Coordinators lists the recorded coordinators, ordered by node id.
 	Coordinators(ctx context.Context) ([]RunningCoordinator, error)
+}
 
+// Connection is an open connection to a store.
+type Connection interface {
 	// Ping checks whether the store responds.
 	Ping(ctx context.Context) error
 	Close() error

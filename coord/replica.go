@@ -3,6 +3,7 @@ package coord
 import (
 	"cmp"
 	"context"
+	"io"
 	"time"
 
 	"github.com/pairdb/coordinator/ring"
@@ -134,6 +135,16 @@ func (c *Call) Finish(err error) {
 // it was given (see Admit). The update is atomic, and durable before the node
 // responds. All methods are safe for concurrent use.
 type Replica interface {
+	KeyServer
+	NodeReporter
+	Scanner
+	NodeMaintainer
+	// Closer finishes all calls in flight with ErrReplicaUnavailable. No method may be called after Close.
+	io.Closer
+}
+
+// KeyServer is the role of a storage node that reads and writes single keys.
+type KeyServer interface {
 	// Do starts a call and returns at once. The call finishes exactly once:
 	// with a response, or with an error no later than shortly after its
 	// deadline. If too many calls are waiting, it finishes at once with
@@ -143,6 +154,10 @@ type Replica interface {
 	// succeed. It does not ask the node. If there is no connection, it makes
 	// the replica connect at once.
 	Unavailable() error
+}
+
+// NodeReporter is the role of a storage node that reports on the node itself.
+type NodeReporter interface {
 	// Heartbeat returns what the node has reported last. An idle node reports at
 	// least every MessageLifetime / 4.
 	Heartbeat() Heartbeat
@@ -153,14 +168,10 @@ type Replica interface {
 	// expired by the node's wall clock. It accepts at most MaxSizes keyspaces. It fails with
 	// ErrReplicaUnavailable while the node still counts, after its start.
 	Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
-	// DropExpiredValues drops the bytes of values that expired before a time, in nanoseconds since 1970,
-	// and also by the node's wall clock. Their heads stay, marked Head.Stripped. Checksums,
-	// ages and change logs stay the same. A replica limits its work, and reports whether
-	// more is left.
-	DropExpiredValues(ctx context.Context, before int64) (more bool, err error)
-	// Catalog changes and reads the node's copy of the catalog. A call of any other kind
-	// with a higher epoch makes the node adopt that epoch, but without the topology.
-	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
+}
+
+// Scanner is the role of a storage node that reads many keys at once.
+type Scanner interface {
 	// Scan lists keys in the order of Position.
 	Scan(context.Context, ScanRequest) (ScanPage, error)
 	// Checksums returns checksums of what the node holds in spans, so that nodes
@@ -172,6 +183,13 @@ type Replica interface {
 	// the first call on. It fails with ErrChangesForgotten if it does not
 	// remember all changes since the position.
 	Changes(context.Context, ChangesRequest) (ChangesPage, error)
+}
+
+// NodeMaintainer is the role of a storage node that serves the background work of coordinators.
+type NodeMaintainer interface {
+	// Catalog changes and reads the node's copy of the catalog. A call of any other kind
+	// with a higher epoch makes the node adopt that epoch, but without the topology.
+	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
 	// LowWaterMarks raises the low-water marks (see Call.LowWaterMark) of ranges to at least the
 	// given timestamps, durably before it returns. It returns the low-water marks of
 	// all ranges that have one, in order. Each is reported as at least the highest
@@ -179,6 +197,15 @@ type Replica interface {
 	// Generation is the same as in Call. The replica does not keep raise, and
 	// the caller owns the result.
 	LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []LowWaterMark) ([]LowWaterMark, error)
+	// DropExpiredValues drops the bytes of values that expired before a time, in nanoseconds since 1970,
+	// and also by the node's wall clock. Their heads stay, marked Head.Stripped. Checksums,
+	// ages and change logs stay the same. A replica limits its work, and reports whether
+	// more is left.
+	DropExpiredValues(ctx context.Context, before int64) (more bool, err error)
+	// DropDamaged deletes the keys in the damaged spans (see NodeDescription.Damaged) that lie
+	// within the given ones, so that they can be written again. Promises and low-water marks
+	// stay. The epoch must not be 0, and is checked as in ScanRequest.
+	DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error
 	// RaiseGeneration raises the generation of the node's disk, and returns it once it
 	// is durable. It stays the same if nothing has changed on the disk since it
 	// was raised last. So a copy of the disk that lacks something from before
@@ -189,13 +216,6 @@ type Replica interface {
 	// UUID, in one step, if the disk's generation is below the given one. It
 	// reports whether the disk has this UUID now.
 	Wipe(ctx context.Context, below uint64, uuid string) (bool, error)
-	// DropDamaged deletes the keys in the damaged spans (see NodeDescription.Damaged) that lie
-	// within the given ones, so that they can be written again. Promises and low-water marks
-	// stay. The epoch must not be 0, and is checked as in ScanRequest.
-	DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error
-	// Close finishes all calls in flight with ErrReplicaUnavailable and frees
-	// the replica's resources. No method may be called after it.
-	Close() error
 }
 
 // LostCommitChecker is implemented by a storage node that can outlive its connections.

@@ -21,12 +21,6 @@ import (
 // at the end. Requests with an idempotency key are rejected until the missing records
 // would have expired.
 
-// Checkpoints remembers the generation of a directory. coord.Metadata implements it.
-type Checkpoints interface {
-	Checkpoint(ctx context.Context, name string) ([]byte, error)
-	SaveCheckpoint(ctx context.Context, name string, data []byte) error
-}
-
 const (
 	raiseEvery        = time.Minute
 	checkpointTimeout = 5 * time.Second

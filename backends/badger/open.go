@@ -30,7 +30,7 @@ type IdempotencyOptions struct {
 	// Checkpoints remembers the generation of the directory, so that an older copy of it
 	// is recognised. Nil: that is not checked. With AcceptOlder, an older copy is used
 	// like the newest one.
-	Checkpoints Checkpoints
+	Checkpoints coord.Checkpoints
 	AcceptOlder bool
 	// Warn is called with each failure in the background, from any goroutine.
 	Warn func(message string)

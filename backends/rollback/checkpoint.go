@@ -12,16 +12,10 @@ import (
 // saveInterval is the least time between two periodic saves.
 const saveInterval = 10 * time.Second
 
-// Checkpoints stores small documents by name. coord.Metadata implements it.
-type Checkpoints interface {
-	Checkpoint(ctx context.Context, name string) ([]byte, error)
-	SaveCheckpoint(ctx context.Context, name string, data []byte) error
-}
-
 // checkpoint hands the newest samples to the next process. Its calls are repeated in a later
 // round if they fail. One goroutine uses it.
 type checkpoint struct {
-	store   Checkpoints
+	store   coord.Checkpoints
 	name    string
 	samples *samples
 

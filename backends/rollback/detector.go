@@ -29,7 +29,7 @@ type Options struct {
 	// Wall is the clock by which it does. Default time.Now.
 	Wall func() time.Time
 	// Checkpoints keeps samples for the next process with the same NodeID.
-	Checkpoints Checkpoints
+	Checkpoints coord.Checkpoints
 	NodeID      string
 	// Warn is called for each loss. Calls do not overlap.
 	Warn func(message string)

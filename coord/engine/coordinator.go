@@ -73,7 +73,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		NodeID: func() string { return state.Identity.Writer().ID }, Wall: state.Clock.Wall, Report: state.Report,
 	})
 	c.repairer = repair.New(state, c.kv, repair.Options{
-		Metadata: o.Metadata, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
+		ReplicationFactors: o.Metadata.ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.rebalancer = rebalance.New(state, c.kv, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay})
 	c.collector = gc.New(state, o.Metadata, c.kv, c.txns, gc.Options{

@@ -20,7 +20,7 @@ const (
 // changes, anti-entropy and garbage collection. The lease only avoids duplicate work.
 // Every step of a task is safe even if several coordinators take it.
 type maintenanceLease struct {
-	metadata coord.Metadata
+	metadata coord.LeaseStore
 	report   func(ctx context.Context, what string, err error)
 	isolated func() bool // another coordinator can do the tasks, and this one cannot
 	holder   string      // unique even among processes with the same node id

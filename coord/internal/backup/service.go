@@ -11,9 +11,9 @@ import (
 
 // Options configures a Service.
 type Options struct {
-	Metadata       coord.Metadata // keeps the time of the last backup
-	CopyRate       int64          // bytes per second that one export reads
-	TombstoneGrace time.Duration  // limits the age of the base of an incremental backup
+	Metadata       coord.Checkpoints // keeps the time of the last backup
+	CopyRate       int64             // bytes per second that one export reads
+	TombstoneGrace time.Duration     // limits the age of the base of an incremental backup
 }
 
 // Service exports and imports the versions of tenants. It is safe for concurrent use.

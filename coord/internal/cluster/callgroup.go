@@ -20,7 +20,7 @@ func NewCallGroup() *CallGroup {
 }
 
 // Start passes a call to a replica.
-func (g *CallGroup) Start(r coord.Replica, call *coord.Call) {
+func (g *CallGroup) Start(r coord.KeyServer, call *coord.Call) {
 	call.Caller = g
 	g.left.Add(1)
 	r.Do(call)

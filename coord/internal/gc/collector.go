@@ -10,6 +10,14 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
+// Metadata is the part of coord.Metadata that this package uses.
+type Metadata interface {
+	coord.Checkpoints
+	ReplicationFactors(ctx context.Context) ([]int, error)
+	DeletedKeyspaces(ctx context.Context, after string, limit int) ([]string, error)
+	ForgetKeyspace(ctx context.Context, keyspace string) error
+}
+
 // Options configures a Collector.
 type Options struct {
 	// TombstoneGrace is how long all replicas must have held a tombstone.
@@ -33,7 +41,7 @@ type Sweeper interface {
 type Collector struct {
 	options     Options
 	cluster     *cluster.Cluster
-	metadata    coord.Metadata
+	metadata    Metadata
 	updater     Updater
 	sweeper     Sweeper
 	collected   atomic.Int64
@@ -41,7 +49,7 @@ type Collector struct {
 }
 
 // New returns a Collector.
-func New(c *cluster.Cluster, metadata coord.Metadata, updater Updater, sweeper Sweeper, options Options) *Collector {
+func New(c *cluster.Cluster, metadata Metadata, updater Updater, sweeper Sweeper, options Options) *Collector {
 	return &Collector{options: options, cluster: c, metadata: metadata, updater: updater, sweeper: sweeper}
 }
 

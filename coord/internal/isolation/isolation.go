@@ -39,16 +39,10 @@ const (
 	reportLifetime = 8 * time.Second
 )
 
-// Checkpoints is the part of coord.Metadata that carries questions and reports.
-type Checkpoints interface {
-	Checkpoint(ctx context.Context, name string) ([]byte, error)
-	SaveCheckpoint(ctx context.Context, name string, data []byte) error
-}
-
 // Detector is one coordinator's part. Isolated is safe for concurrent use.
 type Detector struct {
 	cluster  *cluster.Cluster
-	store    Checkpoints
+	store    coord.Checkpoints
 	changed  func(isolated bool)
 	isolated atomic.Bool
 
@@ -59,7 +53,7 @@ type Detector struct {
 }
 
 // New returns a Detector that calls changed, unless it is nil, when Isolated changes.
-func New(c *cluster.Cluster, store Checkpoints, changed func(isolated bool)) *Detector {
+func New(c *cluster.Cluster, store coord.Checkpoints, changed func(isolated bool)) *Detector {
 	return &Detector{cluster: c, store: store, changed: changed}
 }
 

@@ -11,6 +11,14 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/kv"
 )
 
+// Metadata is the part of coord.Metadata that this package uses.
+type Metadata interface {
+	coord.Checkpoints
+	ReplicationFactors(ctx context.Context) ([]int, error)
+	Tenant(ctx context.Context, id string) (coord.Tenant, error)
+	Topology(ctx context.Context) (coord.Topology, error)
+}
+
 // Options configures a Rebalancer.
 type Options struct {
 	CopyRate     int64         // bytes per second
@@ -23,7 +31,7 @@ type Rebalancer struct {
 	options  Options
 	cluster  *cluster.Cluster
 	kv       *kv.Executor
-	metadata coord.Metadata
+	metadata Metadata
 
 	wake     chan struct{} // capacity 1
 	polled   time.Time     // when migrate last read the store
@@ -38,7 +46,7 @@ type Rebalancer struct {
 }
 
 // New returns a Rebalancer that copies keys through x.
-func New(c *cluster.Cluster, x *kv.Executor, metadata coord.Metadata, options Options) *Rebalancer {
+func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options) *Rebalancer {
 	return &Rebalancer{options: options, cluster: c, kv: x, metadata: metadata, wake: make(chan struct{}, 1)}
 }
 

@@ -16,7 +16,7 @@ import (
 
 // Options configures a Repairer.
 type Options struct {
-	Metadata coord.Metadata
+	ReplicationFactors func(context.Context) ([]int, error)
 	// Hints stores the dirty ranges. It may be nil if Handoff has no store.
 	Hints   coord.Hints
 	Handoff *handoff.Handoff
@@ -125,7 +125,7 @@ func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.D
 		return nil, fmt.Errorf("%w: migration %s is in progress and compares what it moves; repair again when it has ended", coord.ErrMigrationConflict, v.Migration.ID)
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	factors, err := r.options.Metadata.ReplicationFactors(bounded)
+	factors, err := r.options.ReplicationFactors(bounded)
 	cancel()
 	if err != nil || len(factors) == 0 {
 		return nil, err
