@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends/badger"
-	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/backends/redis"
 	"github.com/pairdb/coordinator/backends/rollback"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // Options choose a store for metadata and one for idempotency records.
@@ -150,14 +150,15 @@ func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) erro
 // Retry calls a function until it does not fail because a store is unavailable, or until ctx
 // ends. Waiting receives each such failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
-	for attempt := 0; ; attempt++ {
+	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
+	for {
 		value, err := try()
 		unavailable := errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrIdempotencyUnavailable)
 		if !unavailable || ctx.Err() != nil {
 			return value, err
 		}
 		waiting(doing, err)
-		backoff.Sleep(ctx, backoff.Delay(attempt, retryMin, retryMax))
+		backoff.Sleep(ctx, retry.Next())
 	}
 }
 

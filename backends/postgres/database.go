@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // database is a pool of connections. It implements sqlstore.DB.
@@ -57,9 +57,9 @@ func retryWhileUnreachable(ctx context.Context, f func(context.Context) error) e
 	if deadline, ok := ctx.Deadline(); ok {
 		longest = min(longest, time.Until(deadline)/2)
 	}
-	for attempt := 0; ; attempt++ {
+	for failures := 1; ; failures++ {
 		err := f(ctx)
-		pause := backoff.Delay(attempt, reconnectMin, longest-time.Since(began))
+		pause := backoff.Ceiling(failures, reconnectMin, longest-time.Since(began))
 		if !isBroken(err) && !isAbsent(err) || pause <= 0 || !backoff.Sleep(ctx, pause) {
 			return err
 		}

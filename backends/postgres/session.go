@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 const (
@@ -253,7 +252,8 @@ func (s *session) do(ctx context.Context, r *request) error {
 // may have missed changes.
 func (s *session) reconnect() *pgx.Conn {
 	former := s.found
-	for attempt := 0; ; attempt++ {
+	retry := backoff.Backoff{First: reconnectMin, Limit: reconnectMax}
+	for {
 		conn, err := s.resume(former)
 		if err == nil {
 			s.lost()
@@ -262,8 +262,7 @@ func (s *session) reconnect() *pgx.Conn {
 		if s.ctx.Err() != nil {
 			return nil
 		}
-		pause := backoff.Delay(attempt, reconnectMin, reconnectMax)
-		again := time.NewTimer(pause/2 + rand.N(pause))
+		again := time.NewTimer(retry.Next())
 		for waiting := true; waiting; {
 			select {
 			case r := <-s.requests:

@@ -11,7 +11,7 @@ import (
 
 	driver "github.com/redis/go-redis/v9"
 
-	"github.com/pairdb/coordinator/backends/internal/backoff"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 const (

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"sync/atomic"
 	"time"
 
 	driver "github.com/redis/go-redis/v9"
 
-	"github.com/pairdb/coordinator/backends/internal/backoff"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 const (
@@ -143,10 +142,11 @@ func (s *Store) sendBatch(batch []*step) {
 	}
 	ctx, cancel := context.WithDeadline(context.Background(), latest)
 	defer cancel()
-	for attempt := 0; len(waiting) > 0; attempt++ {
+	retry := backoff.Backoff{First: 15 * time.Millisecond, Limit: 60 * time.Millisecond}
+	for len(waiting) > 0 {
 		s.roundTrip(ctx, waiting)
 		var pause bool
-		if waiting, pause = s.settle(waiting); pause && !backoff.Sleep(ctx, retryDelay(attempt)) {
+		if waiting, pause = s.settle(waiting); pause && !backoff.Sleep(ctx, retry.Next()) {
 			for _, st := range waiting {
 				close(st.done)
 			}
@@ -188,13 +188,6 @@ func (s *Store) settle(steps []*step) (again []*step, pause bool) {
 func (st *step) timeLeft() time.Duration {
 	deadline, _ := st.ctx.Deadline()
 	return time.Until(deadline)
-}
-
-// retryDelay returns the backoff after an attempt: about 10 ms, doubled with each attempt
-// up to 40 ms.
-func retryDelay(attempt int) time.Duration {
-	d := backoff.Delay(attempt, 10*time.Millisecond, 40*time.Millisecond)
-	return d/2 + rand.N(d)
 }
 
 // roundTrip sends steps in one pipeline and stores their responses.

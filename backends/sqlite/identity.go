@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
@@ -36,10 +37,8 @@ func lockFile(ctx context.Context, path string) (*flock.Flock, error) {
 		if locked, err := lock.TryLock(); locked || err != nil {
 			return lock, err
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, lockPoll) {
 			return nil, errLocked
-		case <-time.After(lockPoll):
 		}
 	}
 }

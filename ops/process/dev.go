@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/faults"
 )
@@ -43,10 +44,8 @@ func (k *core) createDevTenant(ctx context.Context) error {
 	var waiting sync.WaitGroup
 	waiting.Go(func() {
 		for create(ctx) != nil {
-			select {
-			case <-ctx.Done():
+			if !backoff.Sleep(ctx, joinPoll) {
 				return
-			case <-time.After(joinPoll):
 			}
 		}
 		k.log.Info("the tenant default is ready")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // cachedWeight is the memory in bytes that a key in a Cache is counted with in addition to
@@ -167,7 +168,7 @@ func (c *Cache) run(ctx context.Context) {
 				c.update(&u)
 			}
 		}
-		_ = sleep(ctx, reopenMax) // Get returns the errors of its reads
+		backoff.Sleep(ctx, reopenMax) // Get returns the errors of its reads
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -88,7 +89,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		if !errors.As(err, &failed) || !errors.Is(err, ErrConditionNotMet) || failed.Current == nil {
 			return result, err
 		}
-		if sleep(ctx, rand.N(exponential(round, time.Millisecond, maxUpdateBackoff))) != nil {
+		if !backoff.Sleep(ctx, rand.N(backoff.Ceiling(round, time.Millisecond, maxUpdateBackoff))) {
 			return WriteResult{}, err
 		}
 		current = failed.Current

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -98,8 +99,8 @@ func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Err
 			req.OnWait(err)
 		}
 		// The holder may release the lease early.
-		if err := sleep(ctx, jitter(min(cmp.Or(err.RetryDelay, maxBackoff), maxBackoff))); err != nil {
-			return leaseCall{}, timedOut(true, false, err)
+		if !backoff.Sleep(ctx, backoff.Jitter(min(cmp.Or(err.RetryDelay, maxBackoff), maxBackoff))) {
+			return leaseCall{}, timedOut(true, false, ctx.Err())
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 const (
@@ -65,7 +67,7 @@ func (m *monitor) run(ctx context.Context) {
 		if m.compare(ctx, p) {
 			again = time.After(maxProbePause)
 		}
-		if sleep(ctx, minProbePause) != nil {
+		if !backoff.Sleep(ctx, minProbePause) {
 			return
 		}
 	}
@@ -88,7 +90,7 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 			firstResults.Done()
 			// While a silent coordinator holds up the comparison, this one may recover.
 			for results[i] != served {
-				if cn.redial.Need(); sleep(ctx, probeRetry) != nil {
+				if cn.redial.Need(); !backoff.Sleep(ctx, probeRetry) {
 					return
 				}
 				if p.send(ctx, cn) == served {

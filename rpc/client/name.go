@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
@@ -141,7 +142,7 @@ func (c *Client) retire(conns []*conn) {
 		return
 	}
 	c.background.Go(func() {
-		_ = sleep(c.ctx, c.opts.Timeout) // the timeout of all operations
+		backoff.Sleep(c.ctx, c.opts.Timeout) // the timeout of all operations
 		for _, cn := range conns {
 			_ = cn.close()
 		}

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -87,13 +88,13 @@ func (cn *conn) open() (*pipeline, *Error) {
 // Behind a proxy, nothing else ends the stream of a silent coordinator, or a send that is blocked on it.
 func (cn *conn) limit(ctx context.Context, p *pipeline) {
 	defer p.cancel()
-	if sleep(ctx, pipelineAge+drainGrace) != nil {
+	if !backoff.Sleep(ctx, pipelineAge+drainGrace) {
 		return
 	}
 	cn.mu.Lock()
 	due := p.due // final, because of the age
 	cn.mu.Unlock()
-	_ = sleep(ctx, time.Until(due)+drainGrace)
+	backoff.Sleep(ctx, time.Until(due)+drainGrace)
 }
 
 // send sends the queue until the stream is spent or ends, and reports whether it is spent. Calls

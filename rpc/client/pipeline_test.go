@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -66,7 +67,7 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 				continue
 			}
 			responding.Go(func() {
-				if sleep(stream.Context(), map[string]time.Duration{"slow": time.Minute, "lost": time.Hour}[op.Key]) == nil {
+				if backoff.Sleep(stream.Context(), map[string]time.Duration{"slow": time.Minute, "lost": time.Hour}[op.Key]) {
 					sending.Lock()
 					defer sending.Unlock()
 					_ = stream.Send(&pb.PipelineResponse{Answers: []*pb.PipelineAnswer{{Id: op.Id}}})

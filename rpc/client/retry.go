@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // The backoff between attempts doubles from minBackoff to maxBackoff, or to maxDialBackoff if
@@ -91,16 +93,9 @@ func Temporary(err error) bool { return callError(err, false).temporary() }
 // to 1 s, with jitter, and is at least what the coordinator has asked for in err. It fails if
 // ctx ends first.
 func Backoff(ctx context.Context, attempt int, err error) error {
-	return sleep(ctx, max(jitter(exponential(attempt, minBackoff, maxBackoff)), callError(err, false).RetryDelay))
+	backoff.Sleep(ctx, max(backoff.Jitter(backoff.Ceiling(attempt, minBackoff, maxBackoff)), callError(err, false).RetryDelay))
+	return ctx.Err()
 }
-
-// exponential returns the delay after an attempt, counted from 1. It doubles from first to limit.
-func exponential(attempt int, first, limit time.Duration) time.Duration {
-	return min(first<<min(max(attempt-1, 0), 10), limit)
-}
-
-// jitter shortens a delay by up to half.
-func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
 
 // retryDelay returns how long to wait before the next attempt.
 func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
@@ -108,7 +103,7 @@ func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
 	if e.unsent {
 		longest = maxDialBackoff
 	}
-	pause := jitter(exponential(attempt, minBackoff, longest))
+	pause := backoff.Jitter(backoff.Ceiling(attempt, minBackoff, longest))
 	if attempt == 1 && e.unsent {
 		pause = rand.N(minBackoff / 10) // another connection may work
 	}
@@ -120,15 +115,5 @@ func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
 
 // waitToRetry waits. It returns false if the pause does not end before due and before ctx.
 func waitToRetry(ctx context.Context, pause time.Duration, due time.Time) bool {
-	return time.Until(due) > pause && sleep(ctx, pause) == nil
-}
-
-// sleep waits. It fails if ctx ends first.
-func sleep(ctx context.Context, pause time.Duration) error {
-	select {
-	case <-time.After(pause):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return time.Until(due) > pause && backoff.Sleep(ctx, pause)
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync/atomic"
 	"time"
+
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // A call leaves an avoided coordinator when that has served nothing for one of these times.
@@ -71,7 +73,7 @@ func (s *standing) guard(ctx context.Context, p probe, repeatable bool) (context
 	ctx, cancel := context.WithCancelCause(ctx)
 	began := time.Now()
 	go func() {
-		for sleep(ctx, expiryInterval) == nil {
+		for backoff.Sleep(ctx, expiryInterval) {
 			if s.leaves(p, began, time.Now(), repeatable) {
 				cancel(errAvoided)
 			}

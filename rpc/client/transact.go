@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // Transact runs f as a transaction: its changes take effect together, and only if no key that it has
@@ -41,7 +43,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 		} else if result.Matched {
 			return rejection
 		}
-		if sleep(ctx, rand.N(exponential(round, time.Millisecond, maxUpdateBackoff))) != nil {
+		if !backoff.Sleep(ctx, rand.N(backoff.Ceiling(round, time.Millisecond, maxUpdateBackoff))) {
 			return &Error{
 				Code: codes.Aborted, Reason: "CONTENTION", Message: "others have changed the keys of the transaction in every round",
 				Outcome: NotApplied, Attempts: round, cause: ctx.Err(),

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -167,10 +168,8 @@ func patiently(ctx context.Context, operation func() error) error {
 		if !ok {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, max(rejected.After, time.Millisecond)) {
 			return err
-		case <-time.After(max(rejected.After, time.Millisecond)):
 		}
 	}
 	return ctx.Err()

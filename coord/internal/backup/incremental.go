@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
@@ -69,9 +70,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 		if len(start.Mark.Nodes) == len(v.Members) || time.Now().After(ends) {
 			return start, nil
 		}
-		select {
-		case <-time.After(protocol.PollMax):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, protocol.PollMax) {
 			return coord.BackupStart{}, cluster.AbandonError(ctx)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
@@ -105,10 +106,7 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 		if !restarting || before != nil && !errors.Is(before, coord.ErrCorrupt) || time.Now().After(ends) {
 			return page, err
 		}
-		select {
-		case <-time.After(protocol.PollMax):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, protocol.PollMax)
 	}
 	return page, errSilent
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // Options configures a Catalog.
@@ -60,23 +61,21 @@ const (
 // Run compares the whole catalog at once, after every reconnection to the store, and
 // periodically, until ctx ends.
 func (c *Catalog) Run(ctx context.Context) {
-	for retry := retryMin; ; {
+	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
+	for {
 		err := c.compareAll(ctx)
 		pause := c.options.Interval
 		if err == nil {
-			retry = retryMin
+			retry.Reset()
 		} else {
-			pause, retry = min(retry, pause), min(2*retry, retryMax)
+			pause = min(retry.Next(), pause)
 		}
 		// Outages of nodes and of the store are reported where they are noticed first.
 		if errors.Is(err, coord.ErrDiverged) || !errors.Is(err, coord.ErrNoQuorum) && !errors.Is(err, coord.ErrMetadataUnavailable) {
 			c.options.Report(ctx, "compare the metadata store with the storage nodes", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Wait(ctx, pause, c.wake) {
 			return
-		case <-time.After(pause):
-		case <-c.wake:
 		}
 	}
 }

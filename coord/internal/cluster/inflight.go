@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // AbandonError returns the error for a caller whose context or deadline ended
@@ -80,9 +81,6 @@ func (f *InFlight) Yield(ctx context.Context, worked time.Duration) (busy bool) 
 	if f.active.Load() < busyOperations {
 		return false
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(min(yieldFactor*worked, maxYield)):
-	}
+	backoff.Sleep(ctx, min(yieldFactor*worked, maxYield))
 	return true
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
@@ -20,9 +21,7 @@ func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.S
 		if !errors.Is(err, coord.ErrNoQuorum) || time.Now().After(ends) {
 			return responses, err
 		}
-		select {
-		case <-time.After(protocol.PollMax):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, protocol.PollMax) {
 			return nil, err
 		}
 	}

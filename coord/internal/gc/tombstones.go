@@ -104,7 +104,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		}
 		// A copy of a disk from before the tombstones must be recognised once
 		// they are gone.
-		if err := k.cluster.RaiseGenerations(ctx, slices.Collect(maps.Keys(drops))); err != nil {
+		if err := k.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Keys(drops))); err != nil {
 			return err
 		}
 		for p, items := range drops {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
@@ -198,7 +199,7 @@ func (h *Handoff) Run(ctx context.Context) {
 	defer tick.Stop()
 	var due <-chan time.Time // set while a flush is scheduled
 	resting := time.Now()    // no flush before this time, unless crowded
-	failing, pause := false, hintRetryMin
+	failing, retry := false, backoff.Backoff{First: hintRetryMin, Limit: hintRetryMax}
 	for {
 		select {
 		case <-ctx.Done():
@@ -225,11 +226,10 @@ func (h *Handoff) Run(ctx context.Context) {
 		failing = err != nil && ctx.Err() == nil
 		if failing {
 			h.cluster.Report(ctx, "store hints", err)
-			due = time.After(pause)
-			pause = min(2*pause, hintRetryMax)
+			due = time.After(retry.Next())
 			continue
 		}
-		pause = hintRetryMin
+		retry.Reset()
 		resting = time.Now().Add(restAfter(time.Since(began)))
 		if waiting, _ := h.state(); waiting {
 			due = time.After(time.Until(resting))

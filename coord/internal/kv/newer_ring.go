@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
@@ -43,10 +44,7 @@ func (x *Executor) checkRings(ctx context.Context) {
 		case <-x.rings.doubted:
 		}
 		x.cluster.Report(ctx, "get a newer ring", x.cluster.CheckRing(ctx))
-		select {
-		case <-ctx.Done():
-		case <-time.After(ringRetryMax):
-		}
+		backoff.Sleep(ctx, ringRetryMax)
 	}
 }
 
@@ -162,7 +160,7 @@ func (x *Executor) Run(ctx context.Context) {
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	checks.Go(func() { x.checkRings(ctx) })
-	pause := ringRetryMin
+	delays := backoff.Backoff{First: ringRetryMin, Limit: ringRetryMax}
 	for {
 		v := x.cluster.View()
 		ready, wanted := x.rings.take(v.Topology.Epoch, x.cluster.Clock.Now())
@@ -173,12 +171,11 @@ func (x *Executor) Run(ctx context.Context) {
 		if wanted > 0 {
 			err := x.cluster.LearnRing(ctx, wanted)
 			if x.cluster.View().Topology.Epoch >= wanted {
-				pause = ringRetryMin
+				delays.Reset()
 				continue
 			}
 			x.cluster.Report(ctx, "get a newer ring", err)
-			retry = time.After(pause)
-			pause = min(2*pause, ringRetryMax)
+			retry = time.After(delays.Next())
 		}
 		select {
 		case <-ctx.Done():

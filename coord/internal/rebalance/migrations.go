@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
@@ -37,20 +38,15 @@ func (r *Rebalancer) notify() {
 func (r *Rebalancer) migrate(ctx context.Context) {
 	tick := time.NewTicker(migrationInterval)
 	defer tick.Stop()
-	pause := migrationInterval
+	retry := backoff.Backoff{First: migrationInterval, Limit: migrationRetryMax}
 	for ctx.Err() == nil {
 		more, err := r.step(ctx)
 		if err != nil && ctx.Err() == nil {
 			r.cluster.Report(ctx, "change the topology", err)
-			select {
-			case <-ctx.Done():
-			case <-r.wake:
-			case <-time.After(pause):
-			}
-			pause = min(2*pause, migrationRetryMax)
+			backoff.Wait(ctx, retry.Next(), r.wake)
 			continue
 		}
-		pause = migrationInterval
+		retry.Reset()
 		if more {
 			continue
 		}

@@ -1,12 +1,12 @@
 package txn
 
 import (
-	"context"
 	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/mutant"
@@ -42,7 +42,7 @@ func (t *transaction) wait() error {
 	if t.obstacle() <= t.since && slices.ContainsFunc(t.keys, func(k *key) bool { return k.locked }) && mutant.Planted != mutant.HoldsOn {
 		t.release(nil)
 	}
-	if !pause(t.ctx, rand.N(t.trip()), nil) {
+	if !backoff.Sleep(t.ctx, rand.N(t.trip())) {
 		return cluster.AbandonError(t.ctx)
 	}
 	return t.check(time.Time{})
@@ -63,16 +63,4 @@ func (t *transaction) claiming(options protocol.ReadOptions) protocol.ReadOption
 		}
 	}
 	return options
-}
-
-// pause sleeps, or until wake has a token. It reports false if ctx has ended.
-func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

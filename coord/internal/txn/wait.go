@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/mutant"
@@ -138,9 +139,9 @@ func (w *wait) run() {
 			longest = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
 		}
 		if w.unattended() {
-			pause(m.life, min(graceTrips*trip, maxPause), w.wake)
+			backoff.Wait(m.life, min(graceTrips*trip, maxPause), w.wake)
 		}
-		pause(m.life, rand.N(longest), nil)
+		backoff.Sleep(m.life, rand.N(longest))
 		head, err := m.store.Read(m.life, coord.ReadRequest{Tenant: w.tenant, Key: w.key, Level: coord.Quorum}, w.beginPoll(trip, longest))
 		err = unlessAbsent(err)
 		if !w.endPoll(&head, err, failures) {

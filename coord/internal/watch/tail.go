@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
@@ -52,9 +53,7 @@ func (t *tail) run(ctx context.Context) {
 		}
 		f.mu.Unlock()
 		if again {
-			select {
-			case <-time.After(protocol.PollMax):
-			case <-ctx.Done():
+			if !backoff.Sleep(ctx, protocol.PollMax) {
 				return
 			}
 		}

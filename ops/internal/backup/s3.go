@@ -12,10 +12,9 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
-)
 
-// The pause between two attempts of a request doubles from the first to the second value.
-const firstPause, longestPause = 100 * time.Millisecond, 2 * time.Second
+	"github.com/pairdb/coordinator/coord/backoff"
+)
 
 // bucket is a Store in S3. It ignores the objects of longer prefixes.
 type bucket struct {
@@ -31,7 +30,8 @@ func (b *bucket) Path(name string) string { return "s3://" + b.name + "/" + b.pr
 // the timeout has passed.
 func (b *bucket) do(ctx context.Context, verb, name string, request func() error) error {
 	var failed time.Time
-	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+	retry := backoff.Backoff{First: 100 * time.Millisecond, Limit: 2 * time.Second}
+	for {
 		err := request()
 		if err == nil {
 			return nil
@@ -39,14 +39,9 @@ func (b *bucket) do(ctx context.Context, verb, name string, request func() error
 		if failed.IsZero() {
 			failed = time.Now()
 		}
-		if temporary(err) && time.Since(failed)+pause < b.timeout {
-			select {
-			case <-time.After(pause):
-				continue
-			case <-ctx.Done():
-			}
+		if pause := retry.Next(); !temporary(err) || time.Since(failed)+pause >= b.timeout || !backoff.Sleep(ctx, pause) {
+			return fmt.Errorf("%s %s: %w", verb, b.Path(name), b.explain(err))
 		}
-		return fmt.Errorf("%s %s: %w", verb, b.Path(name), b.explain(err))
 	}
 }
 

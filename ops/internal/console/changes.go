@@ -4,9 +4,9 @@ import (
 	"context"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // serveChanges sends an event at the beginning, and two after a change of a key, because the last
@@ -40,9 +40,7 @@ func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine En
 				if err := send("change", struct{}{}); err != nil {
 					return err
 				}
-				select {
-				case <-time.After(interval):
-				case <-ctx.Done():
+				if !backoff.Sleep(ctx, interval) {
 					return ctx.Err()
 				}
 			}

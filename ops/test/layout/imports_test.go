@@ -12,7 +12,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 	const module = "github.com/pairdb/coordinator/"
 	// A name stands for a package and those below it, and ".coord" for that package alone.
 	const (
-		contract  = ".coord coord/acceptor coord/headcodec coord/keyname coord/mutant ring"
+		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/keyname coord/mutant ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"

@@ -19,7 +19,7 @@ func TestRedialPauses(t *testing.T) {
 		}
 		for _, want := range []time.Duration{10, 20, 40, 80, 80} {
 			want *= time.Millisecond
-			if got := pause(0); got < want || got > want+want/4 {
+			if got := pause(0); got < max(want/2, 10*time.Millisecond) || got > want {
 				t.Errorf("paused for %v, want about %v", got, want)
 			}
 		}
