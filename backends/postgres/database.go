@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
@@ -127,18 +128,10 @@ func runner(ctx context.Context, on batcher) sqlstore.Tx {
 	}
 }
 
-// PoolStats says how a pool of connections is used. Counts are since the start.
-type PoolStats struct {
-	Acquired, Idle, Total, Max int
-	Waits                      int64 // calls that found no idle connection
-	Waited                     time.Duration
-	Cancelled                  int64 // calls that ended while they waited for a connection
-}
-
-func (d *database) stats() PoolStats {
+func (d *database) stats() coord.PoolStats {
 	s := d.pool.Stat()
-	return PoolStats{
-		Acquired: int(s.AcquiredConns()), Idle: int(s.IdleConns()), Total: int(s.TotalConns()), Max: int(s.MaxConns()),
+	return coord.PoolStats{
+		Acquired: int(s.AcquiredConns()), Idle: int(s.IdleConns()), Max: int(s.MaxConns()),
 		Waits: s.EmptyAcquireCount(), Waited: s.EmptyAcquireWaitTime(), Cancelled: s.CanceledAcquireCount(),
 	}
 }

@@ -240,7 +240,7 @@ func (c *Idempotency) Ping(ctx context.Context) error {
 }
 
 // PoolStats says how the pool of connections is used, which may be the store's.
-func (c *Idempotency) PoolStats() PoolStats { return c.db.stats() }
+func (c *Idempotency) PoolStats() coord.PoolStats { return c.db.stats() }
 
 // cleanUp removes expired records until ctx ends. Coordinators that do so at the same
 // time skip each other's rows.

@@ -193,7 +193,7 @@ func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string
 
 // PoolStats says how the connections for queries are used. The session's is not
 // included.
-func (s *Store) PoolStats() PoolStats { return s.db.stats() }
+func (s *Store) PoolStats() coord.PoolStats { return s.db.stats() }
 
 // Close rejects new calls, waits for those in flight, and releases all node ids that
 // are still held. Idempotency stores that share the pool must be closed before.

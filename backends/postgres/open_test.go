@@ -287,7 +287,7 @@ func TestPoolStats(t *testing.T) {
 	}
 	eventually(t, "one idle connection of one", func() bool {
 		p := s.PoolStats()
-		return p.Idle == 1 && p.Acquired == 0 && p.Total == 1 && p.Max == 1
+		return p.Idle == 1 && p.Acquired == 0 && p.Max == 1
 	})
 	conn := must(s.db.pool.Acquire(t.Context()))(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)

@@ -5,11 +5,10 @@ import "sync/atomic"
 // Stats describe the use of a Store.
 type Stats struct {
 	// Counts since Open.
-	Steps        uint64 // calls that ran a script
-	RoundTrips   uint64 // pipelines that were sent
-	Retries      uint64 // steps that were sent again
-	Overflows    uint64 // steps that failed because too many were waiting
-	PoolTimeouts uint32 // waits for a free connection that timed out
+	Steps      uint64 // calls that ran a script
+	RoundTrips uint64 // pipelines that were sent
+	Retries    uint64 // steps that were sent again
+	Overflows  uint64 // steps that failed because too many were waiting
 
 	// Current values.
 	Queued          int // steps that wait to be sent
@@ -31,7 +30,6 @@ func (s *Store) Stats() Stats {
 		Overflows:       s.count.overflows.Load(),
 		Connections:     pool.TotalConns,
 		IdleConnections: pool.IdleConns,
-		PoolTimeouts:    pool.Timeouts,
 	}
 	for _, queue := range s.queues {
 		stats.Queued += len(queue)

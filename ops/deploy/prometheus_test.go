@@ -37,8 +37,8 @@ func pages() string {
 	s.Engine(func() coord.Counters { return coord.Counters{} })
 	up := []metrics.Dependency{{Name: "metadata", Up: true}}
 	s.Health("coordinator", func() bool { return true }, func() []metrics.Dependency { return up })
-	s.Pool("metadata", func() metrics.Pool { return metrics.Pool{} })
-	s.Pool("idempotency", func() metrics.Pool { return metrics.Pool{} })
+	s.Pool("metadata", func() coord.PoolStats { return coord.PoolStats{} })
+	s.Pool("idempotency", func() coord.PoolStats { return coord.PoolStats{} })
 	s.Migrations(func() []metrics.Migration { return []metrics.Migration{{ID: "m"}} })
 	rejected := new(rejections.Counter)
 	rejected.AddUnknownCommand("hset", true)
@@ -53,7 +53,7 @@ func pages() string {
 	node.Certificates("storage", files)
 	node.JoinToken(func() (auth.Term, error) { return auth.Term{}, nil })
 	node.Node("storage-1")
-	node.Storage(func() metrics.Store { return metrics.Store{Tables: []int64{1}} })
+	node.Storage(func() coord.NodeStats { return coord.NodeStats{Tables: []int64{1}} })
 	node.Health("storage", func() bool { return true }, func() []metrics.Dependency { return up })
 	return string(node.Write(s.Write(nil)))
 }

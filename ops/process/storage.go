@@ -140,7 +140,7 @@ func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	s.watch(node.Failed())
 	s.health.Require("disk", func(context.Context) error { return node.Probe() })
 	s.health.Require("vote", func(ctx context.Context) error { return checkVote(ctx, node, s.opts.Join.Coordinator != "") })
-	page.Storage(func() metrics.Store { return metrics.Store(node.Stats()) })
+	page.Storage(node.Stats)
 	return node, nil
 }
 

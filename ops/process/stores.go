@@ -96,9 +96,6 @@ func waitingFor(state *health.Health, log hclog.Logger) func(what string, err er
 // Current returns those in use; their kinds never change.
 func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	s := current()
-	pool := func(name string, stats func() postgres.PoolStats) {
-		page.Pool(name, func() metrics.Pool { return metrics.Pool(stats()) })
-	}
 	page.Counter("coordinator_metadata_transactions_total", "Transactions in the metadata store.", func() uint64 {
 		transactions, _ := current().Metadata.Traffic()
 		return uint64(transactions)
@@ -109,15 +106,15 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	})
 	page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
 	if store, ok := s.Metadata.(*postgres.Store); ok {
-		pool("metadata", store.PoolStats)
+		page.Pool("metadata", store.PoolStats)
 	}
 	switch records := s.Idempotency.(type) {
 	case *postgres.Idempotency:
-		pool("idempotency", records.PoolStats)
+		page.Pool("idempotency", records.PoolStats)
 	case *redis.Store:
-		page.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", func() uint64 { return uint64(records.Stats().Steps) })
-		page.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", func() uint64 { return uint64(records.Stats().RoundTrips) })
-		page.Counter("coordinator_idempotency_retries_total", "Steps sent again.", func() uint64 { return uint64(records.Stats().Retries) })
+		page.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", func() uint64 { return records.Stats().Steps })
+		page.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", func() uint64 { return records.Stats().RoundTrips })
+		page.Counter("coordinator_idempotency_retries_total", "Steps sent again.", func() uint64 { return records.Stats().Retries })
 		page.Gauge("coordinator_idempotency_queued", "Steps waiting to be sent.", func() float64 { return float64(records.Stats().Queued) })
 		page.Gauge("coordinator_idempotency_pool_connections", "Connections to Redis.", func() float64 { return float64(records.Stats().Connections) })
 		page.Gauge("coordinator_idempotency_pool_idle", "Idle connections to Redis.", func() float64 { return float64(records.Stats().IdleConnections) })

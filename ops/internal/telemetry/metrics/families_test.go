@@ -13,9 +13,9 @@ import (
 func TestStorageNodeOnThePage(t *testing.T) {
 	var p Page
 	reads := 0
-	p.Storage(func() Store {
+	p.Storage(func() coord.NodeStats {
 		reads++
-		return Store{
+		return coord.NodeStats{
 			Keys: 7, DiskUsedFraction: 0.5, DiskFreeBytes: 1000, DiskFull: true, QueuedReads: 1, QueuedWrites: 2, QueuedBytes: 3,
 			Commits: 8, CommitTime: 1500 * time.Millisecond, FileBytes: 9, LogBytesWritten: 10, TableBytesWritten: 13, Flushes: 14,
 			Compactions: 15, CompactionDebtBytes: 16, ReadAmplification: 17, Tables: []int64{4, 5}, TableBytes: 6,
@@ -62,8 +62,8 @@ func TestHealthAndEngineOnThePage(t *testing.T) {
 
 func TestPoolsAndMigrationsOnThePage(t *testing.T) {
 	var p Page
-	p.Pool("metadata", func() Pool {
-		return Pool{Acquired: 1, Idle: 2, Total: 3, Max: 4, Waits: 5, Waited: 6 * time.Second, Cancelled: 7}
+	p.Pool("metadata", func() coord.PoolStats {
+		return coord.PoolStats{Acquired: 1, Idle: 2, Max: 4, Waits: 5, Waited: 6 * time.Second, Cancelled: 7}
 	})
 	p.Migrations(func() []Migration { return []Migration{{ID: "m1", Type: "node_addition", Moved: 3, Keys: 10}} })
 	expect(t, scrape(t, &p), map[string]float64{

@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 // Page is a set of metric families. The zero Page is empty and ready. Its
@@ -94,7 +96,7 @@ type writer struct {
 	process map[string][]string // lines by family, after readProcess was called
 
 	// Values that several families share, once they were read.
-	stored       *Store
+	stored       *coord.NodeStats
 	dependencies []Dependency
 }
 

@@ -1,19 +1,10 @@
 package metrics
 
-import "time"
-
-// Pool is the state of a connection pool. The type postgres.PoolStats has the
-// same fields.
-type Pool struct {
-	Acquired, Idle, Total, Max int
-	Waits                      int64
-	Waited                     time.Duration
-	Cancelled                  int64
-}
+import "github.com/pairdb/coordinator/coord"
 
 // Pool adds a connection pool to the page. Store is "metadata" or
 // "idempotency". Read is called for each page, from any goroutine.
-func (p *Page) Pool(store string, read func() Pool) {
+func (p *Page) Pool(store string, read func() coord.PoolStats) {
 	name := "coordinator_" + store + "_pool_"
 	p.Gauge(name+"acquired", "Connections in use.", func() float64 { return float64(read().Acquired) })
 	p.Gauge(name+"idle", "Idle connections.", func() float64 { return float64(read().Idle) })

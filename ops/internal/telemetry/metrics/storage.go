@@ -3,43 +3,9 @@ package metrics
 import (
 	"strconv"
 	"time"
+
+	"github.com/pairdb/coordinator/coord"
 )
-
-// Store is the state of a storage node. It has the fields of pebble.NodeStats, which
-// explains them.
-type Store struct {
-	Keys             int64
-	DiskUsedFraction float64
-	DiskFreeBytes    uint64
-	DiskFull         bool
-	DiskStalled      time.Duration
-	DamagedTables    int
-	CheckedTables    uint64
-
-	QueuedReads, QueuedWrites int
-	QueuedBytes               int64
-
-	Commits    uint64
-	CommitTime time.Duration
-
-	FileBytes           uint64
-	LogBytesWritten     uint64
-	TableBytesWritten   uint64
-	Flushes             uint64
-	Compactions         uint64
-	CompactionDebtBytes uint64
-	ReadAmplification   int
-	Tables              []int64
-	TableBytes          int64
-
-	MemTableBytes                    uint64
-	BlockCacheBytes                  int64
-	BlockCacheHits, BlockCacheMisses uint64
-
-	KeyCacheBytes                int64
-	KeyCacheHits, KeyCacheMisses uint64
-	KeyCacheComplete             float64
-}
 
 // Node adds the ID of a storage node that starts now. If an address is used for
 // another node later, the greater value belongs to the current one.
@@ -52,58 +18,58 @@ func (p *Page) Node(id string) {
 
 // Storage adds a storage node to the page. Read is called once for each page, from any
 // goroutine, and must be quick.
-func (p *Page) Storage(read func() Store) {
-	each := func(name, kind, help string, write func(w *writer, name string, s Store)) {
+func (p *Page) Storage(read func() coord.NodeStats) {
+	each := func(name, kind, help string, write func(w *writer, name string, s coord.NodeStats)) {
 		p.add(family{name, kind, help, func(w *writer) { write(w, name, w.store(read)) }})
 	}
-	gauge := func(name, help string, of func(Store) float64) {
-		each(name, "gauge", help, func(w *writer, name string, s Store) { w.sample(name, "", of(s)) })
+	gauge := func(name, help string, of func(coord.NodeStats) float64) {
+		each(name, "gauge", help, func(w *writer, name string, s coord.NodeStats) { w.sample(name, "", of(s)) })
 	}
-	counter := func(name, help string, of func(Store) uint64) {
-		each(name, "counter", help, func(w *writer, name string, s Store) { w.count(name, "", of(s)) })
+	counter := func(name, help string, of func(coord.NodeStats) uint64) {
+		each(name, "counter", help, func(w *writer, name string, s coord.NodeStats) { w.count(name, "", of(s)) })
 	}
-	gauge("storage_keys", "Keys, including deleted ones whose tombstones are still kept.", func(s Store) float64 { return float64(s.Keys) })
-	gauge("storage_disk_used_ratio", "Used part of the file system, 0 to 1.", func(s Store) float64 { return s.DiskUsedFraction })
-	gauge("storage_disk_free_bytes", "Free space of the file system.", func(s Store) float64 { return float64(s.DiskFreeBytes) })
-	gauge("storage_disk_full", "1 while writes are rejected because the disk is full, else 0.", func(s Store) float64 { return oneIf(s.DiskFull) })
-	gauge("storage_disk_stalled_seconds", "How long a commit has been waiting for a frozen disk, or 0.", func(s Store) float64 { return s.DiskStalled.Seconds() })
-	gauge("storage_damaged_tables", "Tables that cannot be read completely.", func(s Store) float64 { return float64(s.DamagedTables) })
-	counter("storage_checked_tables_total", "Tables that were read and checked in the background.", func(s Store) uint64 { return s.CheckedTables })
-	each("storage_queued_calls", "gauge", "Waiting calls, by kind.", func(w *writer, name string, s Store) {
+	gauge("storage_keys", "Keys, including deleted ones whose tombstones are still kept.", func(s coord.NodeStats) float64 { return float64(s.Keys) })
+	gauge("storage_disk_used_ratio", "Used part of the file system, 0 to 1.", func(s coord.NodeStats) float64 { return s.DiskUsedFraction })
+	gauge("storage_disk_free_bytes", "Free space of the file system.", func(s coord.NodeStats) float64 { return float64(s.DiskFreeBytes) })
+	gauge("storage_disk_full", "1 while writes are rejected because the disk is full, else 0.", func(s coord.NodeStats) float64 { return oneIf(s.DiskFull) })
+	gauge("storage_disk_stalled_seconds", "How long a commit has been waiting for a frozen disk, or 0.", func(s coord.NodeStats) float64 { return s.DiskStalled.Seconds() })
+	gauge("storage_damaged_tables", "Tables that cannot be read completely.", func(s coord.NodeStats) float64 { return float64(s.DamagedTables) })
+	counter("storage_checked_tables_total", "Tables that were read and checked in the background.", func(s coord.NodeStats) uint64 { return s.CheckedTables })
+	each("storage_queued_calls", "gauge", "Waiting calls, by kind.", func(w *writer, name string, s coord.NodeStats) {
 		w.sample(name, label("kind", "apply"), float64(s.QueuedWrites))
 		w.sample(name, label("kind", "read"), float64(s.QueuedReads))
 	})
-	gauge("storage_queued_bytes", "Size of the waiting calls.", func(s Store) float64 { return float64(s.QueuedBytes) })
-	counter("storage_commits_total", "Commits. Each one contains all writes that waited.", func(s Store) uint64 { return s.Commits })
+	gauge("storage_queued_bytes", "Size of the waiting calls.", func(s coord.NodeStats) float64 { return float64(s.QueuedBytes) })
+	counter("storage_commits_total", "Commits. Each one contains all writes that waited.", func(s coord.NodeStats) uint64 { return s.Commits })
 	each("storage_commit_seconds_total", "counter", "Time that commits took.",
-		func(w *writer, name string, s Store) { w.sample(name, "", s.CommitTime.Seconds()) })
-	gauge("storage_file_bytes", "Size of all files.", func(s Store) float64 { return float64(s.FileBytes) })
-	counter("storage_log_written_bytes_total", "Bytes written to the log.", func(s Store) uint64 { return s.LogBytesWritten })
-	counter("storage_tables_written_bytes_total", "Bytes written by flushes and compactions.", func(s Store) uint64 { return s.TableBytesWritten })
-	counter("storage_flushes_total", "Memtables written to disk.", func(s Store) uint64 { return s.Flushes })
-	counter("storage_compactions_total", "Compactions.", func(s Store) uint64 { return s.Compactions })
-	gauge("storage_compaction_debt_bytes", "Estimate of the bytes that compactions have to process.", func(s Store) float64 { return float64(s.CompactionDebtBytes) })
+		func(w *writer, name string, s coord.NodeStats) { w.sample(name, "", s.CommitTime.Seconds()) })
+	gauge("storage_file_bytes", "Size of all files.", func(s coord.NodeStats) float64 { return float64(s.FileBytes) })
+	counter("storage_log_written_bytes_total", "Bytes written to the log.", func(s coord.NodeStats) uint64 { return s.LogBytesWritten })
+	counter("storage_tables_written_bytes_total", "Bytes written by flushes and compactions.", func(s coord.NodeStats) uint64 { return s.TableBytesWritten })
+	counter("storage_flushes_total", "Memtables written to disk.", func(s coord.NodeStats) uint64 { return s.Flushes })
+	counter("storage_compactions_total", "Compactions.", func(s coord.NodeStats) uint64 { return s.Compactions })
+	gauge("storage_compaction_debt_bytes", "Estimate of the bytes that compactions have to process.", func(s coord.NodeStats) float64 { return float64(s.CompactionDebtBytes) })
 	gauge("storage_read_amplification", "Sorted runs that a read may have to search. It grows while compaction falls behind.",
-		func(s Store) float64 { return float64(s.ReadAmplification) })
-	each("storage_tables", "gauge", "Tables, by level.", func(w *writer, name string, s Store) {
+		func(s coord.NodeStats) float64 { return float64(s.ReadAmplification) })
+	each("storage_tables", "gauge", "Tables, by level.", func(w *writer, name string, s coord.NodeStats) {
 		for level, n := range s.Tables {
 			w.sample(name, label("level", strconv.Itoa(level)), float64(n))
 		}
 	})
-	gauge("storage_tree_bytes", "Size of the tables.", func(s Store) float64 { return float64(s.TableBytes) })
-	gauge("storage_key_cache_bytes", "Memory of cached heads and short values.", func(s Store) float64 { return float64(s.KeyCacheBytes) })
+	gauge("storage_tree_bytes", "Size of the tables.", func(s coord.NodeStats) float64 { return float64(s.TableBytes) })
+	gauge("storage_key_cache_bytes", "Memory of cached heads and short values.", func(s coord.NodeStats) float64 { return float64(s.KeyCacheBytes) })
 	gauge("storage_key_cache_complete_ratio", "Part of the key cache that has all its heads, 0 to 1. Below 1, writes read from tables.",
-		func(s Store) float64 { return s.KeyCacheComplete })
-	counter("storage_key_cache_hits_total", "Calls that needed no table.", func(s Store) uint64 { return s.KeyCacheHits })
-	counter("storage_key_cache_misses_total", "Calls that read from tables.", func(s Store) uint64 { return s.KeyCacheMisses })
-	gauge("storage_memtable_bytes", "Memory of the memtables.", func(s Store) float64 { return float64(s.MemTableBytes) })
-	gauge("storage_block_cache_bytes", "Memory of cached blocks.", func(s Store) float64 { return float64(s.BlockCacheBytes) })
-	counter("storage_block_cache_hits_total", "Blocks found in memory.", func(s Store) uint64 { return s.BlockCacheHits })
-	counter("storage_block_cache_misses_total", "Blocks read from disk.", func(s Store) uint64 { return s.BlockCacheMisses })
+		func(s coord.NodeStats) float64 { return s.KeyCacheComplete })
+	counter("storage_key_cache_hits_total", "Calls that needed no table.", func(s coord.NodeStats) uint64 { return s.KeyCacheHits })
+	counter("storage_key_cache_misses_total", "Calls that read from tables.", func(s coord.NodeStats) uint64 { return s.KeyCacheMisses })
+	gauge("storage_memtable_bytes", "Memory of the memtables.", func(s coord.NodeStats) float64 { return float64(s.MemTableBytes) })
+	gauge("storage_block_cache_bytes", "Memory of cached blocks.", func(s coord.NodeStats) float64 { return float64(s.BlockCacheBytes) })
+	counter("storage_block_cache_hits_total", "Blocks found in memory.", func(s coord.NodeStats) uint64 { return s.BlockCacheHits })
+	counter("storage_block_cache_misses_total", "Blocks read from disk.", func(s coord.NodeStats) uint64 { return s.BlockCacheMisses })
 }
 
 // store reads the node once for a page.
-func (w *writer) store(read func() Store) Store {
+func (w *writer) store(read func() coord.NodeStats) coord.NodeStats {
 	if w.stored == nil {
 		s := read()
 		w.stored = &s
