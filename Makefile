@@ -22,19 +22,24 @@ CLIENTS = ./ops/test/clients
 .PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln freeze golden proto fuzz sim cluster faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
 
+# The tags leave Go's template packages out of two dependencies. Templates look up methods by name, which stops
+# the linker from dropping unused methods. The tested program and the released programs have the same tags.
+BUILD = $(GO) build -buildvcs=true -trimpath -tags grpcnotrace,urfave_cli_no_template
+
 build: ## one static binary, ./coordinator
-	$(GO) build -buildvcs=true -trimpath -o coordinator .
+	$(BUILD) -o coordinator .
 
 VERSION    = $(shell sed -n 's/^const version = "\(.*\)"/\1/p' ops/process/version.go)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
+DIST       = dist
 
 release: ## programs for all platforms, with checksums, in dist; a commit and a Go version always give the same bytes
-	rm -rf dist
+	rm -rf "$(DIST)"
 	for platform in $(PLATFORMS); do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
-		$(GO) build -buildvcs=true -trimpath -ldflags='-s -w' -o dist/coordinator_$(VERSION)_$${GOOS}_$$GOARCH$$($(GO) env GOEXE) . || exit 1; \
+		$(BUILD) -ldflags='-s -w' -o "$(DIST)"/coordinator_$(VERSION)_$${GOOS}_$$GOARCH$$($(GO) env GOEXE) . || exit 1; \
 	done
-	cd dist && $(or $(shell command -v sha256sum),shasum -a 256) coordinator_* > SHA256SUMS
+	cd "$(DIST)" && $(or $(shell command -v sha256sum),shasum -a 256) coordinator_* > SHA256SUMS
 
 BUILDER ?= docker
 IMAGE   ?= pairdb-coordinator:latest

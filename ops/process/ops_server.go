@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"html/template"
+	"html"
 	"io"
 	"log"
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"net/url"
 	"strings"
 	"time"
 
@@ -132,27 +133,31 @@ func opsRoutes(o opsOptions) http.Handler {
 	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		// It fails only if the browser is gone.
-		_ = indexPage.Execute(w, struct {
-			Title string
-			Links []string
-		}{o.Title, links})
+		_, _ = io.WriteString(w, indexPage(o.Title, links)) // A write fails only if the browser is gone.
 	})
 	return mux
 }
 
-var indexPage = template.Must(template.New("index").Parse(`<!doctype html>
+// indexPage returns an HTML page with links to paths of this server. The page is not a template, because
+// Go's template packages stop the linker from dropping unused methods.
+func indexPage(title string, paths []string) string {
+	var items strings.Builder
+	for _, path := range paths {
+		target := (&url.URL{Path: path}).EscapedPath()
+		fmt.Fprintf(&items, "<li><a href=\"%s\">%s</a></li>\n", html.EscapeString(target), html.EscapeString(path))
+	}
+	return fmt.Sprintf(`<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width">
-<title>{{.Title}}</title>
+<title>%[1]s</title>
 <style>body { font: 16px/1.5 system-ui, sans-serif; margin: 2rem }</style>
-<h1>{{.Title}}</h1>
+<h1>%[1]s</h1>
 <ul>
-{{range .Links}}<li><a href="{{.}}">{{.}}</a></li>
-{{end}}</ul>
+%[2]s</ul>
 </html>
-`))
+`, html.EscapeString(title), &items)
+}
 
 // Serve accepts connections on l until Shutdown, and then returns nil.
 func (s *opsServer) Serve(l net.Listener) error {
