@@ -18,6 +18,9 @@ type TenantLimits struct {
 	StoredBytes         int64 // of keys and values, in all of the cluster
 }
 
+// DefaultTenantCacheSize is how many tenants a coordinator keeps in memory by default.
+const DefaultTenantCacheSize = 10_000
+
 // NoLimit removes a limit of TenantLimits.
 const NoLimit = -1
 

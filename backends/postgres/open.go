@@ -60,10 +60,13 @@ type Options struct {
 	later []sqlstore.Migration // for tests
 }
 
+// DefaultConnMaxLifetime is the default of Options.ConnMaxLifetime.
+const DefaultConnMaxLifetime = 30 * time.Minute
+
 // complete fills in defaults and reports all faults.
 func (o *Options) complete() error {
 	o.MaxConnections = cmp.Or(o.MaxConnections, 10)
-	o.ConnMaxLifetime = cmp.Or(o.ConnMaxLifetime, 30*time.Minute)
+	o.ConnMaxLifetime = cmp.Or(o.ConnMaxLifetime, DefaultConnMaxLifetime)
 	o.ConnectTimeout = cmp.Or(o.ConnectTimeout, 5*time.Second)
 	o.StatementTimeout = cmp.Or(o.StatementTimeout, 10*time.Second)
 	o.LockTimeout = cmp.Or(o.LockTimeout, 5*time.Second)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -383,7 +384,7 @@ func TestPasswordIsInNoError(t *testing.T) {
 	server := redistest.Start(t, redistest.Options{Password: password})
 	var texts []string
 	for _, given := range []string{password, wrong, ""} {
-		secret := NewSecret(given)
+		secret := secret.New(given)
 		opts := on(server)
 		opts.Password, opts.SentinelPassword = secret, secret
 		s := open(t, opts)
@@ -397,7 +398,7 @@ func TestPasswordIsInNoError(t *testing.T) {
 		}
 	}
 	must(t, server.Kill())
-	s := open(t, Options{Addresses: []string{server.Addr()}, Password: NewSecret(password)})
+	s := open(t, Options{Addresses: []string{server.Addr()}, Password: secret.New(password)})
 	texts = append(texts, fmt.Sprint(s.assign(t.Context(), 1), s.Ping(t.Context())))
 	for _, text := range texts {
 		for _, secret := range []string{password, wrong} {

@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
+	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -27,7 +28,7 @@ type Options struct {
 	Cluster    bool   // the one address is a node of a Redis Cluster
 
 	Username, SentinelUsername string // default: Redis's default user
-	Password, SentinelPassword Secret
+	Password, SentinelPassword secret.Value
 	DB                         int         // number of the database; 0 with Cluster
 	TLS                        *tls.Config // also for Sentinels; nil means no TLS
 	// Dial, unless it is nil, connects to servers. It replaces TLS and DialTimeout.
@@ -39,9 +40,9 @@ type Options struct {
 	// DialTimeout, ReadTimeout and WriteTimeout bound one attempt. Default Timeout.
 	DialTimeout, ReadTimeout, WriteTimeout time.Duration
 	// MaxRetries bounds the retries of a call that may have reached the server. Default
-	// 3; negative means none.
+	// DefaultMaxRetries; negative means none.
 	MaxRetries int
-	// PoolSize bounds the connections to each node. Default 100.
+	// PoolSize bounds the connections to each node. Default DefaultPoolSize.
 	PoolSize int
 	// MinIdleConns is the number of idle connections to keep. Default 0.
 	MinIdleConns int
@@ -64,6 +65,9 @@ type Options struct {
 	Warn func(message string)
 }
 
+// Defaults of Options.
+const DefaultMaxRetries, DefaultPoolSize = 3, 100
+
 const (
 	maxPrefixBytes = 64
 	maxReplicas    = 100
@@ -78,8 +82,8 @@ func (o *Options) setDefaults() {
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, o.Timeout)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, o.Timeout)
 	o.TTL = cmp.Or(o.TTL, coord.DefaultIdempotencyTTL)
-	o.MaxRetries = max(cmp.Or(o.MaxRetries, 3), 0)
-	o.PoolSize = cmp.Or(o.PoolSize, 100)
+	o.MaxRetries = max(cmp.Or(o.MaxRetries, DefaultMaxRetries), 0)
+	o.PoolSize = cmp.Or(o.PoolSize, DefaultPoolSize)
 	o.MaxQueued = cmp.Or(o.MaxQueued, 4096)
 	o.KeyPrefix = cmp.Or(o.KeyPrefix, "pairdb:idempotency:")
 }
@@ -171,8 +175,8 @@ func Open(opts Options) (*Store, error) {
 func newClient(o *Options) driver.UniversalClient {
 	shared := driver.UniversalOptions{
 		Addrs: o.Addresses, MasterName: o.MasterName,
-		Username: o.Username, Password: o.Password.reveal(),
-		SentinelUsername: o.SentinelUsername, SentinelPassword: o.SentinelPassword.reveal(),
+		Username: o.Username, Password: o.Password.Reveal(),
+		SentinelUsername: o.SentinelUsername, SentinelPassword: o.SentinelPassword.Reveal(),
 		DB: o.DB, TLSConfig: o.TLS, Dialer: o.Dial,
 		DialTimeout: o.DialTimeout, ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout,
 		ContextTimeoutEnabled: true,

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
 )
@@ -122,7 +123,7 @@ func TestTLSPasswordAndDatabase(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{TLS: true, Password: "open sesame"})
 	opts := on(server)
-	opts.TLS, opts.Password, opts.DB = server.ClientTLS(), NewSecret("open sesame"), 3
+	opts.TLS, opts.Password, opts.DB = server.ClientTLS(), secret.New("open sesame"), 3
 	s := open(t, opts)
 	must(t, s.assign(t.Context(), 1))
 	must(t, s.Ping(t.Context()))
@@ -146,7 +147,7 @@ func TestConformanceThroughASentinelWithAReplica(t *testing.T) {
 	redistest.Start(t, redistest.Options{Password: "p", ReplicaOf: primary})
 	sentinel := redistest.StartSentinel(t, "records", primary)
 	opts := on(sentinel)
-	opts.MasterName, opts.Password, opts.WaitReplicas = "records", NewSecret("p"), 1
+	opts.MasterName, opts.Password, opts.WaitReplicas = "records", secret.New("p"), 1
 	conformance.Idempotency(t, suite(opts))
 }
 

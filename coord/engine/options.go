@@ -82,6 +82,29 @@ type Options struct {
 	Events coord.Events
 }
 
+// SetDefaults replaces each zero setting by the default, except for TombstoneGrace and Wall. New calls SetDefaults.
+func (o *Options) SetDefaults() {
+	o.Supports = cmp.Or(o.Supports, coord.SupportedVersions())
+	o.DefaultLevel = cmp.Or(o.DefaultLevel, coord.Quorum)
+	o.WriteTimeout = cmp.Or(o.WriteTimeout, 5*time.Second)
+	o.ReadTimeout = cmp.Or(o.ReadTimeout, 3*time.Second)
+	o.MaxClockOffset = cmp.Or(o.MaxClockOffset, coord.DefaultMaxClockOffset)
+	o.ReplayInterval = cmp.Or(o.ReplayInterval, time.Second)
+	o.HintLifetime = cmp.Or(o.HintLifetime, coord.DefaultHintLifetime)
+	o.CopyRate = cmp.Or(o.CopyRate, 64<<20)
+	o.CleanupDelay = cmp.Or(o.CleanupDelay, time.Minute)
+	o.RepairInterval = cmp.Or(o.RepairInterval, time.Minute)
+	o.IdempotencyTTL = cmp.Or(o.IdempotencyTTL, coord.DefaultIdempotencyTTL)
+	o.TenantTTL = cmp.Or(o.TenantTTL, 5*time.Minute)
+	o.TenantCacheSize = cmp.Or(o.TenantCacheSize, coord.DefaultTenantCacheSize)
+	o.TopologyInterval = cmp.Or(o.TopologyInterval, 30*time.Second)
+}
+
+// LeastTombstoneGrace returns how long tombstones must be kept: as long as a delayed write could bring back a deleted value.
+func (o *Options) LeastTombstoneGrace() time.Duration {
+	return max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime
+}
+
 func (o *Options) complete() error {
 	var missing []error
 	if o.Identity.Writer.ID == "" {
@@ -96,25 +119,12 @@ func (o *Options) complete() error {
 	if o.Connect == nil {
 		missing = append(missing, errors.New("no Connect"))
 	}
-	o.Supports = cmp.Or(o.Supports, coord.SupportedVersions())
-	o.DefaultLevel = cmp.Or(o.DefaultLevel, coord.Quorum)
-	o.WriteTimeout = cmp.Or(o.WriteTimeout, 5*time.Second)
-	o.ReadTimeout = cmp.Or(o.ReadTimeout, 3*time.Second)
-	o.MaxClockOffset = cmp.Or(o.MaxClockOffset, coord.DefaultMaxClockOffset)
-	o.ReplayInterval = cmp.Or(o.ReplayInterval, time.Second)
-	o.HintLifetime = cmp.Or(o.HintLifetime, coord.DefaultHintLifetime)
-	o.CopyRate = cmp.Or(o.CopyRate, 64<<20)
-	o.CleanupDelay = cmp.Or(o.CleanupDelay, time.Minute)
-	o.RepairInterval = cmp.Or(o.RepairInterval, time.Minute)
-	o.IdempotencyTTL = cmp.Or(o.IdempotencyTTL, coord.DefaultIdempotencyTTL)
-	least := max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime
+	o.SetDefaults()
+	least := o.LeastTombstoneGrace()
 	o.TombstoneGrace = cmp.Or(o.TombstoneGrace, least+min(least/24, time.Hour))
 	if o.TombstoneGrace < least {
 		missing = append(missing, fmt.Errorf("TombstoneGrace is %v, want at least %v", o.TombstoneGrace, least))
 	}
-	o.TenantTTL = cmp.Or(o.TenantTTL, 5*time.Minute)
-	o.TenantCacheSize = cmp.Or(o.TenantCacheSize, 10_000)
-	o.TopologyInterval = cmp.Or(o.TopologyInterval, 30*time.Second)
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}

@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
@@ -199,7 +200,7 @@ func run(t *testing.T, addr, stdin string, args ...string) outcome {
 	t.Helper()
 	var out, stderr bytes.Buffer
 	env := Env{Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &stderr, Version: "1.2.3", Commit: "abc"}
-	t.Setenv("COORDINATOR_ADDR", cmp.Or(addr, defaultAddr))
+	t.Setenv("COORDINATOR_ADDR", cmp.Or(addr, config.DefaultListen))
 	t.Setenv("COORDINATOR_TOKEN", "from-env")
 	code := Run(t.Context(), args, env)
 	return outcome{code, out.String(), stderr.String()}

@@ -12,11 +12,10 @@ import (
 	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc"
 
+	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
-
-const defaultAddr = "127.0.0.1:50051"
 
 // connection holds the common flags, which say how to reach a coordinator.
 type connection struct {
@@ -54,7 +53,7 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "tenant", Destination: &c.tenant, Value: "default", Sources: fromEnv("COORDINATOR_TENANT"), Usage: "tenant `ID`"},
 		&cli.StringFlag{Name: "consistency", Destination: &c.consistency, Usage: "`LEVEL`: one, quorum or all; default: the coordinator's"},
 		&cli.StringFlag{Name: "idempotency-key", Destination: &c.idempotencyKey, Usage: "`KEY` that makes retries of a write safe: it takes effect at most once"},
-		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.addr, Value: defaultAddr, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: those that do not work are skipped"},
+		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.addr, Value: config.DefaultListen, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: those that do not work are skipped"},
 		&cli.DurationFlag{Name: "timeout", Category: group, Destination: &c.timeout, Value: 15 * time.Second, Usage: "maximum `TIME` to wait for a response"},
 		&cli.StringFlag{Name: "token-file", Category: group, Destination: &c.tokenFile, Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN"},
 		&cli.StringFlag{Name: "ca", Category: group, Destination: &c.ca, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS and trust these certificate authorities"},

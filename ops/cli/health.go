@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/pairdb/coordinator/ops/config"
 )
 
 func (in *invocation) healthCommand() *cli.Command {
@@ -54,7 +56,7 @@ $COORDINATOR_ADDR does not apply.`,
 const maxHealthBytes = 1 << 20
 
 // defaultOps is the default address of the ops server.
-const defaultOps = "http://127.0.0.1:9090"
+const defaultOps = "http://" + config.DefaultOpsListen
 
 // healthResponse is the response of the health endpoints.
 type healthResponse struct {

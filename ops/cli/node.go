@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -35,7 +36,7 @@ func (in *invocation) addNodeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "add", ArgsUsage: "ID HOST:PORT", Usage: "Add a storage node",
 		Flags: in.flags("", planFlag(&plan),
-			&cli.Int32Flag{Name: "virtual-nodes", Destination: &req.VirtualNodes, Usage: "weight, as a `NUMBER` of virtual nodes; 0 means 150"},
+			&cli.Int32Flag{Name: "virtual-nodes", Destination: &req.VirtualNodes, Usage: "weight, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes)},
 			&cli.BoolFlag{Name: "accept-data-loss", Destination: &req.AcceptDataLoss, Usage: "rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them"},
 			&cli.StringFlag{Name: "zone", Destination: &req.Zone, Usage: "`ZONE` where the node runs; replicas of a key are in distinct zones"}),
 		Action: in.does(func(ctx context.Context, in *invocation) error {

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // coordinatorCommand runs a coordinator. It is the root of all other commands.
@@ -28,8 +30,8 @@ func (in *invocation) coordinatorCommand() *cli.Command {
 			&cli.StringFlag{Name: "listen", Local: true, Destination: &s.Flags.Listen, Usage: "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port"},
 			&cli.BoolFlag{Name: "insecure", Local: true, Destination: &s.Flags.Insecure, Usage: "allow non-loopback addresses without TLS and tokens; everyone who can reach them can read and change all data"},
 			&cli.StringFlag{Name: "allowed-hosts", Local: true, Destination: &s.Flags.AllowedHosts, Usage: "comma-separated host `NAMES` under which the HTTP API and the ops port respond without tokens, besides localhost and IP addresses"},
-			&cli.StringFlag{Name: "http-listen", Local: true, Destination: &s.Flags.HTTPListen, Usage: "`ADDR`ess of the HTTP API, HOST:PORT; default: none; with -dev: 127.0.0.1:50080"},
-			&cli.StringFlag{Name: "redis-listen", Local: true, Destination: &s.Flags.RedisListen, Usage: "`ADDR`ess for Redis clients, HOST:PORT; default: none; with -dev: 127.0.0.1:50379"},
+			&cli.StringFlag{Name: "http-listen", Local: true, Destination: &s.Flags.HTTPListen, Usage: "`ADDR`ess of the HTTP API, HOST:PORT; default: none; with -dev: " + config.DevHTTP},
+			&cli.StringFlag{Name: "redis-listen", Local: true, Destination: &s.Flags.RedisListen, Usage: "`ADDR`ess for Redis clients, HOST:PORT; default: none; with -dev: " + config.DevRedis},
 			&cli.StringFlag{Name: "ops-listen", Local: true, Destination: &s.Flags.OpsListen, Usage: "`ADDR`ess of the HTTP server with health, metrics and the console, HOST:PORT"},
 			&cli.StringFlag{Name: "node-id", Local: true, Destination: &s.Flags.NodeID, Usage: "`ID` of this coordinator, unique among coordinators that share a metadata store"},
 			&cli.StringFlag{Name: "zone", Local: true, Destination: &s.Flags.Zone, Usage: "`ZONE` where this coordinator runs; replicas in the same zone are asked first"},
@@ -93,12 +95,12 @@ func (in *invocation) storageCommand() *cli.Command {
 					return err
 				}},
 			&cli.Int64Flag{Name: "watch-log", Destination: &s.WatchLog, Value: 64, Usage: "`MIB` of disk space for changes of the last hour, so that clients that watch keys can continue after an absence"},
-			&cli.StringFlag{Name: "log-level", Destination: &s.LogLevel, Value: "info", Usage: "`LEVEL`: trace, debug, info, warn or error"},
-			&cli.StringFlag{Name: "log-format", Destination: &s.LogFormat, Value: "json", Usage: "`FORMAT`: json or text"},
+			&cli.StringFlag{Name: "log-level", Destination: &s.Logging.Level, Value: config.DefaultLogLevel, Usage: "`LEVEL`: trace, debug, info, warn or error"},
+			&cli.StringFlag{Name: "log-format", Destination: &s.Logging.Format, Value: config.DefaultLogFormat, Usage: "`FORMAT`: json or text"},
 			&cli.BoolFlag{Name: "insecure", Destination: &s.Insecure, Usage: "allow non-loopback addresses without client certificates; everyone who can reach them can read and change all data"},
-			&cli.StringFlag{Name: "tls-cert", Destination: &s.TLS.CertFile, Sources: fromEnv("STORAGE_TLS_CERT"), Usage: "PEM `FILE`: server certificate, which enables TLS"},
-			&cli.StringFlag{Name: "tls-key", Destination: &s.TLS.KeyFile, Sources: fromEnv("STORAGE_TLS_KEY"), Usage: "PEM `FILE`: private key of -tls-cert"},
-			&cli.StringFlag{Name: "tls-client-ca", Destination: &s.TLS.ClientCAFile, Sources: fromEnv("STORAGE_TLS_CLIENT_CA"), Usage: "PEM `FILE`: require client certificates signed by these authorities"},
+			&cli.StringFlag{Name: "tls-cert", Destination: &s.TLS.Cert, Sources: fromEnv("STORAGE_TLS_CERT"), Usage: "PEM `FILE`: server certificate, which enables TLS"},
+			&cli.StringFlag{Name: "tls-key", Destination: &s.TLS.Key, Sources: fromEnv("STORAGE_TLS_KEY"), Usage: "PEM `FILE`: private key of -tls-cert"},
+			&cli.StringFlag{Name: "tls-client-ca", Destination: &s.TLS.CA, Sources: fromEnv("STORAGE_TLS_CLIENT_CA"), Usage: "PEM `FILE`: require client certificates signed by these authorities"},
 			&cli.StringFlag{Name: "tls-client-names", Destination: &names, Value: certs.CoordinatorName, Sources: fromEnv("STORAGE_TLS_CLIENT_NAMES"),
 				Usage: "comma-separated DNS `NAMES`; a client certificate must be valid for one of them; *: any name"},
 			&cli.StringFlag{Name: "trace-endpoint", Destination: &traces, Usage: "`HOST:PORT` of an OpenTelemetry collector (OTLP over gRPC) for spans of traced operations; http://HOST:PORT means no TLS; $OTEL_EXPORTER_OTLP_HEADERS sets headers; empty: no traces"},
@@ -111,8 +113,8 @@ func (in *invocation) storageCommand() *cli.Command {
 			if s.AllowedHosts, err = config.ParseAllowedHosts(hosts); err != nil {
 				return wrongUsage("-allowed-hosts: %w", err)
 			}
-			if s.TLS.ClientCAFile != "" && names != "*" {
-				s.TLS.ClientNames = strings.Split(names, ",")
+			if s.TLS.CA != "" && names != "*" {
+				s.TLS.Names = strings.Split(names, ",")
 			}
 			if err := s.Check(); err != nil {
 				return &usageError{err}
@@ -131,7 +133,7 @@ func tracing(endpoint, ca string) (*config.Tracing, error) {
 		return nil, nil
 	}
 	t := config.DefaultTracing()
-	t.TLS.CAFile = ca
+	t.TLS.CA = ca
 	if err := t.SetEndpoint(endpoint); err != nil {
 		return nil, err
 	}
@@ -144,7 +146,7 @@ func tracing(endpoint, ca string) (*config.Tracing, error) {
 func joinFlags(j *config.Join) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "join", Destination: &j.Coordinator, Usage: "register with the coordinator at `HOST:PORT`, or with one of several with commas between; retried until it succeeds"},
-		&cli.Int32Flag{Name: "virtual-nodes", Destination: &j.VirtualNodes, Usage: "weight of this node when it joins, as a `NUMBER` of virtual nodes; 0 means 150"},
+		&cli.Int32Flag{Name: "virtual-nodes", Destination: &j.VirtualNodes, Usage: "weight of this node when it joins, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes)},
 		&cli.StringFlag{Name: "zone", Destination: &j.Zone, Sources: fromEnv("STORAGE_ZONE"), Usage: "`ZONE` where this node runs, for -join; replicas of a key are in distinct zones"},
 		&cli.StringFlag{Name: "token-file", Destination: &j.TokenFile, Usage: "`FILE` with the bearer token for -join, with the role storage; default: the token in $COORDINATOR_TOKEN"},
 		&cli.StringFlag{Name: "ca", Destination: &j.CA, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS for -join and trust these certificate authorities"},

@@ -63,7 +63,7 @@ func TestStorageReadsTheEnvironment(t *testing.T) {
 	}); code != ExitDone {
 		t.Fatalf("exit %d", code)
 	}
-	if f := got.TLS; f.CertFile != "c" || f.KeyFile != "other" || f.ClientCAFile != "a" || strings.Join(f.ClientNames, " ") != "coordinator" || !got.Sync {
+	if f := got.TLS; f.Cert != "c" || f.Key != "other" || f.CA != "a" || strings.Join(f.Names, " ") != "coordinator" || !got.Sync {
 		t.Errorf("got %+v", got)
 	}
 }

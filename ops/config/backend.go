@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -11,28 +12,31 @@ import (
 	"time"
 
 	"github.com/hashicorp/hcl/v2"
+
+	"github.com/pairdb/coordinator/backends/badger"
+	"github.com/pairdb/coordinator/backends/postgres"
+	"github.com/pairdb/coordinator/backends/redis"
+	"github.com/pairdb/coordinator/backends/secret"
+	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
-const maxPoolSize = 100_000
+const maxPoolSize, postgresPort = 100_000, 5432
 
 // postgresAddress is the address of Postgres, in parts that the environment can
 // override individually.
 type postgresAddress struct {
-	url      Secret // from the file; then the other fields override its parts
+	url      secret.Value // from the file; then the other fields override its parts
 	host     string
 	port     int
 	database string
 	user     string
-	password Secret
-	tls      *ClientTLS // from the file's tls block, not from the url
-}
-
-func defaultPostgresAddress() postgresAddress {
-	return postgresAddress{host: "localhost", port: 5432, database: "pairdb_metadata", user: "coordinator"}
+	password secret.Value
+	tls      *certs.Files // from the file's tls block, not from the url
 }
 
 // complete returns one URL. Fields that are not empty override the parts of url.
-func (a postgresAddress) complete() (Secret, error) {
+func (a postgresAddress) complete() (secret.Value, error) {
 	plain, err := a.plain()
 	if err != nil {
 		return plain, err
@@ -40,7 +44,7 @@ func (a postgresAddress) complete() (Secret, error) {
 	return withTLS(plain, a.tls)
 }
 
-func (a postgresAddress) plain() (Secret, error) {
+func (a postgresAddress) plain() (secret.Value, error) {
 	u := &url.URL{Scheme: "postgres"}
 	if !a.url.Empty() {
 		if a.host == "" && a.port == 0 && a.database == "" && a.user == "" && a.password.Empty() {
@@ -48,14 +52,14 @@ func (a postgresAddress) plain() (Secret, error) {
 		}
 		parsed, err := url.Parse(a.url.Reveal())
 		if err != nil { // the error would quote the URL with its password
-			return Secret{}, errors.New("metadata.url cannot be parsed; use host, port, database, user and password instead")
+			return secret.Value{}, errors.New("metadata.url cannot be parsed; use host, port, database, user and password instead")
 		}
 		u = parsed
 		if a.host == "" {
 			a.host = u.Hostname()
 		}
 		if a.port == 0 {
-			a.port = 5432
+			a.port = postgresPort
 			if p, err := strconv.Atoi(u.Port()); err == nil {
 				a.port = p
 			}
@@ -64,7 +68,7 @@ func (a postgresAddress) plain() (Secret, error) {
 			a.user = u.User.Username()
 		}
 		if password, ok := u.User.Password(); ok && a.password.Empty() {
-			a.password = NewSecret(password)
+			a.password = secret.New(password)
 		}
 	}
 	if strings.HasPrefix(a.host, "/") { // the directory of a Unix socket
@@ -84,7 +88,7 @@ func (a postgresAddress) plain() (Secret, error) {
 	if a.database != "" {
 		u.Path = "/" + a.database
 	}
-	return NewSecret(u.String()), nil
+	return secret.New(u.String()), nil
 }
 
 // backend decodes a block whose label selects one of the known stores.
@@ -118,21 +122,21 @@ func (b *block) metadata(dst *Metadata) (address postgresAddress) {
 	b.backend("metadata", []string{"postgres", "sqlite"}, func(b *block) {
 		switch b.label {
 		case "postgres":
-			p := defaultPostgres()
+			p := &Postgres{Pool: postgres.Options{MaxConnections: 50, MinConnections: 10, ConnMaxLifetime: postgres.DefaultConnMaxLifetime}}
 			address = b.postgresAddress()
 			b.postgresURL(&p.SessionURL, "session_url")
-			b.integer(&p.MaxConnections, "max_connections", 1, maxPoolSize)
-			b.integer(&p.MinConnections, "min_connections", 0, maxPoolSize)
-			b.duration(&p.ConnMaxLifetime, "conn_max_lifetime", time.Second, 24*time.Hour)
+			b.integer(&p.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
+			b.integer(&p.Pool.MinConnections, "min_connections", 0, maxPoolSize)
+			b.duration(&p.Pool.ConnMaxLifetime, "conn_max_lifetime", time.Second, 24*time.Hour)
 			address.tls = b.postgresTLS(&p.SessionURL)
-			if p.MinConnections > p.MaxConnections {
+			if p.Pool.MinConnections > p.Pool.MaxConnections {
 				b.report(firstRange(b.at, b.attr("min_connections"), b.attr("max_connections")),
 					"Min connections above max connections",
-					fmt.Sprintf("metadata.min_connections is %d, metadata.max_connections %d.", p.MinConnections, p.MaxConnections))
+					fmt.Sprintf("metadata.min_connections is %d, metadata.max_connections %d.", p.Pool.MinConnections, p.Pool.MaxConnections))
 			}
 			*dst = Metadata{Postgres: p}
 		case "sqlite":
-			s := &SQLite{}
+			s := &sqlite.Options{}
 			b.text(&s.Path, "path", checkPath)
 			*dst = Metadata{SQLite: s}
 		}
@@ -141,7 +145,7 @@ func (b *block) metadata(dst *Metadata) (address postgresAddress) {
 }
 
 func (b *block) postgresAddress() postgresAddress {
-	a := defaultPostgresAddress()
+	a := postgresAddress{host: "localhost", port: postgresPort, database: "pairdb_metadata", user: "coordinator"}
 	full := b.attr("url")
 	parts := []*hcl.Attribute{b.attr("host"), b.attr("port"), b.attr("database"), b.attr("user"), b.attr("password")}
 	if full != nil {
@@ -163,7 +167,7 @@ func (b *block) postgresAddress() postgresAddress {
 	return a
 }
 
-func (b *block) postgresURL(dst *Secret, name string) {
+func (b *block) postgresURL(dst *secret.Value, name string) {
 	attr := b.attr(name)
 	if attr == nil {
 		return
@@ -199,47 +203,47 @@ func isPostgresURL(s string) bool {
 	return true
 }
 
-func (b *block) idempotency(dst *Idempotency) {
-	const minTTL, maxTTL = time.Second, 30 * 24 * time.Hour
+func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
 	b.backend("idempotency", []string{"redis", "badger", "postgres"}, func(b *block) {
 		switch b.label {
 		case "redis":
-			r := defaultRedis()
+			r := &redis.Options{MaxRetries: redis.DefaultMaxRetries, PoolSize: redis.DefaultPoolSize, MinIdleConns: 10}
+			*dst = Idempotency{Redis: r}
 			b.redisAddress(r)
 			b.text(&r.Username, "username", checkID)
 			b.secret(&r.Password, "password")
 			b.integer(&r.WaitReplicas, "wait_replicas", 0, 16)
 			b.secret(&r.SentinelPassword, "sentinel_password")
-			b.clientTLS(&r.TLS)
+			b.clientTLS(&dst.RedisTLS)
 			b.integer(&r.DB, "db", 0, 1<<20)
 			b.integer(&r.MaxRetries, "max_retries", 0, 100)
+			r.MaxRetries = cmp.Or(r.MaxRetries, -1) // Package redis takes 0 for the default, and -1 for no retries.
 			b.integer(&r.PoolSize, "pool_size", 1, maxPoolSize)
 			b.integer(&r.MinIdleConns, "min_idle_conns", 0, maxPoolSize)
 			if r.MinIdleConns > r.PoolSize {
 				b.report(firstRange(b.at, b.attr("min_idle_conns"), b.attr("pool_size")), "Min idle conns above pool size",
 					fmt.Sprintf("idempotency.min_idle_conns is %d, idempotency.pool_size %d.", r.MinIdleConns, r.PoolSize))
 			}
-			*dst = Idempotency{Redis: r, TTL: dst.TTL}
-			b.duration(&dst.TTL, "ttl", minTTL, maxTTL)
 		case "badger":
-			*dst = Idempotency{Badger: &Badger{}, TTL: dst.TTL}
-			b.text(&dst.Badger.Path, "path", checkPath)
-			b.duration(&dst.TTL, "ttl", minTTL, maxTTL)
+			*dst = Idempotency{Badger: &badger.IdempotencyOptions{}}
+			b.text(&dst.Badger.Dir, "path", checkPath)
 		case "postgres":
-			*dst = Idempotency{Postgres: &PostgresIdempotency{MaxConnections: 20}, TTL: dst.TTL}
+			*dst = Idempotency{Postgres: &Postgres{Pool: postgres.Options{MaxConnections: 20}}}
 			b.postgresURL(&dst.Postgres.URL, "url")
-			b.integer(&dst.Postgres.MaxConnections, "max_connections", 1, maxPoolSize)
-			b.duration(&dst.TTL, "ttl", minTTL, maxTTL)
+			b.integer(&dst.Postgres.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			if t := b.postgresTLS(&dst.Postgres.URL); t != nil && b.attr("url") == nil {
 				b.report(b.opened["idempotency.tls"][0].at, "TLS without url", "idempotency.tls needs idempotency.url; the metadata database is configured by metadata.tls.")
 			}
 		}
+		b.duration(ttl, "ttl", time.Second, 30*24*time.Hour)
 	})
 }
 
 // redisAddress decodes the address, which can be given as HOST:PORT, as separate
 // parts, or as a list.
-func (b *block) redisAddress(dst *Redis) {
+func (b *block) redisAddress(dst *redis.Options) {
+	host, port := "localhost", 6379
+	dst.Addresses = []string{net.JoinHostPort(host, strconv.Itoa(port))}
 	address, addresses, hostAttr, portAttr := b.attr("address"), b.attr("addresses"), b.attr("host"), b.attr("port")
 	b.text(&dst.MasterName, "master_name", checkID)
 	b.boolean(&dst.Cluster, "cluster")
@@ -262,7 +266,6 @@ func (b *block) redisAddress(dst *Redis) {
 	case addresses != nil:
 		b.texts(&dst.Addresses, "addresses", checkAddress)
 	case hostAttr != nil || portAttr != nil:
-		host, port := "localhost", 6379
 		b.text(&host, "host", checkHost)
 		b.integer(&port, "port", 1, 65535)
 		dst.Addresses = []string{net.JoinHostPort(host, strconv.Itoa(port))}

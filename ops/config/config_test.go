@@ -1,11 +1,8 @@
 package config
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"github.com/hashicorp/hcl/v2"
-	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -15,7 +12,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+
+	"github.com/pairdb/coordinator/backends/badger"
+	"github.com/pairdb/coordinator/backends/postgres"
+	"github.com/pairdb/coordinator/backends/redis"
+	"github.com/pairdb/coordinator/backends/secret"
+	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 const testdata = "../../testdata/config"
@@ -178,37 +186,40 @@ func TestFaultLinesHideSecrets(t *testing.T) {
 func TestGoodFiles(t *testing.T) {
 	solo := defaults(false)
 	solo.NodeID, solo.DataDir = "solo", "/data"
-	solo.Metadata.SQLite = &SQLite{Path: "/data/metadata.db"}
-	solo.Idempotency = Idempotency{Badger: &Badger{Path: "/data/idempotency"}, TTL: time.Hour}
-	solo.Storage.Embedded = 3
+	solo.Metadata.SQLite = &sqlite.Options{Path: "/data/metadata.db"}
+	solo.Idempotency = Idempotency{Badger: &badger.IdempotencyOptions{Dir: "/data/idempotency"}}
+	solo.Engine.IdempotencyTTL = time.Hour
+	solo.EmbeddedNodes = 3
 
 	cluster := &Config{
 		NodeID:   "coordinator-7",
 		DataDir:  "/srv/pairdb",
 		Insecure: true, Warnings: []string{"insecure = true: non-loopback addresses may lack TLS and tokens"},
-		Server: Server{Listen: "[::]:6000", MaxConnections: 2000, ReadTimeout: 250 * time.Millisecond,
-			WriteTimeout: 90 * time.Second, ShutdownTimeout: 0},
-		Redis: RedisListener{MaxMembers: 100},
-		Metadata: Metadata{Postgres: &Postgres{URL: NewSecret("postgresql://alice:s3cret@db-1:5433/meta?sslmode=require"),
-			MaxConnections: 5, MinConnections: 5, ConnMaxLifetime: time.Hour}},
+		Server: Listener{Listen: "[::]:6000"}, MaxConnections: 2000,
+		Metadata: Metadata{Postgres: &Postgres{URL: secret.New("postgresql://alice:s3cret@db-1:5433/meta?sslmode=require"),
+			Pool: postgres.Options{MaxConnections: 5, MinConnections: 5, ConnMaxLifetime: time.Hour}}},
 		Idempotency: Idempotency{
-			Redis: &Redis{Addresses: []string{"cache:6380"}, Password: NewSecret("hunter2"), DB: 3, MaxRetries: 0, PoolSize: 20},
-			TTL:   48 * time.Hour,
+			Redis: &redis.Options{Addresses: []string{"cache:6380"}, Password: secret.New("hunter2"), DB: 3, MaxRetries: -1, PoolSize: 20},
 		},
-		StorageNodes: []StorageNode{
+		StorageNodes: []coord.StorageNode{
 			{ID: "storage-1", Host: "10.0.0.1", Port: 7000, VirtualNodes: 64},
 			{ID: "storage-2", Host: "storage-2.internal", Port: 7000, VirtualNodes: 300},
 		},
-		HashRing: HashRing{VirtualNodes: 64, UpdateInterval: 5 * time.Second},
-		Consistency: Consistency{DefaultLevel: coord.All, WriteTimeout: time.Second,
-			ReadTimeout: 500 * time.Millisecond},
-		Cache: Cache{TenantConfigTTL: 10 * time.Second, MaxSize: 5},
-		Maintenance: Maintenance{BytesPerSecond: 1 << 20, CleanupDelay: 2 * time.Second, RepairInterval: time.Hour,
-			HintLifetime: time.Hour, TombstoneGrace: 72 * time.Hour},
-		Limits:  Limits{MaxValueBytes: 10 << 20, MaxInFlight: 10_000, MaxHeldBytes: 512 << 20},
+		VirtualNodes: 64,
+		Engine: engine.Options{
+			TopologyInterval: 5 * time.Second, IdempotencyTTL: 48 * time.Hour,
+			DefaultLevel: coord.All, WriteTimeout: time.Second, ReadTimeout: 500 * time.Millisecond, AwaitRepair: true,
+			TenantTTL: 10 * time.Second, TenantCacheSize: 5,
+			CopyRate: 1 << 20, CleanupDelay: 2 * time.Second, RepairInterval: time.Hour, HintLifetime: time.Hour, TombstoneGrace: 72 * time.Hour,
+		},
+		Gate: entry.Options{
+			ReadTimeout: 250 * time.Millisecond, WriteTimeout: 90 * time.Second, MaxMembers: 100,
+			MaxValue: 10 << 20, MaxInFlight: 10_000, MaxHeldBytes: 512 << 20,
+		},
 		Metrics: Metrics{Enabled: false, Listen: ":0", Path: "/prometheus", PProf: true},
-		Logging: Logging{Level: "warn", Format: "text"},
+		Logging: logging.Options{Level: "warn", Format: "text"},
 	}
+	cluster.Engine.SetDefaults() // Some options have no setting.
 	for file, want := range map[string]*Config{"sqlite-badger.hcl": solo, "cluster.hcl": cluster} {
 		got, err := Load(Source{Path: filepath.Join(testdata, "good", file)})
 		if err != nil {
@@ -466,11 +477,11 @@ func TestVariablesWithoutEffectAreWarnedAbout(t *testing.T) {
 func TestDevNeedsNothing(t *testing.T) {
 	c := mustParse(t, Source{Dev: true}, "")
 	if c.NodeID != "coordinator-1" || c.Server.Listen != "127.0.0.1:50051" || c.Metrics.Listen != "127.0.0.1:9090" ||
-		c.Storage.Embedded != 3 || c.Logging.Format != "text" || c.DataDir != "" {
+		c.EmbeddedNodes != 3 || c.Logging.Format != "text" || c.DataDir != "" {
 		t.Errorf("dev = %+v", c)
 	}
 	in := c.InDataDir("/d")
-	if in.DataDir != "/d" || in.Metadata.SQLite.Path != "/d/metadata.db" || in.Idempotency.Badger.Path != "/d/idempotency" {
+	if in.DataDir != "/d" || in.Metadata.SQLite.Path != "/d/metadata.db" || in.Idempotency.Badger.Dir != "/d/idempotency" {
 		t.Errorf("in data dir = %+v", in)
 	}
 	if c.DataDir != "" || c.Metadata.SQLite.Path != "" {
@@ -492,28 +503,6 @@ func TestUnreadableFiles(t *testing.T) {
 	}
 	if _, err := Load(Source{Path: big}); err == nil || !strings.Contains(err.Error(), "more than 1048576 bytes") {
 		t.Errorf("big: %v", err)
-	}
-}
-
-func TestSecretNeverShows(t *testing.T) {
-	c := Postgres{URL: NewSecret("swordfish")}
-	hidden := struct{ password Secret }{NewSecret("swordfish")}
-	printed := []string{}
-	for _, format := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%X", "%d"} {
-		printed = append(printed, fmt.Sprintf(format, c), fmt.Sprintf(format, c.URL), fmt.Sprintf(format, &c), fmt.Sprintf(format, hidden))
-	}
-	j, err := json.Marshal(map[Secret]any{NewSecret("swordfish"): c})
-	if err != nil {
-		t.Fatal(err)
-	}
-	printed = append(printed, string(j), fmt.Sprint(c), c.URL.String())
-	for _, s := range printed {
-		if strings.Contains(s, "swordfish") || strings.Contains(s, "73776f7264") {
-			t.Errorf("shown: %s", s)
-		}
-	}
-	if got := fmt.Sprintf("%s|%s", NewSecret("x"), NewSecret("")); got != "[redacted]|" {
-		t.Errorf("printed %q", got)
 	}
 }
 

@@ -9,7 +9,11 @@ import (
 	"github.com/hashicorp/hcl/v2"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // Limits that allow every sensible value and catch mistakes with units.
@@ -27,63 +31,68 @@ const (
 func (b *block) file(c *Config) postgresAddress {
 	defer b.close()
 	b.text(&c.NodeID, "node_id", checkID)
-	b.text(&c.Zone, "zone", coord.CheckZone)
+	b.text(&c.Engine.Zone, "zone", coord.CheckZone)
 	b.text(&c.DataDir, "data_dir", checkPath)
 	b.boolean(&c.Insecure, "insecure")
 	b.texts(&c.AllowedHosts, "allowed_hosts", checkAllowedHost)
-	b.server(&c.Server)
-	b.redis(&c.Redis)
-	b.single("http", func(b *block) { b.listener(&c.HTTP) })
+	b.listeners(c)
 	address := b.metadata(&c.Metadata)
-	b.idempotency(&c.Idempotency)
+	b.idempotency(&c.Idempotency, &c.Engine.IdempotencyTTL)
 	nodes := b.blocks("storage_node", "id")
-	b.storage(&c.Storage)
-	b.hashRing(&c.HashRing)
-	storageNodes(c, nodes) // after hash_ring, which has their default weight
-	b.consistency(&c.Consistency)
-	b.cache(&c.Cache)
-	b.maintenance(c)
+	b.single("storage", func(b *block) {
+		b.integer(&c.EmbeddedNodes, "embedded", 0, maxEmbedded)
+		b.clientTLS(&c.StorageTLS)
+	})
+	b.single("hash_ring", func(b *block) {
+		b.integer(&c.VirtualNodes, "virtual_nodes", 1, ring.MaxVirtualNodes)
+		b.duration(&c.Engine.TopologyInterval, "update_interval", 100*time.Millisecond, maxTimeout)
+	})
+	storageNodes(c, nodes) // The nodes need their default weight from hash_ring.
+	b.consistency(&c.Engine)
+	b.single("cache", func(b *block) {
+		b.duration(&c.Engine.TenantTTL, "tenant_config_ttl", minTimeout, 24*time.Hour)
+		b.integer(&c.Engine.TenantCacheSize, "max_size", 1, maxCount)
+	})
+	b.maintenance(&c.Engine)
 	b.auth(c)
-	b.limits(&c.Limits)
-	b.audit(&c.Audit)
+	b.limits(&c.Gate)
+	b.single("audit", func(b *block) { b.text(&c.AuditFile, "file", checkPath) })
 	b.metrics(&c.Metrics)
-	b.logging(&c.Logging)
+	b.single("logging", func(b *block) {
+		b.text(&c.Logging.Level, "level", checkLogLevel)
+		b.text(&c.Logging.Format, "format", checkLogFormat)
+	})
 	b.tracing(c)
 	return address
 }
 
-func (b *block) server(c *Server) {
+func (b *block) listeners(c *Config) {
+	listener := func(b *block, l *Listener) {
+		b.text(&l.Listen, "listen", checkListen)
+		b.serverTLS(&l.TLS)
+	}
 	b.single("server", func(b *block) {
-		b.text(&c.Listen, "listen", checkListen)
+		listener(b, &c.Server)
 		b.integer(&c.MaxConnections, "max_connections", 1, 1_000_000)
-		b.duration(&c.ReadTimeout, "read_timeout", minTimeout, maxTimeout)
-		b.duration(&c.WriteTimeout, "write_timeout", minTimeout, maxTimeout)
+		b.duration(&c.Gate.ReadTimeout, "read_timeout", minTimeout, maxTimeout)
+		b.duration(&c.Gate.WriteTimeout, "write_timeout", minTimeout, maxTimeout)
 		b.duration(&c.ShutdownTimeout, "shutdown_timeout", 0, maxTimeout)
-		b.serverTLS(&c.TLS)
 	})
-}
-
-// listener decodes the block of another protocol than gRPC.
-func (b *block) listener(c *Listener) {
-	b.text(&c.Listen, "listen", checkListen)
-	b.serverTLS(&c.TLS)
-}
-
-func (b *block) redis(c *RedisListener) {
 	b.single("redis", func(b *block) {
-		b.listener(&c.Listener)
-		b.integer(&c.MaxMembers, "max_members", 1, maxMembers)
-		b.boolean(&c.Scripts, "scripts")
+		listener(b, &c.Redis)
+		b.integer(&c.Gate.MaxMembers, "max_members", 1, maxMembers)
+		b.boolean(&c.RedisScripts, "scripts")
 	})
+	b.single("http", func(b *block) { listener(b, &c.HTTP) })
 }
 
-func (b *block) serverTLS(dst **ServerTLS) {
+func (b *block) serverTLS(dst **certs.Files) {
 	b.single("tls", func(b *block) {
-		c := &ServerTLS{}
-		b.text(&c.CertFile, "cert_file", checkPath)
-		b.text(&c.KeyFile, "key_file", checkPath)
-		b.text(&c.ClientCAFile, "client_ca_file", checkPath)
-		b.texts(&c.ClientNames, "client_names", checkHost)
+		c := &certs.Files{}
+		b.text(&c.Cert, "cert_file", checkPath)
+		b.text(&c.Key, "key_file", checkPath)
+		b.text(&c.CA, "client_ca_file", checkPath)
+		b.texts(&c.Names, "client_names", checkHost)
 		if names := b.attr("client_names"); names != nil && b.attr("client_ca_file") == nil {
 			b.report(names.Range, "Names without authority", b.path+".client_names needs "+b.path+".client_ca_file.")
 		}
@@ -118,7 +127,7 @@ func storageNodes(c *Config, blocks []*block) {
 		} else {
 			ids[b.label] = b.labelAt
 		}
-		node := StorageNode{ID: b.label, VirtualNodes: c.HashRing.VirtualNodes}
+		node := coord.StorageNode{ID: b.label, VirtualNodes: c.VirtualNodes}
 		var address string
 		b.text(&address, "address", checkAddress)
 		b.integer(&node.VirtualNodes, "virtual_nodes", 1, ring.MaxVirtualNodes)
@@ -139,33 +148,19 @@ func storageNodes(c *Config, blocks []*block) {
 	}
 }
 
-func (b *block) storage(c *Storage) {
-	b.single("storage", func(b *block) {
-		b.integer(&c.Embedded, "embedded", 0, maxEmbedded)
-		b.clientTLS(&c.TLS)
-	})
-}
-
 // clientTLS decodes the tls block of a client, and returns its occurrences.
-func (b *block) clientTLS(dst **ClientTLS) []*block {
+func (b *block) clientTLS(dst **certs.Files) []*block {
 	return b.single("tls", func(b *block) {
-		c := &ClientTLS{}
-		b.text(&c.CAFile, "ca_file", checkPath)
-		b.text(&c.CertFile, "cert_file", checkPath)
-		b.text(&c.KeyFile, "key_file", checkPath)
+		c := &certs.Files{}
+		b.text(&c.CA, "ca_file", checkPath)
+		b.text(&c.Cert, "cert_file", checkPath)
+		b.text(&c.Key, "key_file", checkPath)
 		b.pair()
 		*dst = c
 	})
 }
 
-func (b *block) hashRing(c *HashRing) {
-	b.single("hash_ring", func(b *block) {
-		b.integer(&c.VirtualNodes, "virtual_nodes", 1, ring.MaxVirtualNodes)
-		b.duration(&c.UpdateInterval, "update_interval", 100*time.Millisecond, maxTimeout)
-	})
-}
-
-func (b *block) consistency(c *Consistency) {
+func (b *block) consistency(c *engine.Options) {
 	b.single("consistency", func(b *block) {
 		level := c.DefaultLevel.String()
 		b.text(&level, "default_level", oneOf("one", "quorum", "all"))
@@ -174,28 +169,22 @@ func (b *block) consistency(c *Consistency) {
 		}
 		b.duration(&c.WriteTimeout, "write_timeout", minTimeout, maxTimeout)
 		b.duration(&c.ReadTimeout, "read_timeout", minTimeout, maxTimeout)
-		b.boolean(&c.RepairAsync, "repair_async")
+		async := !c.AwaitRepair
+		b.boolean(&async, "repair_async")
+		c.AwaitRepair = !async
 	})
 }
 
-func (b *block) cache(c *Cache) {
-	b.single("cache", func(b *block) {
-		b.duration(&c.TenantConfigTTL, "tenant_config_ttl", minTimeout, 24*time.Hour)
-		b.integer(&c.MaxSize, "max_size", 1, maxCount)
-	})
-}
-
-func (b *block) maintenance(c *Config) {
+func (b *block) maintenance(c *engine.Options) {
 	b.single("maintenance", func(b *block) {
-		to := &c.Maintenance
-		b.integer(&to.BytesPerSecond, "bytes_per_second", 1<<10, 1<<40)
-		b.duration(&to.CleanupDelay, "cleanup_delay", time.Second, 24*time.Hour)
-		b.duration(&to.RepairInterval, "repair_interval", time.Second, 7*24*time.Hour)
-		b.duration(&to.HintLifetime, "hint_lifetime", time.Second, 30*24*time.Hour)
-		b.duration(&to.TombstoneGrace, "tombstone_grace", time.Second, 365*24*time.Hour)
-		if least := c.LeastTombstoneGrace(); b.attr("tombstone_grace") != nil && to.TombstoneGrace != 0 && to.TombstoneGrace < least {
+		b.integer64(&c.CopyRate, "bytes_per_second", 1<<10, 1<<40)
+		b.duration(&c.CleanupDelay, "cleanup_delay", time.Second, 24*time.Hour)
+		b.duration(&c.RepairInterval, "repair_interval", time.Second, 7*24*time.Hour)
+		b.duration(&c.HintLifetime, "hint_lifetime", time.Second, 30*24*time.Hour)
+		b.duration(&c.TombstoneGrace, "tombstone_grace", time.Second, 365*24*time.Hour)
+		if least := c.LeastTombstoneGrace(); b.attr("tombstone_grace") != nil && c.TombstoneGrace != 0 && c.TombstoneGrace < least {
 			b.report(b.attr("tombstone_grace").Expr.Range(), "Tombstone grace too short",
-				"maintenance.tombstone_grace is "+to.TombstoneGrace.String()+"; the minimum is "+least.String()+
+				"maintenance.tombstone_grace is "+c.TombstoneGrace.String()+"; the minimum is "+least.String()+
 					": the longer of maintenance.hint_lifetime and the idempotency ttl, plus consistency.write_timeout and 1m0s.")
 		}
 	})
@@ -204,8 +193,8 @@ func (b *block) maintenance(c *Config) {
 func (b *block) auth(c *Config) {
 	b.single("auth", func(b *block) {
 		jwt := b.single("jwt", func(b *block) {
-			c.Auth = &Auth{JWT: defaultJWT()}
-			b.jwt(&c.Auth.JWT)
+			c.Auth = &auth.Options{Leeway: 30 * time.Second, TenantClaim: auth.DefaultTenantClaim, RolesClaim: auth.DefaultRolesClaim}
+			b.jwt(c.Auth)
 		})
 		if len(jwt) == 0 {
 			b.report(b.at, "Missing jwt block", "auth needs jwt { ... }, which configures the verification of tokens.")
@@ -213,7 +202,7 @@ func (b *block) auth(c *Config) {
 	})
 }
 
-func (b *block) jwt(c *JWT) {
+func (b *block) jwt(c *auth.Options) {
 	b.text(&c.Issuer, "issuer", nil)
 	b.text(&c.Audience, "audience", nil)
 	b.duration(&c.Leeway, "leeway", 0, maxTimeout)
@@ -226,7 +215,7 @@ func (b *block) jwt(c *JWT) {
 	}
 	ids := map[string]bool{}
 	for _, key := range keys {
-		out := JWTKey{ID: key.label}
+		out := auth.Key{ID: key.label}
 		if ids[key.label] {
 			key.report(key.labelAt, "Duplicate key", fmt.Sprintf("%q is defined twice.", key.label))
 		}
@@ -242,23 +231,17 @@ func (b *block) jwt(c *JWT) {
 	}
 }
 
-func (b *block) limits(c *Limits) {
+func (b *block) limits(c *entry.Options) {
 	b.single("limits", func(b *block) {
-		b.integer(&c.MaxValueBytes, "max_value_bytes", 1, coord.MaxValueBytes)
+		b.integer(&c.MaxValue, "max_value_bytes", 1, coord.MaxValueBytes)
 		b.integer(&c.MaxInFlight, "max_in_flight", 1, maxCount)
-		b.integer(&c.MaxHeldBytes, "max_held_bytes", 1<<20, 1<<50)
+		b.integer64(&c.MaxHeldBytes, "max_held_bytes", 1<<20, 1<<50)
 		b.single("tenant", func(b *block) {
-			b.integer64(&c.Tenant.OperationsPerSecond, "operations_per_second", 0, maxCount)
-			b.integer64(&c.Tenant.BytesPerSecond, "bytes_per_second", 0, 1<<50)
-			b.integer64(&c.Tenant.Concurrency, "concurrency", 0, maxCount)
-			b.integer64(&c.Tenant.StoredBytes, "stored_bytes", 0, 1<<60)
+			b.integer64(&c.TenantLimits.OperationsPerSecond, "operations_per_second", 0, maxCount)
+			b.integer64(&c.TenantLimits.BytesPerSecond, "bytes_per_second", 0, 1<<50)
+			b.integer64(&c.TenantLimits.Concurrency, "concurrency", 0, maxCount)
+			b.integer64(&c.TenantLimits.StoredBytes, "stored_bytes", 0, 1<<60)
 		})
-	})
-}
-
-func (b *block) audit(c *Audit) {
-	b.single("audit", func(b *block) {
-		b.text(&c.File, "file", checkPath)
 	})
 }
 
@@ -282,11 +265,4 @@ func checkMetricsPath(s string) error {
 		}
 	}
 	return nil
-}
-
-func (b *block) logging(c *Logging) {
-	b.single("logging", func(b *block) {
-		b.text(&c.Level, "level", checkLogLevel)
-		b.text(&c.Format, "format", checkLogFormat)
-	})
 }

@@ -8,7 +8,7 @@ import (
 const (
 	serverTLS = "server {\n tls {\n cert_file = \"c\"\n key_file = \"k\"\n }\n}\n"
 	mutualTLS = "server {\n tls {\n cert_file = \"c\"\n key_file = \"k\"\n client_ca_file = \"a\"\n }\n}\n"
-	auth      = "auth {\n jwt {\n jwks_file = \"k\"\n }\n}\n"
+	jwtAuth   = "auth {\n jwt {\n jwks_file = \"k\"\n }\n}\n"
 )
 
 func TestAddressesThatOthersReachNeedTLSAndTokens(t *testing.T) {
@@ -20,10 +20,10 @@ func TestAddressesThatOthersReachNeedTLSAndTokens(t *testing.T) {
 			{"0.0.0.0:0", "", "server { tls { ... } } and auth { ... };"},
 			{":0", "", "server { tls { ... } } and auth { ... };"},
 			{"10.0.0.1:0", "", "server { tls { ... } } and auth { ... };"},
-			{"0.0.0.0:0", auth, "server { tls { ... } };"},
+			{"0.0.0.0:0", jwtAuth, "server { tls { ... } };"},
 			{"0.0.0.0:0", serverTLS, "auth { ... };"},
 			{"0.0.0.0:0", mutualTLS, "auth { ... };"},
-			{"0.0.0.0:0", serverTLS + auth, ""},
+			{"0.0.0.0:0", serverTLS + jwtAuth, ""},
 		} {
 			src := Source{Dev: dev, Flags: Flags{Listen: c.listen}}
 			if c.missing == "" {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
+
+	"github.com/pairdb/coordinator/backends/secret"
 )
 
 // Fault is a mistake in a configuration.
@@ -129,7 +131,7 @@ func (t sourceText) line(r hcl.Range) string {
 		if s.start >= start {
 			b.WriteByte(' ')
 		}
-		b.WriteString(redacted)
+		b.WriteString(secret.Redacted)
 		b.WriteByte(' ')
 		next = min(s.end, end)
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclparse"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
+
+	"github.com/pairdb/coordinator/backends/badger"
+	"github.com/pairdb/coordinator/backends/sqlite"
 )
 
 // Source says where a configuration comes from. In order of precedence:
@@ -105,7 +108,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 	}
 	if !present["metadata"] {
 		if src.Dev {
-			c.Metadata.SQLite = &SQLite{}
+			c.Metadata.SQLite = &sqlite.Options{}
 		} else {
 			missing("Missing metadata block",
 				`Configure the store for tenants and nodes: metadata "postgres" { ... } or metadata "sqlite" { ... }.`)
@@ -113,7 +116,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 	}
 	if !present["idempotency"] {
 		if src.Dev {
-			c.Idempotency.Badger = &Badger{}
+			c.Idempotency.Badger = &badger.IdempotencyOptions{}
 		} else {
 			missing("Missing idempotency block",
 				`Configure the store for idempotency keys: idempotency "redis" { ... }, "postgres" or "badger".`)
@@ -166,10 +169,10 @@ func (c *Config) InDataDir(dir string) *Config {
 	out := *c
 	out.DataDir = dir
 	if out.Metadata.SQLite != nil && out.Metadata.SQLite.Path == "" {
-		out.Metadata.SQLite = &SQLite{Path: filepath.Join(dir, "metadata.db")}
+		out.Metadata.SQLite = &sqlite.Options{Path: filepath.Join(dir, "metadata.db")}
 	}
-	if out.Idempotency.Badger != nil && out.Idempotency.Badger.Path == "" {
-		out.Idempotency.Badger = &Badger{Path: filepath.Join(dir, "idempotency")}
+	if out.Idempotency.Badger != nil && out.Idempotency.Badger.Dir == "" {
+		out.Idempotency.Badger = &badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency")}
 	}
 	return &out
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 
+	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -38,7 +39,7 @@ func (d *decoder) set(dst *string, setting, value string, check func(string) err
 
 func (d *decoder) flags(c *Config, f Flags) {
 	d.set(&c.NodeID, "flag -node-id", f.NodeID, checkID)
-	d.set(&c.Zone, "flag -zone", f.Zone, coord.CheckZone)
+	d.set(&c.Engine.Zone, "flag -zone", f.Zone, coord.CheckZone)
 	d.set(&c.DataDir, "flag -data", f.DataDir, checkPath)
 	d.set(&c.Server.Listen, "flag -listen", f.Listen, checkListen)
 	d.set(&c.Metrics.Listen, "flag -ops-listen", f.OpsListen, checkListen)
@@ -80,16 +81,16 @@ func (d *decoder) environment(c *Config, address *postgresAddress, lookup func(s
 	}
 
 	text(&c.NodeID, "COORDINATOR_NODE_ID", checkID)
-	text(&c.Zone, "COORDINATOR_ZONE", coord.CheckZone)
+	text(&c.Engine.Zone, "COORDINATOR_ZONE", coord.CheckZone)
 	text(&c.Logging.Level, "LOG_LEVEL", checkLogLevel)
-	d.tracingEnvironment(c, lookup)
+	d.tracingEnvironment(c, get)
 	if c.Metadata.Postgres != nil {
 		text(&address.host, "DATABASE_HOST", checkHost)
 		port(&address.port, "DATABASE_PORT")
 		text(&address.database, "DATABASE_NAME", checkID)
 		text(&address.user, "DATABASE_USER", checkID)
 		if password := get("DATABASE_PASSWORD"); password != "" {
-			address.password = NewSecret(password)
+			address.password = secret.New(password)
 		}
 	} else {
 		unused("metadata is not in postgres",
@@ -104,7 +105,7 @@ func (d *decoder) environment(c *Config, address *postgresAddress, lookup func(s
 			r.Addresses = []string{net.JoinHostPort(host, portText)}
 		}
 		if password := get("REDIS_PASSWORD"); password != "" {
-			r.Password = NewSecret(password)
+			r.Password = secret.New(password)
 		}
 	} else {
 		unused("idempotency is not in redis", "REDIS_HOST", "REDIS_PORT", "REDIS_PASSWORD")

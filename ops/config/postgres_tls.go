@@ -3,12 +3,15 @@ package config
 import (
 	"errors"
 	"net/url"
+
+	"github.com/pairdb/coordinator/backends/secret"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 // postgresTLS decodes a tls block and adds it to address, a URL to
 // which it also applies, unless that is empty.
-func (b *block) postgresTLS(address *Secret) *ClientTLS {
-	var t *ClientTLS
+func (b *block) postgresTLS(address *secret.Value) *certs.Files {
+	var t *certs.Files
 	blocks := b.clientTLS(&t)
 	if t == nil {
 		return nil
@@ -24,18 +27,18 @@ func (b *block) postgresTLS(address *Secret) *ClientTLS {
 
 // withTLS adds t to a Postgres URL. The server's certificate is always
 // verified, with t's authorities or the system's.
-func withTLS(address Secret, t *ClientTLS) (Secret, error) {
+func withTLS(address secret.Value, t *certs.Files) (secret.Value, error) {
 	if t == nil || address.Empty() {
 		return address, nil
 	}
 	u, err := url.Parse(address.Reveal())
 	if err != nil { // the error would quote the URL with its password
-		return Secret{}, errors.New("it cannot be parsed; use the parameters sslmode, sslrootcert, sslcert and sslkey instead")
+		return secret.Value{}, errors.New("it cannot be parsed; use the parameters sslmode, sslrootcert, sslcert and sslkey instead")
 	}
 	q := u.Query()
 	for _, name := range []string{"sslmode", "sslrootcert", "sslcert", "sslkey"} {
 		if q.Has(name) {
-			return Secret{}, errors.New("it has " + name + " already; remove it, or the tls block")
+			return secret.Value{}, errors.New("it has " + name + " already; remove it, or the tls block")
 		}
 	}
 	q.Set("sslmode", "verify-full")
@@ -44,16 +47,16 @@ func withTLS(address Secret, t *ClientTLS) (Secret, error) {
 			q.Set(name, value)
 		}
 	}
-	set("sslrootcert", t.CAFile)
-	set("sslcert", t.CertFile)
-	set("sslkey", t.KeyFile)
+	set("sslrootcert", t.CA)
+	set("sslcert", t.Cert)
+	set("sslkey", t.Key)
 	u.RawQuery = q.Encode()
-	return NewSecret(u.String()), nil
+	return secret.New(u.String()), nil
 }
 
 // PostgresTLS returns the files that the URLs of Postgres name, from a tls block or as parameters.
-func (c *Config) PostgresTLS() (all []ClientTLS) {
-	var addresses []Secret
+func (c *Config) PostgresTLS() (all []certs.Files) {
+	var addresses []secret.Value
 	if p := c.Metadata.Postgres; p != nil {
 		addresses = append(addresses, p.URL, p.SessionURL)
 	}
@@ -63,7 +66,7 @@ func (c *Config) PostgresTLS() (all []ClientTLS) {
 	for _, address := range addresses {
 		if u, err := url.Parse(address.Reveal()); err == nil {
 			q := u.Query()
-			all = append(all, ClientTLS{CAFile: q.Get("sslrootcert"), CertFile: q.Get("sslcert"), KeyFile: q.Get("sslkey")})
+			all = append(all, certs.Files{CA: q.Get("sslrootcert"), Cert: q.Get("sslcert"), Key: q.Get("sslkey")})
 		}
 	}
 	return all

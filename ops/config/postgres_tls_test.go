@@ -3,8 +3,10 @@ package config
 import (
 	"os"
 	"path/filepath"
-	"slices"
+	"reflect"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 func TestFilesOfPostgresAreListed(t *testing.T) {
@@ -24,7 +26,8 @@ idempotency "postgres" {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := c.PostgresTLS(); !slices.Contains(got, ClientTLS{CAFile: "/ca.pem"}) || !slices.Contains(got, ClientTLS{CertFile: "/client.pem", KeyFile: "/key.pem"}) {
+	want := []certs.Files{{CA: "/ca.pem"}, {}, {Cert: "/client.pem", Key: "/key.pem"}} // The session URL is empty.
+	if got := c.PostgresTLS(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
 	}
 }

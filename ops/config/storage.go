@@ -9,9 +9,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pairdb/coordinator/coord"
-
 	"github.com/dustin/go-humanize"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 )
 
 // StorageProcess configures a storage node, which has flags and no file.
@@ -25,11 +27,10 @@ type StorageProcess struct {
 	Sync         bool
 	Memory       int64 // budget of the process in bytes; 0: from the cgroup or the machine
 	WatchLog     int64 // MiB for remembered changes
-	LogLevel     string
-	LogFormat    string
-	TLS          ServerTLS // of connections to it; zero: no TLS
-	Insecure     bool      // others may connect without a client certificate
-	AllowedHosts []string  // names of OpsListen besides localhost and IP addresses
+	Logging      logging.Options
+	TLS          certs.Files // of connections to it; zero: no TLS
+	Insecure     bool        // others may connect without a client certificate
+	AllowedHosts []string    // names of OpsListen besides localhost and IP addresses
 	Join         Join
 	Tracing      *Tracing // nil: nothing is traced
 }
@@ -51,7 +52,7 @@ func (s *StorageProcess) Check() error {
 	if s.ID == "" || s.Listen == "" || s.DataDir == "" {
 		return errors.New("-id, -listen and -data are required")
 	}
-	if (s.TLS.CertFile == "") != (s.TLS.KeyFile == "") || s.TLS.ClientCAFile != "" && s.TLS.CertFile == "" {
+	if (s.TLS.Cert == "") != (s.TLS.Key == "") || s.TLS.CA != "" && s.TLS.Cert == "" {
 		return errors.New("-tls-cert and -tls-key need each other, and -tls-client-ca needs both")
 	}
 	if s.WatchLog < 1 {

@@ -9,37 +9,39 @@ import (
 	"time"
 
 	"github.com/zclconf/go-cty/cty"
+
+	"github.com/pairdb/coordinator/backends/secret"
+	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 )
 
 // Tracing configures OpenTelemetry traces.
 type Tracing struct {
-	Endpoint    string // HOST:PORT
-	Insecure    bool   // plain text
-	TLS         ClientTLS
-	Headers     map[string]Secret // empty: those of the environment are used
-	SampleRatio float64           // 0 to 1
-	RecordKeys  bool
-	QueueSize   int // spans
-	Timeout     time.Duration
+	Exporter tracing.Options
+	Insecure bool // Insecure sends spans as plain text.
+	TLS      certs.Files
+	// Headers are kept outside Exporter, so that printing a Config shows no API key. Without Headers, the exporter
+	// uses the headers of the environment.
+	Headers map[string]secret.Value
 }
 
 // DefaultTracing returns the default settings.
 func DefaultTracing() *Tracing {
-	return &Tracing{Endpoint: "localhost:4317", SampleRatio: 0.01, QueueSize: 4096, Timeout: 10 * time.Second}
+	return &Tracing{Exporter: tracing.Options{Endpoint: "localhost:4317", SampleRatio: 0.01, QueueSize: 4096, Timeout: 10 * time.Second}}
 }
 
 func (b *block) tracing(c *Config) {
 	b.single("tracing", func(b *block) {
 		to := DefaultTracing()
 		c.Tracing = to
-		b.text(&to.Endpoint, "endpoint", checkAddress)
+		b.text(&to.Exporter.Endpoint, "endpoint", checkAddress)
 		b.boolean(&to.Insecure, "insecure")
 		b.secrets(&to.Headers, "headers")
-		b.fraction(&to.SampleRatio, "sample_ratio")
-		b.boolean(&to.RecordKeys, "record_keys")
-		b.integer(&to.QueueSize, "queue_size", 1, 1_000_000)
-		b.duration(&to.Timeout, "timeout", minTimeout, maxTimeout)
-		var tls *ClientTLS
+		b.fraction(&to.Exporter.SampleRatio, "sample_ratio")
+		b.boolean(&to.Exporter.Keys, "record_keys")
+		b.integer(&to.Exporter.QueueSize, "queue_size", 1, 1_000_000)
+		b.duration(&to.Exporter.Timeout, "timeout", minTimeout, maxTimeout)
+		var tls *certs.Files
 		blocks := b.clientTLS(&tls)
 		if tls == nil {
 			return
@@ -71,7 +73,7 @@ func (b *block) fraction(dst *float64, name string) {
 var headerName = regexp.MustCompile(`^[0-9a-z_.-]+$`)
 
 // secrets decodes an object of strings, which are never shown.
-func (b *block) secrets(dst *map[string]Secret, name string) {
+func (b *block) secrets(dst *map[string]secret.Value, name string) {
 	attr := b.attr(name)
 	if attr == nil {
 		return
@@ -88,7 +90,7 @@ func (b *block) secrets(dst *map[string]Secret, name string) {
 		b.report(attr.Expr.Range(), "Wrong type", b.qualify(attr.Name)+` must be an object such as { "x-api-key" = "SECRET" }.`)
 		return
 	}
-	all := map[string]Secret{}
+	all := map[string]secret.Value{}
 	for it := v.ElementIterator(); it.Next(); {
 		name, value := it.Element()
 		switch {
@@ -99,7 +101,7 @@ func (b *block) secrets(dst *map[string]Secret, name string) {
 			b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("the value of %[2]q in %[1]s must be a string.", b.qualify(attr.Name), name.AsString()))
 			return
 		}
-		all[name.AsString()] = NewSecret(value.AsString())
+		all[name.AsString()] = secret.New(value.AsString())
 	}
 	*dst = all
 }
@@ -112,11 +114,7 @@ const (
 
 // tracingEnvironment applies the environment variables. They do not enable tracing,
 // because they are often set for all processes of a machine.
-func (d *decoder) tracingEnvironment(c *Config, lookup func(string) (string, bool)) {
-	get := func(name string) string {
-		value, _ := lookup(name)
-		return value
-	}
+func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 	if c.Tracing == nil {
 		if get(TracingEndpointVariable) != "" {
 			c.Warnings = append(c.Warnings, TracingEndpointVariable+" is set but has no effect: there is no tracing block")
@@ -137,13 +135,13 @@ func (d *decoder) tracingEnvironment(c *Config, lookup func(string) (string, boo
 // is https for TLS or http without it, or HOST:PORT.
 func (t *Tracing) SetEndpoint(value string) error {
 	if checkAddress(value) == nil {
-		t.Endpoint = value
+		t.Exporter.Endpoint = value
 		return nil
 	}
 	u, err := url.Parse(value)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || u.Path != "" && u.Path != "/" || checkAddress(u.Host) != nil {
 		return errors.New(`want https://HOST:PORT, http://HOST:PORT (without TLS) or HOST:PORT`)
 	}
-	t.Endpoint, t.Insecure = u.Host, u.Scheme == "http"
+	t.Exporter.Endpoint, t.Insecure = u.Host, u.Scheme == "http"
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Only the block enables tracing. The environment can then override the
+// Only the block enables parsed. The environment can then override the
 // endpoint.
 func TestTracingAndTheEnvironment(t *testing.T) {
 	env := environment(TracingEndpointVariable, "http://collector:4317", TracingHeadersVariable, "x-api-key=other")
@@ -15,21 +15,21 @@ func TestTracingAndTheEnvironment(t *testing.T) {
 	}
 	const block = minimal + "tracing {\n headers = { \"x-api-key\" = \"swordfish\" }\n sample_ratio = 0.5\n}\n"
 	c := mustParse(t, Source{}, block)
-	if got := c.Tracing; got.Endpoint != "localhost:4317" || got.Insecure || got.SampleRatio != 0.5 || got.Headers["x-api-key"].Reveal() != "swordfish" {
+	if got := c.Tracing; got.Exporter.Endpoint != "localhost:4317" || got.Insecure || got.Exporter.SampleRatio != 0.5 || got.Headers["x-api-key"].Reveal() != "swordfish" {
 		t.Errorf("the file: %+v", got)
 	}
 	if text := fmt.Sprintf("%+v %#v", c.Tracing, c.Tracing); strings.Contains(text, "swordfish") {
 		t.Errorf("the header is shown: %s", text)
 	}
-	if got := mustParse(t, Source{Env: env}, block).Tracing; got.Endpoint != "collector:4317" || !got.Insecure || got.Headers != nil {
+	if got := mustParse(t, Source{Env: env}, block).Tracing; got.Exporter.Endpoint != "collector:4317" || !got.Insecure || got.Headers != nil {
 		t.Errorf("the environment: %+v", got)
 	}
 	for value, want := range map[string]string{
 		"https://c:1/": "c:1 false", "c:1": "c:1 false", "http://c:1": "c:1 true",
 	} {
-		tracing := DefaultTracing()
-		if err := tracing.SetEndpoint(value); err != nil || fmt.Sprint(tracing.Endpoint, " ", tracing.Insecure) != want {
-			t.Errorf("%s: %+v, %v", value, tracing, err)
+		parsed := DefaultTracing()
+		if err := parsed.SetEndpoint(value); err != nil || fmt.Sprint(parsed.Exporter.Endpoint, " ", parsed.Insecure) != want {
+			t.Errorf("%s: %+v, %v", value, parsed, err)
 		}
 	}
 	for _, value := range []string{"c", "ftp://c:1", "http://c", "http://c:1/v1/traces", "http://u:p@c:1"} {

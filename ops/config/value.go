@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/hcl/v2"
 	"github.com/zclconf/go-cty/cty"
 
+	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -203,10 +204,10 @@ func (b *block) texts(dst *[]string, name string, check func(string) error) {
 	*dst = list
 }
 
-func (b *block) secret(dst *Secret, name string) {
+func (b *block) secret(dst *secret.Value, name string) {
 	attr := b.attr(name)
 	if v, ok := b.constant(attr, cty.String, "a string"); ok {
-		*dst = NewSecret(v.AsString())
+		*dst = secret.New(v.AsString())
 	}
 }
 

@@ -32,7 +32,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/rpc/api"
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -397,18 +399,18 @@ func TestAccessMatrix(t *testing.T) {
 		}
 		return writePEM(t, at(name), "PUBLIC KEY", der)
 	}
-	jwtKeys := []config.JWTKey{
+	jwtKeys := []auth.Key{
 		{ID: "now", Algorithm: "ES256", File: keyFile("now.pem", key)},
 		{ID: "before", Algorithm: "ES256", File: keyFile("before.pem", revoked)},
 	}
 	g, err := openGuard(&config.Config{
-		Server: config.Server{TLS: &config.ServerTLS{
-			CertFile:     writePEM(t, at("cert.pem"), "CERTIFICATE", server.Certificate[0]),
-			KeyFile:      writePEM(t, at("key.pem"), "PRIVATE KEY", serverKey),
-			ClientCAFile: writePEM(t, at("ca.pem"), "CERTIFICATE", trusted.cert.Raw),
-			ClientNames:  []string{"app"},
+		Server: config.Listener{TLS: &certs.Files{
+			Cert:  writePEM(t, at("cert.pem"), "CERTIFICATE", server.Certificate[0]),
+			Key:   writePEM(t, at("key.pem"), "PRIVATE KEY", serverKey),
+			CA:    writePEM(t, at("ca.pem"), "CERTIFICATE", trusted.cert.Raw),
+			Names: []string{"app"},
 		}},
-		Auth: &config.Auth{JWT: config.JWT{Issuer: issuer, Audience: audience, Keys: jwtKeys, TenantClaim: "tenant_id", RolesClaim: "roles"}},
+		Auth: &auth.Options{Issuer: issuer, Audience: audience, Keys: jwtKeys, TenantClaim: "tenant_id", RolesClaim: "roles"},
 	}, reloadEvents{})
 	if err != nil {
 		t.Fatal(err)

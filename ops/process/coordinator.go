@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/faults"
@@ -52,7 +51,9 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 	if err != nil {
 		return nil, err
 	}
-	log, err := logging.New(logging.Options{Level: cfg.Logging.Level, Format: cfg.Logging.Format, Output: logs})
+	logOptions := cfg.Logging
+	logOptions.Output = logs
+	log, err := logging.New(logOptions)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +94,7 @@ var errInterrupted = errors.New("shutdown requested during startup")
 
 // serveUntil waits until ctx ends or something fails, and closes everything.
 func (c *coordinator) serveUntil(ctx context.Context) error {
-	return c.close(c.run(ctx, c.cfg.Server.ShutdownTimeout, func(ctx context.Context) error {
+	return c.close(c.run(ctx, c.cfg.ShutdownTimeout, func(ctx context.Context) error {
 		return errors.Join(c.server.Stop(ctx), c.stopOthers(ctx))
 	}))
 }
@@ -134,7 +135,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		c.metrics.PresentedTokens(c.guard.Tokens.Expiries)
 	}
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
-	if c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.Server.ShutdownTimeout); err != nil {
+	if c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.ShutdownTimeout); err != nil {
 		return err
 	}
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {
@@ -146,12 +147,12 @@ func (c *coordinator) start(ctx context.Context) error {
 	}
 	c.console = console.New(console.Options{
 		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent, Rejections: &c.rejections,
-		Stores: products(c.cfg), TenantLimits: coord.TenantLimits(c.cfg.Limits.Tenant), TraceMessage: api.TraceMessage,
+		Stores: products(c.cfg), TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: api.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev, Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
 	})
 	c.serveOps(operators, c.opsOptions())
-	connections := c.maxConnections(c.cfg.Server.MaxConnections, 1+others.count())
+	connections := c.maxConnections(c.cfg.MaxConnections, 1+others.count())
 	if c.server, err = c.serveClients(clients, connections); err != nil {
 		return err
 	}
@@ -248,29 +249,17 @@ func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server
 	}
 	measureServer(c.metrics, server)
 	c.serve(func() error { return server.Serve(l) })
-	c.onCloseWithin(c.cfg.Server.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // for a start that fails
+	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // for a start that fails
 	return server, nil
 }
 
 // requestOptions apply to client requests of all protocols.
 func (c *coordinator) requestOptions() entry.Options {
-	o := entry.Options{
-		Starting:     func() string { _, reason := c.health.Ready(); return reason },
-		Auth:         c.guard.Tokens,
-		DefaultLevel: c.cfg.Consistency.DefaultLevel,
-		MaxMembers:   c.cfg.Redis.MaxMembers,
-		MaxValue:     c.cfg.Limits.MaxValueBytes,
-		ReadTimeout:  c.cfg.Server.ReadTimeout,
-		WriteTimeout: c.cfg.Server.WriteTimeout,
-		MaxInFlight:  c.cfg.Limits.MaxInFlight,
-		MaxHeldBytes: int64(c.cfg.Limits.MaxHeldBytes),
-		MaxTenants:   c.cfg.Cache.MaxSize,
-		TenantLimits: coord.TenantLimits(c.cfg.Limits.Tenant),
-		Rejections:   &c.rejections,
-		Warn:         c.log.Warn,
-		Audit:        c.audit,
-		Observe:      c.requests.observe,
-	}
+	o := c.cfg.Gate
+	o.DefaultLevel, o.MaxTenants = c.cfg.Engine.DefaultLevel, c.cfg.Engine.TenantCacheSize
+	o.Starting = func() string { _, reason := c.health.Ready(); return reason }
+	o.Auth, o.Audit = c.guard.Tokens, c.audit
+	o.Rejections, o.Warn, o.Observe = &c.rejections, c.log.Warn, c.requests.observe
 	if c.traces != nil {
 		o.Tracing = c.traces
 	}

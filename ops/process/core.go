@@ -67,7 +67,7 @@ func (c *coordinator) closeCore() error {
 
 // replaceCore opens an empty core, and then closes the previous one. The caller holds c.replacing.
 func (c *coordinator) replaceCore(cfg *config.Config) error {
-	ctx, cancel := context.WithTimeout(context.Background(), cfg.Server.ShutdownTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), cfg.ShutdownTimeout)
 	defer cancel()
 	old, k := c.core.Load(), c.newCore(cfg)
 	pings := map[string]func(context.Context) error{}

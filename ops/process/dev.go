@@ -57,7 +57,7 @@ func (k *core) createDevTenant(ctx context.Context) error {
 // disposable reports whether a configuration of dev mode names nothing that outlives the process.
 func disposable(cfg *config.Config) bool {
 	metadata, records := cfg.Metadata.SQLite, cfg.Idempotency.Badger
-	return cfg.DataDir == "" && len(cfg.StorageNodes) == 0 && metadata != nil && metadata.Path == "" && records != nil && records.Path == ""
+	return cfg.DataDir == "" && len(cfg.StorageNodes) == 0 && metadata != nil && metadata.Path == "" && records != nil && records.Dir == ""
 }
 
 // Addresses are where a coordinator listens, as HOST:PORT. They are empty where it does not.
@@ -75,13 +75,10 @@ func addressOf(l net.Listener) string {
 	return l.Addr().String()
 }
 
-// defaultAddress is where the command line looks for a coordinator.
-const defaultAddress = "127.0.0.1:50051"
-
 // banner prints the addresses of a coordinator in dev mode, and commands to try.
 func banner(w io.Writer, at Addresses, dir string) {
 	target := ""
-	if at.GRPC != defaultAddress {
+	if at.GRPC != config.DefaultListen {
 		target = " -addr " + at.GRPC
 	}
 	host, port, _ := net.SplitHostPort(at.Redis)

@@ -17,7 +17,7 @@ type embedded map[string]coord.Replica
 const embeddedHost = "embedded"
 
 func embeddedIDs(cfg *config.Config) (ids []string) {
-	for i := range cfg.Storage.Embedded {
+	for i := range cfg.EmbeddedNodes {
 		ids = append(ids, fmt.Sprintf("storage-%d", i+1))
 	}
 	return ids

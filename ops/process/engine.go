@@ -34,40 +34,19 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	if err != nil {
 		return err
 	}
-	options := engine.Options{
-		Identity:         k.stores.Identity,
-		AutoNodeID:       c.cfg.NodeID == coord.AutoNodeID,
-		Metadata:         k.stores.Metadata,
-		Idempotency:      k.stores.Watched,
-		Hints:            k.stores.Metadata,
-		Migrate:          k.stores.Migrate,
-		Connect:          func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) },
-		Zone:             c.cfg.Zone,
-		Version:          Version(),
-		GRPCAddress:      clients,
-		OpsAddress:       operators,
-		DefaultLevel:     c.cfg.Consistency.DefaultLevel,
-		WriteTimeout:     c.cfg.Consistency.WriteTimeout,
-		ReadTimeout:      c.cfg.Consistency.ReadTimeout,
-		AwaitRepair:      !c.cfg.Consistency.RepairAsync,
-		TenantTTL:        c.cfg.Cache.TenantConfigTTL,
-		TenantCacheSize:  c.cfg.Cache.MaxSize,
-		TopologyInterval: c.cfg.HashRing.UpdateInterval,
-		CopyRate:         int64(c.cfg.Maintenance.BytesPerSecond),
-		CleanupDelay:     c.cfg.Maintenance.CleanupDelay,
-		RepairInterval:   c.cfg.Maintenance.RepairInterval,
-		HintLifetime:     c.cfg.Maintenance.HintLifetime,
-		IdempotencyTTL:   c.cfg.Idempotency.TTL,
-		TombstoneGrace:   c.cfg.Maintenance.TombstoneGrace,
-		Wall:             k.wall,
-		Events:           c.engineEvents(c.server),
-	}
+	options := c.cfg.Engine
+	options.Identity, options.AutoNodeID = k.stores.Identity, c.cfg.NodeID == coord.AutoNodeID
+	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
+	options.Idempotency, options.Migrate = k.stores.Watched, k.stores.Migrate
+	options.Connect = func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
+	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
+	options.Wall, options.Events = k.wall, c.engineEvents(c.server)
 	// The metadata store may be gone again since it was opened.
 	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), "load the topology", func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
 	if err != nil {
 		return err
 	}
-	k.onCloseWithin(c.cfg.Server.ShutdownTimeout, "engine", k.engine.Close)
+	k.onCloseWithin(c.cfg.ShutdownTimeout, "engine", k.engine.Close)
 	k.watch(k.engine.Failed())
 	return nil
 }
@@ -115,7 +94,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 		c.log.Warn("another process holds the node id, so this coordinator has taken another one", "node_id", id)
 	}
 	e.ZoneEmpty = func(others []string) {
-		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Zone, "zones_of_nodes", others)
+		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Engine.Zone, "zones_of_nodes", others)
 	}
 	e.MetadataRestored = func(r coord.Recovery) {
 		c.log.Warn("the metadata store had gone back in time, and was restored from the storage nodes",
@@ -149,7 +128,7 @@ func (c *coordinator) runningMigrations() []metrics.Migration {
 func (c *coordinator) register(ctx context.Context, k *core) error {
 	var embedded []coord.StorageNode
 	for _, id := range embeddedIDs(k.cfg) {
-		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.HashRing.VirtualNodes})
+		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
 	}
 	for _, n := range embedded {
 		_, err := k.engine.AddNode(ctx, n)
@@ -168,7 +147,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 		}
 	}
 	for _, n := range c.cfg.StorageNodes {
-		member, err := k.engine.RegisterNode(ctx, coord.StorageNode{ID: n.ID, Host: n.Host, Port: n.Port, VirtualNodes: n.VirtualNodes})
+		member, err := k.engine.RegisterNode(ctx, n)
 		if errors.Is(err, coord.ErrDiverged) { // the way out needs a coordinator that has started
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 			break

@@ -42,7 +42,7 @@ type guard struct {
 func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 	g := newGuard(events)
 	if t := cfg.Server.TLS; t != nil {
-		c, err := g.server("server.tls", serverFiles(t))
+		c, err := g.server("server.tls", *t)
 		if err != nil {
 			return nil, err
 		}
@@ -50,65 +50,57 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 	}
 	for _, l := range []struct {
 		name   string
-		tls    *config.ServerTLS
+		tls    *certs.Files
 		secure *func(net.Conn) net.Conn
 	}{{"redis.tls", cfg.Redis.TLS, &g.Redis}, {"http.tls", cfg.HTTP.TLS, &g.HTTP}} {
 		if l.tls == nil {
 			continue
 		}
-		c, err := g.server(l.name, serverFiles(l.tls))
+		c, err := g.server(l.name, *l.tls)
 		if err != nil {
 			return nil, err
 		}
 		*l.secure = c.Secure
 	}
-	if cfg.Storage.TLS != nil {
-		c, err := g.client("storage.tls", cfg.Storage.TLS)
+	if cfg.StorageTLS != nil {
+		c, err := g.client("storage.tls", *cfg.StorageTLS)
 		if err != nil {
 			return nil, err
 		}
 		g.Storage = c
 	}
-	if r := cfg.Idempotency.Redis; r != nil && r.TLS != nil {
-		c, err := g.client("idempotency.tls", r.TLS)
+	if t := cfg.Idempotency.RedisTLS; t != nil {
+		c, err := g.client("idempotency.tls", *t)
 		if err != nil {
 			return nil, err
 		}
 		g.DialRedis = c.DialTLS
 	}
 	for _, t := range cfg.PostgresTLS() {
-		g.certificates = append(g.certificates, clientFiles(&t))
+		g.certificates = append(g.certificates, t)
 	}
 	if t := cfg.Tracing; t != nil && !t.Insecure {
-		c, err := g.client("tracing.tls", &t.TLS)
+		c, err := g.client("tracing.tls", t.TLS)
 		if err != nil {
 			return nil, err
 		}
 		g.Traces = c
 	}
 	if cfg.Auth != nil {
-		v, err := watched(g, "auth.jwt", auth.New, verifierOptions(&cfg.Auth.JWT))
+		v, err := watched(g, "auth.jwt", auth.New, *cfg.Auth)
 		if err != nil {
 			return nil, err
 		}
 		g.Tokens = v
 	}
-	if cfg.Audit.File != "" {
-		l, err := watched(g, "audit", logging.OpenAudit, cfg.Audit.File)
+	if cfg.AuditFile != "" {
+		l, err := watched(g, "audit", logging.OpenAudit, cfg.AuditFile)
 		if err != nil {
 			return nil, err
 		}
 		g.Audit = l
 	}
 	return g, nil
-}
-
-func serverFiles(t *config.ServerTLS) certs.Files {
-	return certs.Files{Cert: t.CertFile, Key: t.KeyFile, CA: t.ClientCAFile, Names: t.ClientNames}
-}
-
-func clientFiles(t *config.ClientTLS) certs.Files {
-	return certs.Files{Cert: t.CertFile, Key: t.KeyFile, CA: t.CAFile}
 }
 
 // terms returns when the certificates expire, by file.
@@ -133,23 +125,12 @@ func (g *guard) Close() error {
 	return g.Audit.Close()
 }
 
-func verifierOptions(j *config.JWT) auth.Options {
-	o := auth.Options{
-		Issuer: j.Issuer, Audience: j.Audience, Leeway: j.Leeway, JWKSFile: j.JWKSFile,
-		TenantClaim: j.TenantClaim, RolesClaim: j.RolesClaim,
-	}
-	for _, k := range j.Keys {
-		o.Keys = append(o.Keys, auth.Key{ID: k.ID, Algorithm: k.Algorithm, File: k.File})
-	}
-	return o
-}
-
 // openStorageGuard reads the files of a storage node. Traces is nil without
 // tracing.
 func openStorageGuard(files certs.Files, traces *config.Tracing, events reloadEvents) (*guard, error) {
 	g := newGuard(events)
 	if traces != nil && !traces.Insecure {
-		c, err := g.client("-trace-ca", &traces.TLS)
+		c, err := g.client("-trace-ca", traces.TLS)
 		if err != nil {
 			return nil, err
 		}
@@ -180,8 +161,8 @@ func (g *guard) server(what string, files certs.Files) (*certs.Credentials, erro
 	return g.credentials(what, certs.NewServer, files)
 }
 
-func (g *guard) client(what string, t *config.ClientTLS) (*certs.Credentials, error) {
-	return g.credentials(what, certs.NewClient, clientFiles(t))
+func (g *guard) client(what string, files certs.Files) (*certs.Credentials, error) {
+	return g.credentials(what, certs.NewClient, files)
 }
 
 func (g *guard) credentials(what string, open func(certs.Files) (*certs.Credentials, error), files certs.Files) (*certs.Credentials, error) {

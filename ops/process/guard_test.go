@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
@@ -24,10 +25,10 @@ func TestAuthorizeAdmin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, err := openGuard(&config.Config{Auth: &config.Auth{JWT: config.JWT{
+	g, err := openGuard(&config.Config{Auth: &auth.Options{
 		Issuer: issuer, Audience: audience, TenantClaim: "tenant_id", RolesClaim: "roles",
-		Keys: []config.JWTKey{{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)}},
-	}}}, reloadEvents{})
+		Keys: []auth.Key{{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)}},
+	}}, reloadEvents{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func checkExposure(o config.StorageProcess) error {
 	if o.Insecure {
 		return nil
 	}
-	if o.TLS.ClientCAFile == "" && !config.IsLoopback(o.Listen) {
+	if o.TLS.CA == "" && !config.IsLoopback(o.Listen) {
 		return fmt.Errorf("-listen %s is not a loopback address: require client certificates with -tls-cert, -tls-key and -tls-client-ca, or allow everyone to read and change all data with -insecure", o.Listen)
 	}
 	if o.PProf && !config.IsLoopback(o.OpsListen) {

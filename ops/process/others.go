@@ -51,7 +51,7 @@ func (c *coordinator) serveOthers(o others, connections int) (stop func(context.
 	if o.redis != nil {
 		server, err := redis.New(redis.Options{
 			Gate: c.gate, Version: Version(), Secure: c.guard.Redis, MaxConnections: connections,
-			MaxMembers: c.cfg.Redis.MaxMembers, NoScripts: !c.cfg.Redis.Scripts,
+			MaxMembers: c.cfg.Gate.MaxMembers, NoScripts: !c.cfg.RedisScripts,
 		})
 		if err != nil {
 			return nil, err

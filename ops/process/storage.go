@@ -35,7 +35,8 @@ type storageNode struct {
 // RunStorage runs a storage node until ctx ends, or until its store fails in a
 // way that only a restart repairs.
 func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Writer) error {
-	log, err := logging.New(logging.Options{Level: opts.LogLevel, Format: opts.LogFormat, Output: stderr})
+	opts.Logging.Output = stderr
+	log, err := logging.New(opts.Logging)
 	if err != nil {
 		return err
 	}
@@ -65,7 +66,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	if err := s.opts.Join.Check(advertise); err != nil {
 		return err
 	}
-	protection, err := openStorageGuard(serverFiles(&s.opts.TLS), s.opts.Tracing, s.reloads())
+	protection, err := openStorageGuard(s.opts.TLS, s.opts.Tracing, s.reloads())
 	if err != nil {
 		return err
 	}
@@ -93,8 +94,8 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		page.Counter("storage_cross_site_rejections_total", "Requests to the ops port from a page of another origin, or for an unknown host name.",
 			func() uint64 { return rejected.Of(rejections.Ops, rejections.CrossSite) })
 		s.serveOps(operators, opsOptions{
-			Title: "PairDB storage node " + s.opts.ID, Metrics: page, MetricsPath: "/metrics", PProf: s.opts.PProf,
-			Browsers: opsPolicy(s.opts.OpsListen, "/metrics", s.opts.AllowedHosts), Rejections: rejected,
+			Title: "PairDB storage node " + s.opts.ID, Metrics: page, MetricsPath: config.DefaultMetricsPath, PProf: s.opts.PProf,
+			Browsers: opsPolicy(s.opts.OpsListen, config.DefaultMetricsPath, s.opts.AllowedHosts), Rejections: rejected,
 		})
 	}
 	traces, err := s.trace(s.opts.Tracing, "storage", s.opts.ID, protection.Traces, page, storageShutdownTimeout)

@@ -6,10 +6,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/backends"
-	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/backends/redis"
-	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
@@ -19,43 +17,27 @@ import (
 // storeOptions are the stores that the configuration names.
 func storeOptions(cfg *config.Config, protection *guard, state *health.Health, log hclog.Logger) backends.Options {
 	warn := func(message string) { log.Warn(message, "store", "idempotency") }
-	o := backends.Options{
-		NodeID:  cfg.NodeID,
-		Waiting: waitingFor(state, log),
-
-		IdempotencyTTL: cfg.Idempotency.TTL,
-		Lost:           warn,
-	}
+	ttl := cfg.Engine.IdempotencyTTL
+	o := backends.Options{NodeID: cfg.NodeID, Waiting: waitingFor(state, log), IdempotencyTTL: ttl, Lost: warn}
 	if s := cfg.Metadata.SQLite; s != nil {
-		o.SQLite = &sqlite.Options{Path: s.Path}
+		o.SQLite = new(*s)
 	}
 	if p := cfg.Metadata.Postgres; p != nil {
-		o.Postgres = &postgres.Options{
-			URL: p.URL.Reveal(), SessionURL: p.SessionURL.Reveal(),
-			MaxConnections: p.MaxConnections, MinConnections: p.MinConnections, ConnMaxLifetime: p.ConnMaxLifetime,
-		}
+		o.Postgres = p.Options()
 	}
-	ttl := cfg.Idempotency.TTL
 	if b := cfg.Idempotency.Badger; b != nil {
-		o.Badger = &badger.IdempotencyOptions{Dir: b.Path, TTL: ttl, Sync: true, Warn: warn}
+		o.Badger = new(*b)
+		o.Badger.TTL, o.Badger.Sync, o.Badger.Warn = ttl, true, warn
 	}
 	if p := cfg.Idempotency.Postgres; p != nil {
 		o.PostgresIdempotency = &postgres.IdempotencyOptions{TTL: ttl, Warn: warn}
 		if !p.URL.Empty() {
-			o.IdempotencyDatabase = &postgres.Options{URL: p.URL.Reveal(), MaxConnections: p.MaxConnections}
+			o.IdempotencyDatabase = p.Options()
 		}
 	}
 	if r := cfg.Idempotency.Redis; r != nil {
-		retries := r.MaxRetries
-		if retries == 0 {
-			retries = -1 // none; 0 means the default there
-		}
-		o.Redis = &redis.Options{
-			Addresses: r.Addresses, MasterName: r.MasterName, Cluster: r.Cluster,
-			Username: r.Username, Password: redis.NewSecret(r.Password.Reveal()), SentinelPassword: redis.NewSecret(r.SentinelPassword.Reveal()),
-			DB: r.DB, Dial: protection.DialRedis, MaxRetries: retries, PoolSize: r.PoolSize, MinIdleConns: r.MinIdleConns,
-			WaitReplicas: r.WaitReplicas, TTL: ttl, Warn: warn,
-		}
+		o.Redis = new(*r)
+		o.Redis.TTL, o.Redis.Dial, o.Redis.Warn = ttl, protection.DialRedis, warn
 	}
 	return o
 }

@@ -20,11 +20,9 @@ func (p *process) trace(t *config.Tracing, kind, id string, tls credentials.Tran
 	if t == nil {
 		return nil, nil
 	}
-	o := tracing.Options{
-		Service: "pairdb-" + kind, Instance: id, Version: Version(), Endpoint: t.Endpoint, TLS: tls, Headers: map[string]string{},
-		Timeout: t.Timeout, QueueSize: t.QueueSize, SampleRatio: t.SampleRatio, Keys: t.RecordKeys,
-		Warn: func(message string, err error) { p.log.Warn(message, "endpoint", t.Endpoint, "error", err) },
-	}
+	o := t.Exporter
+	o.Service, o.Instance, o.Version, o.TLS, o.Headers = "pairdb-"+kind, id, Version(), tls, map[string]string{}
+	o.Warn = func(message string, err error) { p.log.Warn(message, "endpoint", o.Endpoint, "error", err) }
 	for name, value := range t.Headers {
 		o.Headers[name] = value.Reveal()
 	}
@@ -39,6 +37,6 @@ func (p *process) trace(t *config.Tracing, kind, id string, tls credentials.Tran
 		return nil
 	})
 	page.Spans(kind, func() metrics.Spans { return metrics.Spans(traces.Stats()) })
-	p.log.Info("tracing", "endpoint", t.Endpoint, "sample_ratio", t.SampleRatio)
+	p.log.Info("tracing", "endpoint", o.Endpoint, "sample_ratio", o.SampleRatio)
 	return traces, nil
 }

@@ -74,7 +74,7 @@ func (o Options) withDefaults() (Options, error) {
 		field *int
 		value int
 	}{
-		{&o.MaxConnections, 1000}, {&o.MaxConcurrentStreams, 1024}, {&o.MaxPipelineOperations, 4096}, {&o.MaxPipelineBytes, 32 << 20},
+		{&o.MaxConnections, entry.DefaultMaxConnections}, {&o.MaxConcurrentStreams, 1024}, {&o.MaxPipelineOperations, 4096}, {&o.MaxPipelineBytes, 32 << 20},
 	} {
 		if *d.field == 0 {
 			*d.field = d.value

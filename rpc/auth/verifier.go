@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -43,6 +44,9 @@ type Options struct {
 	Now              func() time.Time // [time.Now]
 }
 
+// Defaults of Options.
+const DefaultTenantClaim, DefaultRolesClaim = "tenant_id", "roles"
+
 // Verifier verifies tokens. It is safe for concurrent use.
 type Verifier struct {
 	opts   Options
@@ -60,12 +64,7 @@ type state struct {
 
 // New returns a verifier with the keys in the files that o names.
 func New(o Options) (*Verifier, error) {
-	if o.TenantClaim == "" {
-		o.TenantClaim = "tenant_id"
-	}
-	if o.RolesClaim == "" {
-		o.RolesClaim = "roles"
-	}
+	o.TenantClaim, o.RolesClaim = cmp.Or(o.TenantClaim, DefaultTenantClaim), cmp.Or(o.RolesClaim, DefaultRolesClaim)
 	if o.Now == nil {
 		o.Now = time.Now
 	}

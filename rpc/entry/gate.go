@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -12,6 +13,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+const (
+	// DefaultTimeout is the default of Options.ReadTimeout and Options.WriteTimeout.
+	DefaultTimeout = 10 * time.Second
+	// DefaultMaxConnections is how many connections the server of each protocol keeps open by default.
+	DefaultMaxConnections = 1000
 )
 
 // Options configure a Gate. A zero field takes the default in brackets.
@@ -66,15 +74,8 @@ type Options struct {
 }
 
 func (o Options) withDefaults() (Options, error) {
-	if o.MaxValue == 0 {
-		o.MaxValue = coord.MaxValueBytes
-	}
-	if o.ReadTimeout == 0 {
-		o.ReadTimeout = 10 * time.Second
-	}
-	if o.WriteTimeout == 0 {
-		o.WriteTimeout = 10 * time.Second
-	}
+	o.MaxValue = cmp.Or(o.MaxValue, coord.MaxValueBytes)
+	o.ReadTimeout, o.WriteTimeout = cmp.Or(o.ReadTimeout, DefaultTimeout), cmp.Or(o.WriteTimeout, DefaultTimeout)
 	if o.Rejections == nil {
 		o.Rejections = new(rejections.Counter)
 	}

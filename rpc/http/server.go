@@ -80,7 +80,7 @@ func New(opts Options) (*Server, error) {
 		return nil, errors.New("options for HTTP: no gate, or a negative limit")
 	}
 	if opts.MaxConnections == 0 {
-		opts.MaxConnections = 1000
+		opts.MaxConnections = entry.DefaultMaxConnections
 	}
 	if opts.EventTimeout == 0 {
 		opts.EventTimeout = time.Minute

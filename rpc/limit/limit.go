@@ -4,6 +4,7 @@
 package limit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,9 @@ type Rejection struct {
 
 func (r *Rejection) Error() string { return r.Text }
 func (r *Rejection) Unwrap() error { return r.Kind }
+
+// Defaults of Options.
+const DefaultMaxInFlight, DefaultMaxBytes = 10_000, 512 << 20
 
 // Options configure a Limiter. A zero field takes the default in brackets.
 type Options struct {
@@ -92,15 +96,9 @@ type Limiter struct {
 
 // New returns a limiter.
 func New(o Options) *Limiter {
-	if o.MaxInFlight == 0 {
-		o.MaxInFlight = 10_000
-	}
-	if o.MaxBytes == 0 {
-		o.MaxBytes = 512 << 20
-	}
-	if o.MaxTenants == 0 {
-		o.MaxTenants = 10_000
-	}
+	o.MaxInFlight = cmp.Or(o.MaxInFlight, DefaultMaxInFlight)
+	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
+	o.MaxTenants = cmp.Or(o.MaxTenants, coord.DefaultTenantCacheSize)
 	if o.Of == nil {
 		o.Of = func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, false }
 	}

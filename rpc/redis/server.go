@@ -57,7 +57,7 @@ func New(opts Options) (*Server, error) {
 	if opts.Gate == nil || opts.MaxConnections < 0 || opts.MaxMembers < 0 {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
 	}
-	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, 1000), cmp.Or(opts.MaxMembers, collection.DefaultMaxMembers)
+	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections), cmp.Or(opts.MaxMembers, collection.DefaultMaxMembers)
 	runner := scripts.NewRunner(opts.NoScripts)
 	return &Server{
 		opts: opts, started: time.Now(), commands: newTable(runner), scripts: runner, open: map[*connection]struct{}{},

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/backends/secret"
 )
 
 func TestJSONLinesHoldTheFields(t *testing.T) {
@@ -17,7 +17,7 @@ func TestJSONLinesHoldTheFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	log.Debug("not shown")
-	log.Info("request failed", "tenant_id", "t", "key", "<a&b>", "password", config.NewSecret("swordfish"))
+	log.Info("request failed", "tenant_id", "t", "key", "<a&b>", "password", secret.New("swordfish"))
 	var line map[string]any
 	if err := json.Unmarshal(out.Bytes(), &line); err != nil {
 		t.Fatalf("%v in %s", err, &out)
@@ -36,7 +36,7 @@ func TestTextLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	log.Debug("shown", "n", 1, "password", config.NewSecret("swordfish"))
+	log.Debug("shown", "n", 1, "password", secret.New("swordfish"))
 	if got := out.String(); !strings.Contains(got, "[DEBUG] coordinator: shown: n=1") || strings.Contains(got, "swordfish") {
 		t.Errorf("line = %q", got)
 	}
