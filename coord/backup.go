@@ -2,60 +2,54 @@ package coord
 
 import "time"
 
-// KeyVersion is a key with one version of it, as backups contain them.
+// KeyVersion is a key with one version, as listed in backups and watches.
 type KeyVersion struct {
 	Key     string
 	Version Version
 }
 
-// ExportRequest asks for everything that is held for a tenant: all versions
-// with their values, including tombstones and expired values.
+// ExportRequest asks for all versions of a tenant's keys, with values, including tombstones and expired values.
 type ExportRequest struct {
 	Tenant string
-	// Keyspace and After continue an earlier export. Both come from its last
-	// ExportPage. The export fails with ErrTenantNotFound if the keyspace is
-	// no longer the tenant's.
+	// Keyspace and After come from the last ExportPage, and continue an earlier export. The export fails with
+	// ErrTenantNotFound if the keyspace no longer belongs to the tenant.
 	Keyspace string
 	After    *Position
-	// Since limits the export, unless it is nil, to versions that may have
-	// changed after this mark. It may contain others.
+	// A non-nil Since lets the export omit versions that have certainly not changed after the mark.
 	Since *BackupMark
-	// Cluster, unless it is empty, makes every other cluster fail with ErrInvalidRequest.
+	// Cluster is the expected cluster id, or empty. A cluster with another id fails with ErrInvalidRequest.
 	Cluster string
-	// AcceptLoss reads from whichever replicas respond, instead of from quorums. Since
-	// must be nil.
+	// AcceptLoss reads from whichever replicas respond, instead of from quorums. AcceptLoss requires a nil Since.
 	AcceptLoss bool
 }
 
-// BackupMark is the state of the storage nodes when a backup began. The next
-// backup can then be incremental: it contains what has changed since.
+// BackupMark is the state of the storage nodes when a backup began. An incremental backup contains the changes
+// since the mark of the previous backup.
 type BackupMark struct {
-	At    time.Time // by the cluster's clock
-	Epoch uint64    // of the ring
-	// Nodes says when each member had last stored something, by the UUID of its
-	// disk. Members that did not respond are missing.
+	At    time.Time // At is a reading of the cluster's clock.
+	Epoch uint64
+	// Nodes maps each member's disk UUID to the member's last write. Members that did not respond are missing.
 	Nodes map[string]Moment
 }
 
 // BackupStart is the beginning of a backup.
 type BackupStart struct {
-	Cluster string // see Topology.Cluster
+	Cluster string // Cluster is the id of the cluster (see Topology.Cluster).
 	Mark    BackupMark
-	Full    string // why this backup cannot be incremental; empty if it can
+	Full    string // Full is the reason why the backup cannot be incremental, or empty.
 }
 
-// ExportPage is a part of an export, in the order of tokens. The export
-// continues after After, which is nil at the end.
+// ExportPage is a part of an export, in the order of tokens. After is where the export continues, or nil at the end.
 type ExportPage struct {
 	Versions []KeyVersion
 	Keyspace string
 	After    *Position
-	Missing  []string // with AcceptLoss: the sorted ids of the nodes that have failed so far
+	Missing  []string // Missing has the sorted ids of the nodes that have failed so far in an export with AcceptLoss.
 }
 
 // ImportResult counts the versions of an import.
 type ImportResult struct {
-	Written int64 // versions that at least one replica lacked
-	Kept    int64 // versions that replicas already held, or had replaced by a higher one
-	Newer   int64 // of Kept: versions that a higher one had replaced
+	Written int64 // Written counts the versions that at least one replica lacked.
+	Kept    int64 // Kept counts the versions that the replicas already held or had superseded.
+	Newer   int64 // Newer counts the superseded versions, which Kept includes.
 }

@@ -7,21 +7,20 @@ import (
 	"fmt"
 )
 
-// The catalog is what is needed to find data: the topology, and a record of every
-// tenant id that was ever used. The metadata store orders its changes, and every
-// storage node keeps a copy, so that a store that went back in time can be restored.
+// The catalog is the topology, plus a record of every tenant id that was ever used. The metadata store orders the
+// changes of the catalog. Every storage node keeps a copy, from which a store that went back in time is restored.
 
 // TenantRecord is the latest state of a tenant id. The record of a deleted tenant
 // has only ID, Generation and Deleted. The zero value means that there is no record.
 type TenantRecord struct {
 	ID string `json:"id"`
-	// Generation is the number of tenants with this id that were deleted before this one.
+	// Generation is the number of earlier tenants with the same id, all of which were deleted.
 	Generation        uint64       `json:"generation,omitempty"`
 	Deleted           bool         `json:"deleted,omitempty"`
 	ReplicationFactor int          `json:"replication_factor,omitempty"`
-	Since             uint64       `json:"since,omitempty"`      // as in Tenant
-	CreatedAt         int64        `json:"created_at,omitempty"` // Unix seconds
-	UpdatedAt         int64        `json:"updated_at,omitempty"` // Unix seconds
+	Since             uint64       `json:"since,omitempty"`      // Since is Tenant.Since.
+	CreatedAt         int64        `json:"created_at,omitempty"` // CreatedAt is in Unix seconds.
+	UpdatedAt         int64        `json:"updated_at,omitempty"` // UpdatedAt is in Unix seconds.
 	Limits            TenantLimits `json:"limits,omitzero"`
 }
 
@@ -33,8 +32,8 @@ func (t *Tenant) Record() TenantRecord {
 	}
 }
 
-// After reports whether r is a later state of its id than o. Every change of a tenant
-// makes its record later, and every record is later than none.
+// After reports whether r is a later state of the same tenant id than o. Every change of a tenant makes the record
+// later, and every record is later than the zero record.
 func (r TenantRecord) After(o TenantRecord) bool {
 	if r.ID == "" || o.ID == "" {
 		return r.ID != ""
@@ -51,8 +50,7 @@ func (r TenantRecord) Deletions() uint64 {
 	return r.Generation
 }
 
-// Covers reports whether a keyspace of the id is that of the record's tenant, or of an
-// earlier one.
+// Covers reports whether a keyspace of the record's id belongs to the record's tenant or to an earlier tenant.
 func (r TenantRecord) Covers(keyspace string) bool {
 	return r.ID != "" && generationOfKeyspace(keyspace) <= r.Generation
 }
@@ -62,8 +60,7 @@ func (r TenantRecord) Deletes(keyspace string) bool {
 	return generationOfKeyspace(keyspace) < r.Deletions()
 }
 
-// Checksum returns a hash of all fields. The checksum of a set of records is the
-// exclusive or of theirs.
+// Checksum returns a hash of all fields. The checksum of a set of records is the exclusive or of the hashes.
 func (r TenantRecord) Checksum() uint64 {
 	l := r.Limits
 	return hashOf(fmt.Appendln(nil, r.ID, r.Generation, r.Deleted, r.ReplicationFactor, r.Since, r.CreatedAt, r.UpdatedAt,
@@ -75,7 +72,7 @@ type TopologyStamp struct {
 	Cluster string `json:"cluster"`
 	Epoch   uint64 `json:"epoch"`
 	Version uint64 `json:"version"`
-	Ring    uint64 `json:"ring"` // hash of what decides the quorums of keys
+	Ring    uint64 `json:"ring"` // Ring is a hash of the fields that decide the quorums of keys.
 }
 
 // Stamp returns the stamp of t. All topologies of one epoch have the same Ring,
@@ -111,62 +108,57 @@ func (s TopologyStamp) After(o TopologyStamp) bool {
 // MaxCatalogPage is the maximum number of tenant records in a request or response.
 const MaxCatalogPage = 1000
 
-// CatalogRequest changes and reads a storage node's copy of the catalog, in this order.
+// CatalogRequest first changes and then reads a storage node's copy of the catalog.
 type CatalogRequest struct {
-	// NodeID and UUID name the node that is meant. Another one rejects the request.
-	// Empty strings match every node.
+	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
-	// Stamp is that of the caller's topology.
+	// Stamp identifies the caller's topology.
 	Stamp TopologyStamp
-	// Topology is the encoded topology of Stamp, or nil. The node keeps it if it is After
-	// its own, and rejects calls of lower epochs from then on. A node without keys and tenant
-	// records also accepts that of another cluster.
+	// Topology is the encoded topology that Stamp identifies, or nil. The node keeps a topology that is After the
+	// node's topology, and then rejects calls of lower epochs. A node without keys and tenant records also accepts
+	// the topology of another cluster.
 	Topology []byte
-	// Tenants replace the node's records, unless those are After them. They are ignored
-	// unless the node's topology is of the caller's cluster.
+	// Tenants replace the node's records, except where the node's record is later. The node ignores Tenants unless
+	// the node's topology belongs to the caller's cluster.
 	Tenants []TenantRecord
-	// From and Limit select the records of the response: the first Limit, at most
-	// MaxCatalogPage, whose ids are not below From.
+	// The response has the first Limit records whose ids are not below From. Limit is at most MaxCatalogPage.
 	From  string
 	Limit int
 }
 
-// CatalogResponse is a storage node's copy of the catalog, after the request's changes
-// are durable.
+// CatalogResponse is a storage node's copy of the catalog, after the request's changes are durable.
 type CatalogResponse struct {
 	NodeID, UUID string
-	Epoch        uint64        // the highest that the node knows, even without its topology
-	Stamp        TopologyStamp // of the node's topology; zero if it has none
-	// Topology is the node's encoded topology. It is nil if the request's Stamp is the
-	// same or After it.
+	Epoch        uint64        // Epoch is the highest epoch that the node knows, and may be above Stamp.Epoch.
+	Stamp        TopologyStamp // Stamp identifies the node's topology, and is zero if the node has no topology.
+	// Topology is the node's encoded topology, or nil if the request's Stamp is the same or later.
 	Topology []byte
-	Tenants  []TenantRecord // in the order of their ids
-	Checksum uint64         // of all records
-	// Unrecorded names up to 100 keyspaces that have keys on the node, and that none of
-	// its records Covers.
+	Tenants  []TenantRecord // Tenants are sorted by id.
+	Checksum uint64         // Checksum covers all records of the node, not only Tenants.
+	// Unrecorded names up to 100 keyspaces that have keys on the node, but that no record of the node Covers.
 	Unrecorded []string
 }
 
 // Restoration brings a metadata store up to date.
 type Restoration struct {
-	Replaces uint64   // the version of the topology in the store
-	Topology Topology // with a higher version
-	// Tenants replace the stored records that they are After.
+	Replaces uint64   // Replaces is the topology version that the store must have.
+	Topology Topology // Topology has a higher version than Replaces.
+	// Tenants replace the stored records that are older (see TenantRecord.After).
 	Tenants []TenantRecord
 }
 
 // CatalogStats is the result of the comparisons of the metadata store with the storage nodes.
 type CatalogStats struct {
-	Restorations uint64   // how often this coordinator has brought the store up to date
-	Diverged     error    // why changes are rejected, or nil
-	Unrecorded   []string // sorted keyspaces that have keys, but no tenant and no recorded deletion
+	Restorations uint64   // Restorations counts how often this coordinator has brought the store up to date.
+	Diverged     error    // Diverged is the reason why changes of the catalog are rejected, or nil.
+	Unrecorded   []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
 }
 
-// Recovery is what storage nodes know beyond the metadata store.
+// Recovery describes what the storage nodes know and the metadata store has lost.
 type Recovery struct {
 	Cluster     string
-	StoredEpoch uint64 // of the metadata store, before
-	Epoch       uint64 // after
+	StoredEpoch uint64 // StoredEpoch is the epoch of the metadata store before the recovery.
+	Epoch       uint64 // Epoch is the epoch after the recovery.
 	// Needed is false if the metadata store lacks nothing.
 	Needed bool
 	// Tenants and Deletions count the records that the metadata store lacks.

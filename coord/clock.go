@@ -7,33 +7,29 @@ import (
 	"strings"
 )
 
-// MaxClockEntries is the maximum number of entries in a vector clock. When a
-// clock grows beyond it, the entries with the oldest updates are dropped. This
-// loses only the reason why a version replaced another. It never changes which
-// one wins, because versions are ordered by timestamp.
+// MaxClockEntries is the maximum number of entries in a vector clock. A larger clock drops the entries with the
+// oldest updates. Pruning never changes which version wins, because versions are ordered by timestamp. Pruning only
+// loses the evidence that one version descends from another version.
 const MaxClockEntries = 16
 
 // ClockEntry counts the writes of one coordinator to one key.
 type ClockEntry struct {
-	ID      string // the coordinator's node id
-	Counter int64  // from 1
+	ID      string // ID is the coordinator's node id.
+	Counter int64  // Counter starts at 1.
 	// Updated is the timestamp of the version that last incremented Counter.
-	// The oldest entries are pruned first, and the newest shows Head.Origin.
+	// The oldest entries are pruned first. Head.Origin uses the newest entry.
 	Updated int64
 }
 
-// Clock is a vector clock. Its entries are sorted by ID, and each ID occurs
-// once. The nil Clock precedes every other. Clocks are values: no method
-// changes its receiver, and a Clock that was passed on is never changed.
+// Clock is a vector clock, with entries sorted by unique ID. The nil Clock precedes every other clock.
+// A Clock is immutable: no method changes the receiver, and nobody changes a Clock that was passed on.
 type Clock []ClockEntry
 
 // Relation is how two clocks relate to each other.
 type Relation uint8
 
-// Equal clocks count the same writes. A clock is Before another if it counts
-// only some of that one's writes, and After another if it counts all of them
-// and more. Of two Concurrent clocks, each counts a write that the other does
-// not.
+// Equal clocks count the same writes. Clock a is Before clock b, and b is After a, if b counts all writes of a and
+// more. Each of two Concurrent clocks counts a write that the other clock lacks.
 const (
 	Equal Relation = iota
 	Before
@@ -45,7 +41,7 @@ func (r Relation) String() string {
 	return [...]string{"equal", "before", "after", "concurrent"}[r]
 }
 
-// Counter returns the counter of id, or 0 if it has none.
+// Counter returns the counter of id, or 0 if the clock has no entry for id.
 func (c Clock) Counter(id string) int64 {
 	for i := range c {
 		if c[i].ID == id {
@@ -87,9 +83,8 @@ func (c Clock) Compare(d Clock) Relation {
 	return Equal
 }
 
-// Join returns the least clock that counts all writes of both c and d. If c or
-// d already is that clock, it is returned without a copy. The result may have
-// more than MaxClockEntries; With prunes it.
+// Join returns the least clock that counts all writes of both c and d. The result may be c or d, without a copy.
+// The result may have more than MaxClockEntries, because only With prunes clocks.
 func (c Clock) Join(d Clock) Clock {
 	switch c.Compare(d) {
 	case Equal, After:
@@ -120,9 +115,8 @@ func (c Clock) Join(d Clock) Clock {
 	return joined
 }
 
-// With returns a copy of c in which the counter of id is counter, last
-// incremented at updated. It is pruned to MaxClockEntries, but never loses the
-// entry of id.
+// With returns a copy of c in which the entry of id has the given counter and update time. The copy is pruned to
+// MaxClockEntries, but always keeps the entry of id.
 func (c Clock) With(id string, counter, updated int64) Clock {
 	at, found := slices.BinarySearchFunc(c, id, func(e ClockEntry, id string) int { return cmp.Compare(e.ID, id) })
 	size := len(c)

@@ -1,13 +1,25 @@
-// Package coord is the contract between the parts of a coordinator: the types
-// that they exchange, the errors that they return, and the interfaces of the
-// stores.
+// Package coord is the contract between the parts of a coordinator: the shared types, the errors, and the
+// interfaces of the stores. Stores and transports need only this package. Package engine has the logic.
 //
-// A Version is a value or a deletion of a key. Versions of a key are totally
-// ordered by Head.Compare, and every replica keeps the highest one that it was
-// given. The stores are Replica (one storage node), Metadata (tenants, members,
-// identities), Idempotency (requests that must take effect once) and Hints
-// (versions that replicas have missed). Package conformance tests each of them.
+// A Version is a value or a deletion of a key. Head.Compare orders the versions of a key totally, and every replica
+// keeps the highest version received. The stores are Replica (one storage node), Metadata (tenants, topology,
+// identities), Idempotency (requests that must take effect once) and Hints (versions that replicas have missed).
+// Package conformance tests every implementation of a store.
 //
-// Package engine decides what to do with them. Only the process that runs an
-// engine imports it: stores and transports need this package alone.
+// # Terms
+//
+//   - The topology version counts every change of the Topology document, and guards the compare-and-set.
+//   - The epoch rises only when the replicas of some key change, an older disk is accepted, or the cluster version
+//     rises. Every Call carries an epoch, and a storage node rejects an epoch below the highest epoch seen.
+//   - The cluster version selects the formats of messages, disks and tables. ClusterVersionOf derives the cluster
+//     version from the epoch.
+//   - An incarnation identifies one run of a process, and rises with every start of a coordinator or storage node.
+//   - The synced position identifies the newest commit that a storage node has made durable (Heartbeat.Synced).
+//     A node that comes back with a lower position has lost acknowledged writes.
+//   - The disk generation is a counter on a storage node's disk, which coordinators raise and remember. A disk
+//     with a lower generation is an older copy, such as a restored snapshot, and does not count towards quorums.
+//   - The tenant generation counts the deleted tenants that had the same id. Each tenant generation has a separate
+//     keyspace, which is the name under which storage nodes keep the tenant's keys.
+//   - The directory generation reveals an older copy of an embedded idempotency store (package backends/badger).
+//   - A plain write is unconditional. A conditional change depends on the current value, and takes a round of Paxos.
 package coord

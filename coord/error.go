@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// Kinds of errors. Every error of this module's engine and stores wraps one of
-// them. Use errors.Is to distinguish them.
+// Every error of the engine and the stores wraps one of the following errors. Use errors.Is to tell the kinds apart.
 var (
 	ErrInvalidRequest           = errors.New("invalid request")
 	ErrInvalidReplicationFactor = errors.New("invalid replication factor")
@@ -18,11 +17,10 @@ var (
 	ErrNodeInUse                = errors.New("node in use")
 	ErrMigrationNotFound        = errors.New("migration not found")
 	ErrMigrationConflict        = errors.New("topology change rejected")
-	// ErrKeyNotFound has exactly this text and does not name the key, because
-	// clients classify errors by the words in them.
+	// ErrKeyNotFound has exactly this text and does not name the key, because clients classify errors by the text.
 	ErrKeyNotFound         = errors.New("key not found")
 	ErrIdempotencyConflict = errors.New("idempotency key was used for another operation or value")
-	// ErrContention means that other operations on the same key were always faster.
+	// ErrContention means that an operation kept losing against other operations on the same key.
 	ErrContention             = errors.New("contention")
 	ErrNoQuorum               = errors.New("quorum not reached")
 	ErrDeadlineExceeded       = errors.New("deadline exceeded")
@@ -30,8 +28,7 @@ var (
 	ErrShuttingDown           = errors.New("shutting down")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
-	// ErrDiverged means that the metadata store contradicts the storage nodes. It wraps
-	// ErrMetadataUnavailable.
+	// ErrDiverged means that the metadata store contradicts the storage nodes.
 	ErrDiverged = fmt.Errorf("%w: it has diverged from the storage nodes", ErrMetadataUnavailable)
 	// ErrClusterVersion means that a build does not support the version of the cluster.
 	ErrClusterVersion = errors.New("unsupported cluster version")
@@ -40,15 +37,12 @@ var (
 	// ErrNodeIDTaken means that another running process holds the node id.
 	ErrNodeIDTaken = errors.New("node id is in use")
 
-	// ErrReplicaUnavailable means that the replica did not respond. The call
-	// may or may not have taken effect.
+	// ErrReplicaUnavailable means that the replica did not respond. The call may or may not have taken effect.
 	ErrReplicaUnavailable = errors.New("replica unavailable")
-	// ErrReplicaRejected means that the replica, or the connection to it,
-	// rejected the call. The call has had no effect and will have none. If the
-	// error also wraps ErrReplicaUnavailable, the same call may be sent again.
+	// ErrReplicaRejected means that the replica or the connection rejected the call, which has had no effect and
+	// will have none. If the error also wraps ErrReplicaUnavailable, the same call may be sent again.
 	ErrReplicaRejected = errors.New("replica rejected the call")
-	// ErrDiskFull is a rejection for lack of disk space. It wraps
-	// ErrReplicaRejected.
+	// ErrDiskFull is a replica's rejection for lack of disk space.
 	ErrDiskFull = fmt.Errorf("%w: disk full", ErrReplicaRejected)
 )
 
@@ -56,11 +50,9 @@ var (
 type Outcome uint8
 
 const (
-	// InDoubt means that the write may have taken effect, may still take
-	// effect (once), or never will.
+	// InDoubt means that the write may have taken effect, may still take effect (once), or never will.
 	InDoubt Outcome = iota
-	// NotApplied means that the write has had no effect and will have none. It
-	// can be retried freely.
+	// NotApplied means that the write has had no effect and will have none, so a retry is safe.
 	NotApplied
 )
 
@@ -74,7 +66,7 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 
-// WriteError is the error of a failed write or delete, with its outcome.
+// WriteError is the error and the outcome of a failed write or delete.
 type WriteError struct {
 	Outcome Outcome
 	Err     error
@@ -89,19 +81,16 @@ type ReplicaError struct {
 	Err  error
 }
 
-// QuorumError reports which phase of an operation got too few responses, and
-// why. It wraps ErrNoQuorum.
+// QuorumError reports which phase of an operation got too few responses, and why. The error wraps ErrNoQuorum.
 type QuorumError struct {
-	Phase string // what was attempted: "read", "read clocks for write", "write", ...
+	Phase string // Phase is what was attempted, such as "read", "read clocks for write" or "write".
 	Level Level
 	Need  int
 	Have  int
-	// Unasked means that no replica was asked, because too few can be reached. Have
-	// is their number.
+	// Unasked means that no replica was asked, because only Have replicas can be reached.
 	Unasked bool
-	// ReplicaSet is set while a topology change moves the key. It names the replica
-	// set that gave too few responses: the one "before" or the one "after" the
-	// change.
+	// ReplicaSet is set while a topology change moves the key, and names the set of replicas that gave too few
+	// responses: the set "before" or "after" the change.
 	ReplicaSet string
 	Replicas   []ReplicaError
 }
@@ -126,10 +115,9 @@ func (e *QuorumError) Error() string {
 
 func (e *QuorumError) Unwrap() error { return ErrNoQuorum }
 
-// StaleRingError is how a replica rejects a call whose epoch is lower than its
-// own. It wraps ErrReplicaRejected.
+// StaleRingError rejects a call whose epoch is lower than the replica's epoch.
 type StaleRingError struct {
-	Epoch uint64 // the replica's own
+	Epoch uint64 // Epoch is the replica's epoch.
 }
 
 func (e *StaleRingError) Error() string {
@@ -139,15 +127,13 @@ func (e *StaleRingError) Error() string {
 // Unwrap returns ErrReplicaRejected.
 func (e *StaleRingError) Unwrap() error { return ErrReplicaRejected }
 
-// OlderDiskError is how a replica rejects every call if its disk is an older
-// copy of the one that it had. It wraps ErrReplicaRejected.
+// OlderDiskError rejects every call on a node whose disk was replaced by an older copy of the same disk.
 type OlderDiskError struct {
-	Generation uint64 // of the disk
-	Known      uint64 // the highest that is known of it
+	Generation uint64 // Generation is the generation on the disk.
+	Known      uint64 // Known is the highest generation that the disk is known to have had.
 }
 
-// CheckGeneration returns an *OlderDiskError if a disk has a lower generation
-// than is known of it.
+// CheckGeneration returns an *OlderDiskError if the generation on a disk is below the known generation.
 func CheckGeneration(disk, known uint64) error {
 	if disk < known {
 		return &OlderDiskError{disk, known}
@@ -176,8 +162,7 @@ func (StalledError) Unwrap() error { return ErrReplicaUnavailable }
 // ErrCorrupt is wrapped by every decoding error.
 var ErrCorrupt = errors.New("corrupt record")
 
-// PreemptedError is how a replica rejects a ballot that is too low. It wraps
-// ErrReplicaRejected.
+// PreemptedError is how a replica rejects a Paxos ballot that is too low.
 type PreemptedError struct {
 	// Above is the timestamp that the next ballot must exceed.
 	Above int64

@@ -6,12 +6,11 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Standing is why a replica is asked earlier or later than others.
+// Standing is the rank of a replica in the order in which a coordinator asks replicas.
 type Standing uint8
 
-// Standings, from the first to be asked to the last. A Far replica is healthy, but in
-// another zone than the coordinator. A replica that is Behind has missed versions. This
-// matters only at level one, where a single response decides.
+// Replicas are asked in the order of the following ranks. A Far replica is healthy, but in another zone than the
+// coordinator. A replica that is Behind has missed versions, which matters only at level One.
 const (
 	Preferred Standing = iota
 	Far
@@ -25,45 +24,43 @@ func (s Standing) String() string {
 	return [...]string{"preferred", "far", "slow", "behind", "silent", "down"}[s]
 }
 
-// ExplainedReplica is a replica of a key, as an operation would see it now.
+// ExplainedReplica is a replica of a key, as an operation would see the replica now.
 type ExplainedReplica struct {
 	Node        StorageNode
-	Place       int // in the ring's order, from 1
+	Place       int // Place is the replica's position in the ring's preference list, from 1.
 	Standing    Standing
-	Unavailable error // the reason if Standing is Down
+	Unavailable error // Unavailable is the reason if Standing is Down.
 	Latency     time.Duration
-	P95         time.Duration // of recent reads, like Latency; 0 if there were none
-	Outstanding int           // calls that it has not responded to yet
+	P95         time.Duration // P95 and Latency describe recent reads, and are 0 if there were none.
+	Outstanding int           // Outstanding counts the calls that await the replica's response.
 	Backlog     HintBacklog
 }
 
 // ExplainedLevel is what a consistency level requires of a key's replicas.
 type ExplainedLevel struct {
 	Level Level
-	Need  int // replicas that must respond
+	Need  int // Need is the number of replicas that must respond.
 	Met   bool
 }
 
-// Explanation describes where a key is stored, and what an operation on it
-// would do.
+// Explanation describes where a key is stored, and what an operation on the key would do.
 type Explanation struct {
 	Epoch             uint64
 	Token             ring.Token
 	ReplicationFactor int
-	Level             Level              // the requested one, or the default
-	Replicas          []ExplainedReplica // in the order in which they would be asked at that level
-	Levels            []ExplainedLevel   // for one, quorum and all
-	HedgeAfter        time.Duration      // how long a read waits before it asks one more replica
+	Level             Level              // Level is the requested level, or the default.
+	Replicas          []ExplainedReplica // Replicas are in the order in which an operation at Level would ask.
+	Levels            []ExplainedLevel   // Levels has an entry each for One, Quorum and All.
+	HedgeAfter        time.Duration      // HedgeAfter is how long a read waits before asking one more replica.
 }
 
 // Copy is what one replica holds for a key.
 type Copy struct {
 	Node    string
-	Version Version       // the zero Version if it holds none
-	Err     error         // why it did not respond; Version is then meaningless
-	Took    time.Duration // until it responded
-	// Relation is how the version's clock relates to that of the highest
-	// version: Equal, Before (outdated) or Concurrent (a conflict).
+	Version Version       // Version is zero if the replica does not hold the key.
+	Err     error         // Err is why the replica did not respond. Version is then meaningless.
+	Took    time.Duration // Took is the replica's response time.
+	// Relation compares the version's clock with the highest version's: Equal, Before (outdated) or Concurrent.
 	Relation Relation
-	Highest  bool // a read would return this version
+	Highest  bool // Highest is set if a read would return this version.
 }

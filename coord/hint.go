@@ -7,67 +7,58 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Hint is a version that one of its key's replicas has missed. It is not an
-// acknowledgement. It only helps that replica to catch up.
+// Hint is a version that a replica has missed, kept for hinted handoff. A hint never counts towards a quorum.
 type Hint struct {
-	Node     string // id of the storage node that missed it
+	Node     string // Node is the id of the storage node that missed the version.
 	Keyspace string
 	Key      string
-	Token    ring.Token // of Tenant and Key
+	Token    ring.Token // Token is the hash of the tenant's id and Key.
 	Version  Version
-	// Committed is set if a quorum has accepted the version. Otherwise the node may
-	// reject it because of a later change.
+	// Committed is set if a quorum has accepted the version. Otherwise a later change may preempt the version.
 	Committed bool
-	Since     time.Time // when the write began; the hint's lifetime starts then
+	Since     time.Time // Since is when the write began, which starts the hint's lifetime.
 }
 
-// Size returns the number of bytes that the hint counts for.
+// Size returns the number of bytes that the hint counts towards the limits of a store.
 func (h *Hint) Size() int64 {
 	return int64(len(h.Node) + len(h.Keyspace) + len(h.Key) + len(h.Version.Value) + hintOverhead)
 }
 
-// hintOverhead is the approximate size of a hint without its strings and
-// value.
+// hintOverhead is the approximate size of a hint without strings and value.
 const hintOverhead = 128
 
-// RangeBits sets the size of a dirty range: it contains all tokens with
+// RangeBits defines the ranges that low-water marks and dirty marks refer to. A range contains all tokens with
 // the same first RangeBits bits.
 const RangeBits = 12
 
 // RangeOf returns the number of the range that contains a token.
 func RangeOf(t ring.Token) uint16 { return uint16(t >> (64 - RangeBits)) }
 
-// HintBacklog is what a storage node has missed: hints to be replayed, and ranges whose
-// hints were lost, so that its replicas must be compared.
+// HintBacklog is what a storage node has missed: hints to be replayed, and dirty ranges. A range is dirty if hints
+// for the range were lost, so that the range's replicas must be compared.
 type HintBacklog struct {
 	Node        string
 	Hints       int64
-	Bytes       int64     // of the hints, by Hint.Size
-	Oldest      time.Time // the earliest Since of the hints; zero if there are none
+	Bytes       int64     // Bytes is the sum of Hint.Size.
+	Oldest      time.Time // Oldest is the earliest Hint.Since, or zero without hints.
 	DirtyRanges int
 }
 
-// Hints stores hints for all coordinators. Methods are safe for concurrent use
-// and return when their context ends. They wrap ErrMetadataUnavailable if the
-// store did not respond.
+// Hints stores hints for all coordinators. All methods are safe for concurrent use, and return when the context
+// ends. An error wraps ErrMetadataUnavailable if the store did not respond.
 type Hints interface {
-	// PutHints stores a group of hints, all or none. Of two hints for the same
-	// node, tenant and key, it keeps the one with the higher version. Hints
-	// that exceed the store's limits of count, bytes or key size are not stored.
-	// Their ranges are marked as dirty for the node in the same transaction.
-	// Coordinator is the id of the writer.
+	// PutHints atomically stores the hints that a coordinator has made. Of two hints for the same node, tenant and
+	// key, the store keeps the higher version. A hint that exceeds the store's limits of count, bytes or key size
+	// is not stored; the same transaction marks the hint's range as dirty instead.
 	PutHints(ctx context.Context, coordinator string, hints []Hint) error
-	// Hints lists hints for node in order of position, starting after a
-	// position. It returns those that coordinator wrote, and those of any
-	// writer that were stored before orphanedBefore, because their writer may
-	// be gone. It returns at most limit hints, and stops once their size
-	// exceeds maxBytes.
+	// Hints lists hints for node after a position, in the order of Position. The list has the hints that coordinator
+	// wrote, and the hints that any coordinator stored before orphanedBefore, whose writer may be gone.
+	// The list ends after limit hints, or once the total size exceeds maxBytes.
 	Hints(ctx context.Context, node, coordinator string, orphanedBefore time.Time, after *Position, limit int, maxBytes int64) ([]Hint, error)
-	// DropHints removes hints, except those that were replaced by a higher
-	// version.
+	// DropHints removes the given hints. A stored hint with a higher version stays.
 	DropHints(ctx context.Context, hints []Hint) error
-	// ExpireHints removes at most limit hints whose Since is before a time,
-	// and marks their ranges as dirty. It returns the number of hints removed.
+	// ExpireHints removes at most limit hints whose Since is before a time, and marks the ranges of the hints as
+	// dirty. The result is the number of hints removed.
 	ExpireHints(ctx context.Context, before time.Time, limit int) (int, error)
 	// MarkDirty marks ranges as dirty for node.
 	MarkDirty(ctx context.Context, node string, ranges []uint16) error
@@ -75,11 +66,9 @@ type Hints interface {
 	DirtyRanges(ctx context.Context, node string) ([]uint16, error)
 	// MarkClean removes the marks of ranges that are no longer dirty for node.
 	MarkClean(ctx context.Context, node string, ranges []uint16) error
-	// Backlogs lists the backlogs, sorted by node. Nodes without
-	// one are omitted.
+	// Backlogs lists the backlog of each node that has hints or dirty ranges, sorted by node.
 	Backlogs(ctx context.Context) ([]HintBacklog, error)
 }
 
-// DefaultHintLifetime is how long a hint is kept, counted from the start of
-// its write.
+// DefaultHintLifetime is how long a hint is kept, counted from Hint.Since.
 const DefaultHintLifetime = 24 * time.Hour

@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// Ballot identifies one attempt to change a key, and orders it among all
-// versions of the key. It becomes the timestamp and writer of the version.
+// Ballot is a Paxos proposal number, which identifies one attempt to change a key. The ballot becomes the timestamp
+// and writer of the proposed version, so ballots and versions share one order.
 type Ballot struct {
 	Timestamp int64
 	Writer    Writer
 }
 
-// Compare orders ballots like the versions that they become.
+// Compare orders ballots in the same way as Head.Compare orders versions.
 func (b Ballot) Compare(x Ballot) int {
 	return cmp.Or(cmp.Compare(b.Timestamp, x.Timestamp), b.Writer.compare(x.Writer))
 }
@@ -26,22 +26,19 @@ func (h *Head) Ballot() Ballot { return Ballot{h.Timestamp, h.Writer} }
 // MaxUpdates is the maximum number of changes in a History.
 const MaxUpdates = 8
 
-// History is what a conditional version records about the changes before it. It
-// shows whether an earlier attempt took effect. Plain versions need none: each is
-// its own newest plain write. A History is immutable.
+// History lists the recent changes that led to a conditional version, so that a proposer can tell whether an earlier
+// attempt took effect. A plain (unconditional) version needs no History. A History is immutable.
 type History struct {
-	// Plain is the newest plain write. It is zero if there was none.
+	// Plain is the ballot of the key's newest plain write, or zero if there was no plain write.
 	Plain Ballot
-	// Updates are the conditional changes since then, newest first, at most
-	// MaxUpdates. If there are none, the version is that plain write, proposed
-	// again under another ballot.
+	// Updates are the last MaxUpdates conditional changes since Plain, newest first. A version without Updates is
+	// the plain write, proposed again under another ballot.
 	Updates []UpdateID
-	// Part is the number of the newest change among those that were proposed
-	// together.
+	// Part is the index of the newest change within a batch of changes that were proposed under one ballot.
 	Part uint32
 }
 
-// UpdateID is the ballot of a conditional change, with a hash of its writer.
+// UpdateID is the ballot of a conditional change, with the writer shortened to a hash.
 type UpdateID struct {
 	Timestamp int64
 	Writer    uint32
@@ -61,8 +58,7 @@ func (w Writer) hash() uint32 {
 	return h
 }
 
-// plain returns the newest plain write up to h, and the conditional changes since
-// then.
+// plain returns the newest plain write up to h, and the conditional changes after that write.
 func (h *Head) plain() (Ballot, []UpdateID) {
 	if h.History == nil {
 		return h.Ballot(), nil
@@ -70,20 +66,19 @@ func (h *Head) plain() (Ballot, []UpdateID) {
 	return h.History.Plain, h.History.Updates
 }
 
-// Conditional reports whether a version comes from a conditional operation. A plain write
-// may have a history only to expire before its timestamp.
+// Conditional reports whether a version comes from a conditional operation. A History alone does not tell, because
+// a plain write whose Expires is before Timestamp has a History too.
 func (h *Head) Conditional() bool { return h.History != nil && h.History.Plain != h.Ballot() }
 
 // Changed returns the history of a version that replaces h by a conditional change
-// under a ballot. Part is the number of the change among those proposed together.
+// under a ballot. Part is the index of the change within the ballot's batch.
 func (h *Head) Changed(b Ballot, part uint32) *History {
 	plain, updates := h.plain()
 	updates = append([]UpdateID{b.updateID()}, updates...)
 	return &History{Plain: plain, Updates: updates[:min(len(updates), MaxUpdates)], Part: part}
 }
 
-// Repeated returns the history of a version that has the content of h, and another
-// ballot.
+// Repeated returns the history of a version that proposes the content of h again under another ballot.
 func (h *Head) Repeated() *History {
 	if h.History != nil {
 		return h.History
@@ -91,10 +86,9 @@ func (h *Head) Repeated() *History {
 	return &History{Plain: h.Ballot()}
 }
 
-// Origin returns the timestamp of the ballot under which the content of h took effect, or 0
-// if the key was never written. It orders the changes of a key, which Timestamp and Change do
-// not: the first rises whenever the same content is proposed again, and the second stays
-// when a preempted plain write takes effect later.
+// Origin returns the timestamp of the ballot under which the content of h took effect, or 0 if the key was never
+// written. Only Origin orders the changes of a key. Timestamp also rises when the same content is proposed again,
+// and Change does not rise when a preempted plain write takes effect later.
 func (h *Head) Origin() int64 {
 	plain, _ := h.plain()
 	origin := max(plain.Timestamp, h.Change().Timestamp)
@@ -112,19 +106,19 @@ const (
 	FateUnknown Fate = iota
 	// FateApplied means that the attempt took effect.
 	FateApplied
-	// FateLost means that the attempt has not taken effect. It can still do so
-	// until a version with a higher ballot is committed.
+	// FateLost means that the attempt has not taken effect. The attempt can still take effect until a version with
+	// a higher ballot is committed.
 	FateLost
 )
 
-// Fate returns what h shows about an attempt to store a version. A quorum must have
-// promised a higher ballot than the attempt's before it returned h.
+// Fate returns what h shows about an attempt to store a version. The head h must come from a quorum that has
+// promised a higher ballot than the attempt's ballot.
 func (h *Head) Fate(attempt *Head) Fate {
 	plain, updates := h.plain()
 	base, own := attempt.plain()
 	if len(own) == 0 {
-		// The attempt is a plain write. If a later one has replaced it, it took
-		// effect immediately before that one.
+		// The attempt is a plain write. If a later plain write has replaced the attempt, the attempt counts as
+		// applied immediately before the later write.
 		if plain.Compare(base) >= 0 {
 			return FateApplied
 		}
@@ -136,18 +130,17 @@ func (h *Head) Fate(attempt *Head) Fate {
 	case plain != base:
 		return FateUnknown
 	case len(own) > 1 && !slices.Contains(updates, own[1]), len(own) == 1 && len(updates) == MaxUpdates:
-		return FateUnknown // the change that it was based on is too long ago
+		return FateUnknown // The history no longer reaches back to the attempt's predecessor.
 	}
 	return FateLost
 }
 
-// ChangeID identifies a change of a key for clients. It stays the same when the value
-// is proposed again under another ballot. The zero ChangeID means that the key was
-// never written.
+// ChangeID identifies a change of a key for clients, and stays the same when the value is proposed again under
+// another ballot. The zero ChangeID means that the key was never written.
 type ChangeID struct {
 	Timestamp int64
-	Writer    uint32 // a hash
-	Part      uint32 // among changes that were proposed together
+	Writer    uint32 // Writer is a hash of the ballot's writer.
+	Part      uint32 // Part is the index of the change within the ballot's batch.
 }
 
 // Change returns the newest change of a version.
@@ -163,7 +156,7 @@ func (h *Head) Change() ChangeID {
 }
 
 // String returns the form that clients receive: printable ASCII without quotes, at
-// most 64 bytes. It is empty for the zero ChangeID.
+// most 64 bytes. The zero ChangeID gives the empty string.
 func (c ChangeID) String() string { return string(c.Append(make([]byte, 0, 48))) }
 
 // Append appends the form that clients receive to b.

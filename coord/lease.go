@@ -21,12 +21,11 @@ func IsLeaseKey(key string) bool { return strings.HasPrefix(key, leasePrefix) }
 // LeaseName is the inverse of LeaseKey.
 func LeaseName(key string) string { return strings.TrimPrefix(key, leasePrefix) }
 
-// LeaseState is a lease as one replica sees it.
+// LeaseState is a lease according to one replica.
 type LeaseState struct {
 	Holder string
 	Token  int64
-	// Left is how long the holder has the lease at most, unless it renews it. It is not
-	// positive if the lease has run out.
+	// Left is how long the lease lasts at most without a renewal. Left is not positive if the lease has run out.
 	Left time.Duration
 }
 
@@ -48,19 +47,17 @@ func ReadLease(v *Version, age time.Duration) (*LeaseState, error) {
 
 // LeaseResponse is the response of the UpdateFuncs of leases.
 type LeaseResponse struct {
-	// Token is the fencing token of the lease that was acquired. Zero stands for the
-	// timestamp of the change.
+	// Token is the fencing token of the acquired lease. If Token is 0, the token is the timestamp of the change.
 	Token int64
-	// Left is how long another holder has the lease at most, unless it renews it. If it is
-	// positive, the operation was rejected.
+	// Left is positive if another holder has the lease, and the operation was therefore rejected.
+	// Left is how long the other holder's lease lasts at most without a renewal.
 	Left   time.Duration
-	Holder string // the other holder
-	Ended  bool   // the lease to renew has ended, and the operation was rejected
-	Err    error  // the stored lease cannot be read
+	Holder string // Holder is the other holder if Left is positive.
+	Ended  bool   // Ended is set if a renewal was rejected because the lease has ended.
+	Err    error  // Err is set if the stored lease cannot be decoded.
 }
 
-// AcquireLease returns the function that gives a lease to a holder, or renews it, unless
-// another holder has it.
+// AcquireLease returns the UpdateFunc that gives or renews a lease for holder, unless another holder has the lease.
 func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
 	return func(found State, _ time.Time) (Mutation, any) {
 		held, err := leaseOf(&found)
@@ -78,8 +75,8 @@ func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
 	}
 }
 
-// RenewLease returns the function that extends the lease that a holder has with a fencing
-// token. Unlike AcquireLease, it never begins a new lease.
+// RenewLease returns the UpdateFunc that extends the lease with the given holder and fencing token.
+// Unlike AcquireLease, RenewLease never begins a new lease.
 func RenewLease(holder string, token int64, ttl time.Duration) UpdateFunc {
 	acquire := AcquireLease(holder, ttl)
 	return func(found State, now time.Time) (Mutation, any) {
@@ -91,8 +88,8 @@ func RenewLease(holder string, token int64, ttl time.Duration) UpdateFunc {
 	}
 }
 
-// ReleaseLease returns the function that ends the lease with a fencing token. It is rejected
-// if another holder has got the lease since.
+// ReleaseLease returns the UpdateFunc that ends the lease with a fencing token. The release is rejected if
+// the lease is now held under another token.
 func ReleaseLease(token int64) UpdateFunc {
 	return func(found State, _ time.Time) (Mutation, any) {
 		held, err := leaseOf(&found)
@@ -108,7 +105,7 @@ func ReleaseLease(token int64) UpdateFunc {
 	}
 }
 
-// DeleteEndedLease is the UpdateFunc that deletes a lease if it has run out. It has no response.
+// DeleteEndedLease is the UpdateFunc that deletes a lease that has run out. The response is always nil.
 func DeleteEndedLease(found State, _ time.Time) (Mutation, any) {
 	held, err := leaseOf(&found)
 	if err != nil || !found.Exists || held.left(&found) > 0 && mutant.Planted != mutant.HeldLeaseCollected {
@@ -121,11 +118,10 @@ func DeleteEndedLease(found State, _ time.Time) (Mutation, any) {
 type lease struct {
 	holder string
 	ttl    time.Duration
-	token  int64 // 0: the timestamp of the change that stored it
+	token  int64 // A token of 0 stands for the timestamp of the change that stored the lease.
 }
 
-// leaseOf returns the lease that was found, with its token. It is the zero lease if
-// there is none.
+// leaseOf decodes the lease in a key's state and fills in the token. An absent key gives the zero lease.
 func leaseOf(found *State) (l lease, err error) {
 	if !found.Exists {
 		return lease{}, nil

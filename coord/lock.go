@@ -7,41 +7,41 @@ import (
 	"time"
 )
 
-// TransactionID identifies one attempt of a transaction. It is random and never reused.
+// TransactionID identifies one attempt of a transaction. A TransactionID is random and never reused.
 type TransactionID [16]byte
 
 func (id TransactionID) String() string { return hex.EncodeToString(id[:]) }
 
-// Lock marks a version whose key a transaction may change. It is immutable.
+// Lock marks a version whose key a transaction may change. A Lock is immutable.
 type Lock struct {
 	ID     TransactionID
-	Record string // name of the record that decides whether the transaction has committed
-	Since  Since  // of the transaction
+	Record string // Record names the transaction record, which decides whether the transaction has committed.
+	Since  Since  // Since is when the transaction began.
 }
 
 // MaxRecordNameBytes limits Lock.Record.
 const MaxRecordNameBytes = MaxIDBytes + 8
 
-// Since is when a request began, in nanoseconds since 1970, with random low bits against ties.
-// The request with the lower one is older. Only fairness depends on it.
+// Since is when a request began, in nanoseconds since 1970, with random low bits to break ties. A lower Since means
+// an older request. Since affects only fairness, never correctness.
 type Since int64
 
-// NewSince returns the Since of a request that begins now. It is positive.
+// NewSince returns the Since of a request that begins now. The result is positive.
 func NewSince(now time.Time) Since {
 	const random = 1<<16 - 1
 	return Since(max(now.UnixNano(), 0)&^random | 1 + rand.Int64N(random))
 }
 
-// Priority asks younger requests to leave a key to one that has waited. Replicas keep it for a moment,
-// in memory. The zero Priority is none.
+// Priority asks younger requests to leave a key to a request that has waited. Replicas keep a Priority briefly,
+// in memory. The zero Priority holds back no request.
 type Priority struct {
 	Since Since
-	// Exclusive is set by a transaction. Other claims hold back only locks, so that the
-	// conditional operations which have waited for a key can all run in one round.
+	// Exclusive is set by a transaction, and holds back all younger writes. Any other Priority holds back only
+	// locks, so that the conditional operations which have waited for a key can all run in one round.
 	Exclusive bool
 }
 
-// Older returns the older of two claims.
+// Older returns the older of two priorities, ignoring a zero Priority.
 func (c Priority) Older(d Priority) Priority {
 	if c.Since == 0 || d.Since != 0 && d.Since < c.Since {
 		return d
@@ -49,25 +49,24 @@ func (c Priority) Older(d Priority) Priority {
 	return c
 }
 
-// Before reports whether the claim is older than a request. A request whose Since is 0 has just begun.
+// Before reports whether the priority is older than a request. A request whose Since is 0 has just begun.
 func (c Priority) Before(request Since) bool {
 	return c.Since != 0 && (request == 0 || c.Since < request)
 }
 
-// HoldsBack reports whether a plain write or a conditional operation must wait for the claim.
+// HoldsBack reports whether a plain write or a conditional operation must wait for the priority's owner.
 func (c Priority) HoldsBack(request Since) bool { return c.Exclusive && c.Before(request) }
 
 // LockStatus describes the lock of a key for operators.
 type LockStatus struct {
 	Lock
-	// State is what the record says about the transaction: open, committed or aborted. It is
-	// empty if Err says why that is unknown.
+	// State is open, committed or aborted, according to the transaction record. State is empty if Err is set.
 	State string
 	Err   error
 }
 
-// Internal keys belong to leases and transactions. Clients cannot name them, and no listing of
-// keys, watch, backup or quota includes them.
+// Internal keys belong to leases and transactions. Clients cannot name internal keys, and listings, watches,
+// backups and quotas omit internal keys.
 const (
 	leasePrefix   = "\x01lease\x02"
 	recordPrefix  = "\x01txn\x02"
@@ -82,11 +81,11 @@ func IsInternalKey(key string) bool {
 // RecordKey returns the key of the transaction record with a name.
 func RecordKey(name string) string { return recordPrefix + name }
 
-// IsRecordKey reports whether a key is that of a transaction record.
+// IsRecordKey reports whether a key holds a transaction record.
 func IsRecordKey(key string) bool { return strings.HasPrefix(key, recordPrefix) }
 
 // ReceiptKey returns the key that holds the response of a transaction with an idempotency key.
 func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempotencyKey }
 
-// RecordLifetime is how long a transaction record may stay unchanged before it is deleted.
+// RecordLifetime is how long an unchanged transaction record is kept.
 const RecordLifetime = time.Hour

@@ -9,8 +9,8 @@ import (
 // MigrationKind is the kind of a topology change.
 type MigrationKind string
 
-// Kinds of migrations. MigrationReplace gives a node's place to an empty data
-// directory. MigrationZones applies the zones of all members.
+// MigrationReplace gives a node's place in the ring to an empty data directory. MigrationResize changes a tenant's
+// replication factor. MigrationZones makes the placement of replicas follow the zones of all members.
 const (
 	MigrationAdd     MigrationKind = "add"
 	MigrationReplace MigrationKind = "replace"
@@ -36,8 +36,7 @@ func (k MigrationKind) Type() string {
 // MigrationStatus is the state of a migration.
 type MigrationStatus string
 
-// A pending migration waits for others to end, or for nodes to drop keys that
-// they do not own.
+// A pending migration waits for other migrations to end, or for nodes to drop the keys of former ranges.
 const (
 	MigrationPending    MigrationStatus = "pending"
 	MigrationInProgress MigrationStatus = "in_progress"
@@ -46,91 +45,79 @@ const (
 	MigrationCancelled  MigrationStatus = "cancelled"
 )
 
-// Migration is a topology change. It has two steps, and each begins a new
-// epoch. After the first step, every operation needs both the replicas before
-// the change and those after it. After the second step, it needs only those
-// after it, or only those before it if the migration was cancelled.
+// Migration is a topology change in two steps, each of which begins a new epoch. After the first step, every
+// operation needs both the old and the new replicas. After the second step, an operation needs only the new
+// replicas, or only the old replicas if the migration was cancelled.
 type Migration struct {
 	ID       string          `json:"id"`
 	Kind     MigrationKind   `json:"kind"`
 	Status   MigrationStatus `json:"status"`
-	Node     string          `json:"node,omitempty"`     // id, if it changes one node
-	Tenant   string          `json:"tenant,omitempty"`   // id, for a resize
-	Keyspace string          `json:"keyspace,omitempty"` // of that tenant; a later tenant with the same id has another
-	From     int             `json:"from,omitempty"`     // replication factor, for a resize
+	Node     string          `json:"node,omitempty"`     // Node is the id of the node that is added, replaced or removed.
+	Tenant   string          `json:"tenant,omitempty"`   // Tenant is the id of the tenant that is resized.
+	Keyspace string          `json:"keyspace,omitempty"` // Keyspace tells Tenant from a later tenant with the same id.
+	From     int             `json:"from,omitempty"`     // From and To are the replication factors of a resize.
 	To       int             `json:"to,omitempty"`
-	// Zones contains the zones of the members after a change of zones, by node id. It is
-	// set while the change is in progress.
+	// Zones maps node ids to the new zones while a MigrationZones is in progress.
 	Zones map[string]string `json:"zones,omitempty"`
-	// Joining is the node to be added, or the data directory and address that
-	// replace a node's own.
+	// Joining is the node to be added, or the new data directory and address of a replaced node.
 	Joining *StorageNode `json:"joining,omitempty"`
-	// Older is set if the node's disk is an older copy that must be cleared
-	// first. It is the highest known generation of the disk.
+	// Older is the highest known disk generation if the node's disk is an older copy that must be wiped first.
 	Older uint64 `json:"older,omitempty"`
-	// Force removes a node that is lost. The other nodes rebuild what it held.
+	// Force removes a node that is lost. The other nodes rebuild the lost node's data.
 	Force bool `json:"force,omitempty"`
-	// AcceptLoss lets a rebuild continue with whichever replicas are
-	// left, although acknowledged writes may be missing on them.
+	// AcceptLoss lets a rebuild continue with the remaining replicas, which may lack acknowledged writes.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// AlsoLost are other nodes whose empty disks the migration fills too. Their own
-	// migrations stay pending, and end with it.
+	// AlsoLost are other nodes whose empty disks this migration fills too. The migrations of the other nodes stay
+	// pending, and end together with this migration.
 	AlsoLost []string `json:"also_lost,omitempty"`
-	// Damaged contains, by node id, spans that a rebuild treats as lost although the rest of
-	// the disk is intact. It is set while the rebuild is in progress.
+	// Damaged maps node ids to spans that a rebuild in progress treats as lost, on disks that are otherwise intact.
 	Damaged map[string][]ring.Span `json:"damaged,omitempty"`
-	// Partial limits a replacement to Damaged. The node keeps its disk.
+	// Partial limits a replacement to the spans in Damaged. The node keeps the rest of the disk.
 	Partial bool `json:"partial,omitempty"`
-	// Discarding is set while nodes may delete what they hold of Damaged. The copy begins
-	// in a later epoch.
+	// Discarding is set while nodes may delete the spans in Damaged. The copy begins in a later epoch.
 	Discarding bool `json:"discarding,omitempty"`
-	// Joint is the epoch of the first step, or 0 before it.
+	// Joint is the epoch from which operations need both the old and the new replicas, or 0 before the first step.
 	Joint uint64 `json:"joint,omitempty"`
-	// Attempt changes when the copy must begin again, because the metadata store may have
-	// lacked tenants.
+	// Attempt changes when the copy must begin again, because the metadata store may have lacked tenants.
 	Attempt   uint64    `json:"attempt,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
 	StartedAt time.Time `json:"started_at,omitzero"`
 	EndedAt   time.Time `json:"ended_at,omitzero"`
-	Error     string    `json:"error,omitempty"` // why it failed
+	Error     string    `json:"error,omitempty"` // Error is why the migration failed.
 }
 
 // MigrationProgress is the progress of a migration's copy.
 type MigrationProgress struct {
-	Keys  int64 `json:"keys"`  // examined so far
-	Total int64 `json:"total"` // estimated at the start
-	Bytes int64 `json:"bytes"` // of values that were copied
+	Keys  int64 `json:"keys"`  // Keys counts the keys examined so far.
+	Total int64 `json:"total"` // Total is the number of keys, as estimated at the start.
+	Bytes int64 `json:"bytes"` // Bytes is the size of the copied values.
 	// Part is the finished share of the tokens that move, from 0 to 1.
 	Part float64 `json:"part"`
-	// MarksMoved is true once the new replicas know the low-water marks of the old ones
-	// (see Call.LowWaterMark).
+	// MarksMoved is set once the new replicas know the low-water marks of the old replicas (see Call.LowWaterMark).
 	MarksMoved bool `json:"marks_moved,omitempty"`
 	// After is the position after which the copy continues.
 	After *Position `json:"after,omitempty"`
-	// Waiting is what the migration waits for, if it does.
+	// Waiting describes what the migration waits for, or is empty.
 	Waiting string `json:"-"`
 }
 
-// MigrationState is a migration with its progress.
+// MigrationState is a migration and the progress of the copy.
 type MigrationState struct {
 	Migration
 	MigrationProgress
-	// Ends is the expected or actual end. It is zero if it cannot be
-	// estimated.
+	// Ends is the expected or actual end of the migration, or zero if there is no estimate.
 	Ends time.Time
 }
 
 // Removal is how to remove a node.
 type Removal struct {
-	// Force removes a node that is lost. Its data is rebuilt from the other
-	// replicas.
+	// Force removes a node that is lost. The node's data is rebuilt from the other replicas.
 	Force bool
 	// AcceptLoss allows the removal even if some keys have no other replica.
 	AcceptLoss bool
 }
 
-// PlanRequest describes a topology change: a node to be added, the id of a node
-// to be removed, or the recorded zones of all nodes.
+// PlanRequest describes one topology change: adding a node, removing a node by id, or applying the recorded zones.
 type PlanRequest struct {
 	Add    *StorageNode
 	Remove string
@@ -138,14 +125,13 @@ type PlanRequest struct {
 	Zones  bool
 }
 
-// Plan is the data that a topology change would move. Its figures are
-// estimates.
+// Plan estimates the data that a topology change would move.
 type Plan struct {
-	Ranges int // whose replicas would change
+	Ranges int // Ranges counts the ranges whose replicas would change.
 	Keys   int64
 	Bytes  int64
-	Moves  []PlanMove // sorted by node ids
-	Nodes  []PlanNode // sorted by id, including the added or removed node
+	Moves  []PlanMove // Moves are sorted by node ids.
+	Nodes  []PlanNode // Nodes are sorted by id, and include the added or removed node.
 }
 
 // PlanMove is what one node would receive from another.
@@ -156,9 +142,8 @@ type PlanMove struct {
 	Bytes    int64
 }
 
-// PlanNode is what a node holds before and after the change. Shares are from 0
-// to 1, and refer to all replicas of tenants with the highest replication
-// factor.
+// PlanNode is what a node holds before and after the change. A share is the node's fraction, from 0 to 1, of all
+// replicas of the tenants with the highest replication factor.
 type PlanNode struct {
 	ID                      string
 	KeysBefore, KeysAfter   int64

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Level is a consistency level: how many replicas must respond before an
-// operation does.
+// Level is a consistency level: how many replicas must respond before an operation succeeds.
 type Level uint8
 
 // One requires a single replica, Quorum a majority of the replication factor,
@@ -37,40 +36,35 @@ func (l Level) String() string {
 	return [...]string{"default", "one", "quorum", "all"}[l]
 }
 
-// Majority returns the smallest number of n replicas that always includes a
-// member of every other majority.
+// Majority returns the size of the smallest majority of n replicas.
 func Majority(n int) int { return n/2 + 1 }
 
-// WriteRequest asks the engine to write a string or, if Delete is set, to
-// delete a key. The caller must already have checked the sizes and characters
-// of its fields.
+// WriteRequest asks the engine to write a string or, if Delete is set, to delete a key. The caller must already
+// have checked the sizes and characters of the fields.
 type WriteRequest struct {
 	Tenant string
 	Key    string
-	Value  []byte // must not be changed, because replicas may still receive it after the response
+	Value  []byte // Value must never be changed, because replicas may still be receiving the value after the response.
 	Delete bool
-	// TTL is how long the value lives, starting at its timestamp, or now if
-	// that is far ahead. 0 means forever.
+	// TTL is how long the value lives, or 0 for no expiry. The TTL starts at the version's timestamp, or now if
+	// the timestamp is far ahead of the clock.
 	TTL   time.Duration
 	Level Level
-	// IdempotencyKey makes the request take effect at most once, whichever
-	// coordinators it is sent to. If it is empty, the request is not
-	// remembered.
+	// A non-empty IdempotencyKey makes the request take effect at most once, even across coordinators.
 	IdempotencyKey string
-	// Deadline limits how long the caller waits. After it, the request fails
-	// with ErrDeadlineExceeded. The zero Deadline leaves only the engine's own
-	// timeout and the context's deadline.
+	// Deadline is when the request fails with ErrDeadlineExceeded. The engine's own timeout and the context's
+	// deadline apply too, and are the only limits if Deadline is zero.
 	Deadline time.Time
-	// Trace records the steps of the write, unless it is nil.
+	// A non-nil Trace records the steps of the write.
 	Trace *Trace
 }
 
 // WriteResult is the response to a successful write or delete.
 type WriteResult struct {
 	Clock     Clock
-	Replicas  int   // the acknowledgements that the level requires
-	Level     Level // the requested one, or the default
-	Duplicate bool  // an earlier attempt had already decided the version
+	Replicas  int   // Replicas is the number of acknowledgements that Level requires.
+	Level     Level // Level is the requested level, or the default.
+	Duplicate bool  // Duplicate is set if an earlier attempt with the same idempotency key had decided the version.
 	Change    ChangeID
 }
 
@@ -84,25 +78,25 @@ type ReadRequest struct {
 	Trace    *Trace
 }
 
-// ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, it
-// has only Change, Now, Remembered, Lock and Priority.
+// ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, only Change, Now, Remembered,
+// Lock and Priority are set.
 type ReadResult struct {
 	Value     []byte
 	Type      ValueType
 	Clock     Clock
-	Change    ChangeID // of an absent key: that of its tombstone or expired value, if one is left
-	Expires   int64    // in nanoseconds since 1970; 0: never
+	Change    ChangeID // Change of an absent key identifies the tombstone or expired value, if any is left.
+	Expires   int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
 	UpdatedAt time.Time
-	Now       time.Time // when expiry was judged, by the clock of the coordinator
-	// Remembered is set for an absent key. Until then, by the monotonic clock of this process,
-	// no tombstone that is written after the read is collected.
+	Now       time.Time // Now is the coordinator's time at which the read judged expiry.
+	// Remembered is set for an absent key. No tombstone that is written after the read is collected before
+	// Remembered, by the monotonic clock of this process.
 	Remembered time.Time
-	// Lock and Priority are those of the key. The engine has waited for locks as far as necessary.
+	// Lock and Priority are the key's lock and oldest priority. The engine has already waited for locks if necessary.
 	Lock     *Lock
 	Priority Priority
 }
 
-// State returns the result as an UpdateFunc would find it. Exists is false after ErrKeyNotFound.
+// State converts the result to the argument of an UpdateFunc. The caller passes false after ErrKeyNotFound.
 func (r *ReadResult) State(exists bool) State {
 	return State{Exists: exists, Value: r.Value, Type: r.Type, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered, Lock: r.Lock, Priority: r.Priority}
 }
@@ -113,39 +107,37 @@ const AllDatabases = -1
 // KeysRequest asks for a page of a tenant's keys.
 type KeysRequest struct {
 	Tenant string
-	// Database is the only one whose keys are listed (see package keyname), or AllDatabases.
+	// Database selects the keys of one Redis database (see package keyname), or is AllDatabases.
 	Database int
-	Prefix   string    // of the stored keys
-	After    *Position // Next of the previous page; nil: from the start
-	Limit    int       // maximum number of keys, 1 to MaxScanPage
-	Leases   bool      // list the leases that are held instead; Prefix is that of their names
-	// Undecided also lists a dead key if it is locked, or its deletion or expiry may not be committed.
+	Prefix   string    // Prefix is a prefix of stored keys, or of lease names if Leases is set.
+	After    *Position // After is KeysPage.Next of the previous page, or nil for the first page.
+	Limit    int       // Limit is the maximum number of keys, from 1 to MaxScanPage.
+	Leases   bool      // Leases lists the held leases instead of keys.
+	// Undecided also lists a deleted or expired key that is locked, or whose last version may not be committed.
 	Undecided bool
-	Values    bool // fill in KeysPage.Values
+	Values    bool // Values asks for KeysPage.Values.
 }
 
-// KeysPage is a page of keys, in the order of their tokens. Next is nil at the
-// end.
+// KeysPage is a page of keys, in the order of tokens. Next is nil at the end.
 type KeysPage struct {
 	Keys     []string
-	Types    []ValueType // of each key
-	Expiring []bool      // whether each key has an expiry
-	Leases   []HeldLease // instead of Keys, with KeysRequest.Leases
+	Types    []ValueType // Types[i] is the type of Keys[i].
+	Expiring []bool      // Expiring[i] is set if Keys[i] has an expiry.
+	Leases   []HeldLease // Leases replaces Keys if KeysRequest.Leases is set.
 	Next     *Position
-	// Values belong to some of the keys, in order: to those whose value is short and committed, up to a total size.
+	// Values has the short, committed values of the listed keys, in the order of Keys and up to a total size.
 	Values []ListedValue
 }
 
 // ListedValue is the value of a key in a KeysPage.
 type ListedValue struct {
-	Index   int // in Keys
+	Index   int // Index is the key's position in KeysPage.Keys.
 	Value   []byte
-	Expires int64 // as in Head
+	Expires int64 // Expires is Head.Expires.
 }
 
-// Waiter receives the response of an operation that was started without waiting
-// for it. One of its methods is called, once, from any goroutine, and possibly
-// before the start has returned. It must not block.
+// Waiter receives the response of an asynchronous operation. Exactly one method is called, once, from any goroutine,
+// and possibly before the call that started the operation has returned. The methods must not block.
 type Waiter interface {
 	// Written receives the response to a write or delete.
 	Written(WriteResult, error)

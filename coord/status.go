@@ -8,62 +8,63 @@ import (
 
 // Counters contains totals since the start, and current sizes, for metrics.
 type Counters struct {
-	HintsReplayed  uint64 // versions that were delivered to nodes that had missed them
-	HintsGivenUp   uint64 // dropped because the limits were reached; their ranges are dirty instead
-	HintsInMemory  int64  // bytes of hints that are not stored yet
+	HintsReplayed  uint64 // HintsReplayed counts the versions delivered to nodes that had missed the versions.
+	HintsGivenUp   uint64 // HintsGivenUp counts the hints that a limit turned into dirty ranges.
+	HintsInMemory  int64  // HintsInMemory is the size in bytes of the hints that are not stored yet.
 	CachedTenants  int
-	EvictedTenants uint64 // dropped from the cache because it was full
-	Watches        int64  // open now
+	EvictedTenants uint64 // EvictedTenants counts the tenants dropped from the full cache.
+	Watches        int64  // Watches is the number of open watches.
 	Catalog        CatalogStats
-	WatchResyncs   uint64 // watches that sent all keys again, because changes may have been missed
+	WatchResyncs   uint64 // WatchResyncs counts how often a watch sent all keys again after possibly missing changes.
 	Transactions   TransactionStats
-	LastBackup     int64 // when the last verified backup of all tenants began, in Unix seconds; 0 if none is known
+	LastBackup     int64 // LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
 }
 
 // MaintenanceStats counts the maintenance work of this coordinator.
 type MaintenanceStats struct {
-	LeaseHolder bool  // it does the maintenance now
-	KeysCopied  int64 // by topology changes
-	BytesCopied int64 // of their values
+	LeaseHolder bool  // LeaseHolder is set while this coordinator holds the maintenance lease.
+	KeysCopied  int64 // KeysCopied counts the keys that topology changes have copied.
+	BytesCopied int64 // BytesCopied is the size of the copied values.
 	Repairs     RepairStats
-	Collected   int64 // tombstones and expired values that were collected
+	Collected   int64 // Collected counts the removed tombstones and expired values.
 	// OldestDead is the age of the oldest tombstone, expired value or ended lease that the
-	// last collection has left; 0 if there is none, or no collection has finished yet.
+	// last garbage collection has left. OldestDead is 0 if nothing was left or no collection has finished yet.
 	OldestDead time.Duration
 }
 
 // RepairStats counts what this coordinator has compared and repaired.
 type RepairStats struct {
-	Compared int64 // spans
-	Differed int64 // spans that differed
-	Skipped  int64 // spans for which a replica did not respond
-	Repaired int64 // keys
-	Bytes    int64 // of their values
-	Rounds   int64 // comparisons of all data
+	Compared int64 // Compared counts the compared spans.
+	Differed int64 // Differed counts the spans in which replicas differed.
+	Skipped  int64 // Skipped counts the spans for which a replica did not respond.
+	Repaired int64 // Repaired counts the repaired keys.
+	Bytes    int64 // Bytes is the size of the repaired values.
+	Rounds   int64 // Rounds counts the comparisons of all data.
 }
 
-// NodeState is what this coordinator knows about a registered storage node.
+// NodeState is what this coordinator knows about a registered storage node. Version, Supports, Keys,
+// DiskUsedFraction and DamagedShare come from the node's last report, and are zero before the first report.
 type NodeState struct {
 	StorageNode
-	Version          string          // of its software, as last reported
-	Supports         ClusterVersions // likewise; zero before the first report
-	Keys             int64           // as last reported by the node, including tombstones; 0 before the first report
-	DiskUsedFraction float64         // 0 to 1, as last reported by the node
-	Unavailable      error           // why it cannot be used now, or nil
-	Latency          time.Duration   // recent mean of its responses; 0 if there were none
-	ClockKnown       bool            // the node has reported its wall clock
-	ClockOffset      time.Duration   // how far its wall clock is ahead of the time that this coordinator uses
-	Backlog          HintBacklog     // its hints and dirty ranges
-	DamagedShare     float64         // of all tokens, 0 to 1, as last reported by the node
-	Rebuilding       bool            // its disk, or a part of it, is being filled from other replicas
+	Version          string // Version is the software release.
+	Supports         ClusterVersions
+	Keys             int64 // Keys includes tombstones.
+	DiskUsedFraction float64
+	Unavailable      error         // Unavailable is why the node cannot be used now, or nil.
+	Latency          time.Duration // Latency is the mean of the node's recent response times, or 0.
+	ClockKnown       bool          // ClockKnown is set once the node has reported a wall clock time.
+	ClockOffset      time.Duration // ClockOffset is how far the node's wall clock is ahead of this coordinator's time.
+	Backlog          HintBacklog
+	DamagedShare     float64 // DamagedShare is the damaged fraction of all tokens, from 0 to 1.
+	Rebuilding       bool    // Rebuilding is set while other replicas refill all or part of the node's disk.
 }
 
-// RunningCoordinator is a coordinator of the cluster, as it describes itself.
+// RunningCoordinator is what a coordinator announces to the other coordinators of the cluster.
 type RunningCoordinator struct {
 	Writer      Writer
-	Version     string // of its software
+	Version     string // Version is the software release.
 	Supports    ClusterVersions
-	StartedAt   time.Time // in whole seconds
+	StartedAt   time.Time // StartedAt has whole seconds.
 	GRPCAddress string
 	OpsAddress  string
 }
@@ -74,74 +75,62 @@ type Status struct {
 	Incarnation uint64
 	Epoch       uint64
 	StartedAt   time.Time
-	InFlight    int // operations in progress
+	InFlight    int // InFlight counts the operations in progress.
 	Nodes       []NodeState
 	Maintenance MaintenanceStats
 	Catalog     CatalogStats
-	// TargetVersion is the newest cluster version that this coordinator or a storage node
-	// supports. That of the cluster is a part of Epoch.
+	// TargetVersion is the newest cluster version that this coordinator or a storage node supports.
+	// The current cluster version is ClusterVersionOf(Epoch).
 	TargetVersion ClusterVersion
-	// ClockCorrection is what this coordinator adds to its wall clock, because
-	// that differs from those of most storage nodes.
+	// ClockCorrection is added to this coordinator's wall clock, to agree with most storage nodes.
 	ClockCorrection time.Duration
-	LastBackup      int64 // see Counters
+	LastBackup      int64 // LastBackup is Counters.LastBackup.
 }
 
 // RepairRequest asks for a comparison of replicas.
 type RepairRequest struct {
-	Tenant string    // id; empty: all tenants
-	Span   ring.Span // of tokens
+	Tenant string // Tenant is a tenant's id, or empty for all tenants.
+	Span   ring.Span
 }
 
 // RepairProgress is the progress of a repair.
 type RepairProgress struct {
-	Spans, Compared, Differed int64 // spans in total, compared, and found to differ
-	Keys, Bytes               int64 // repaired
-	// Skipped counts the spans that could not be compared completely, because
-	// a replica did not respond.
+	Spans, Compared, Differed int64 // The three fields count spans, and Spans is the total.
+	Keys, Bytes               int64 // Keys and Bytes count the repaired data.
+	// Skipped counts the spans that could not be compared completely, because a replica did not respond.
 	Skipped int64
 }
 
-// Events are callbacks for metrics and logs. A nil callback is ignored. They
-// are called from any goroutine while a request waits, so they must return
-// quickly, and must not call the engine.
+// Events are callbacks for metrics and logs. A nil callback is ignored. A callback runs on any goroutine while a
+// request waits, so the callback must return quickly and must not call the engine.
 type Events struct {
-	// Conflict is called if two versions of a key were written without
-	// knowledge of each other. Winner has replaced, or will replace, loser.
+	// Conflict is called if two versions of a key have concurrent vector clocks. The winner replaces the loser.
 	Conflict func(tenant, key string, winner, loser Head)
-	// Repair is called when a version is sent to a replica that lacked it.
+	// Repair is called when a version is sent to a replica that lacked the version.
 	Repair func(tenant, key, node string)
-	// QuorumFailure is called when an operation ("write", "read" or "delete")
-	// fails with ErrNoQuorum.
+	// QuorumFailure is called when an operation ("write", "read" or "delete") fails with ErrNoQuorum.
 	QuorumFailure func(operation string, err *QuorumError)
-	// TenantCache is called when a tenant is looked up. Hit is true if the
-	// metadata store was not asked.
+	// TenantCache is called when a tenant is looked up. Hit is true if the metadata store was not asked.
 	TenantCache func(hit bool)
 	// ReplicaCall is called when a call on a node has ended.
 	ReplicaCall func(node string, kind CallKind, took time.Duration, err error)
-	// Hedge is called when an additional replica is asked, because another one
-	// is slow.
+	// Hedge is called when an additional replica is asked, because another replica is slow.
 	Hedge func(node string)
-	// Wait is called when an operation has ended that had to wait for replicas,
-	// because those that could be reached were too few.
+	// Wait is called at the end of an operation that had to wait because too few replicas could be reached.
 	Wait func()
-	// ClockCorrected is called when the coordinator begins to add something to
-	// its wall clock, because it differs from those of most storage nodes, when
-	// that changes, and with 0 when it ends.
+	// ClockCorrected is called when Status.ClockCorrection changes, and with 0 when the correction ends.
 	ClockCorrected func(by time.Duration)
-	// Renamed is called when the coordinator has taken another node id, because another
-	// process holds the one that it had.
+	// Renamed is called when the coordinator has taken a new node id, because another process holds the former id.
 	Renamed func(id string)
-	// ZoneEmpty is called when the coordinator learns that storage nodes have zones, but
-	// none has its own zone. Others are their zones, sorted.
+	// ZoneEmpty is called when the coordinator learns that storage nodes have zones, but no node is in the
+	// coordinator's zone. The argument has the sorted zones of the nodes.
 	ZoneEmpty func(others []string)
 	// MetadataRestored is called when the metadata store had gone back in time, and was
 	// brought up to date. Recovery.Nodes is not set.
 	MetadataRestored func(Recovery)
-	// Isolated is called with true when the coordinator reaches no majority of the storage
-	// nodes although another one does, and with false when that is no longer known to be so.
+	// Isolated is called with true when this coordinator reaches no majority of the storage nodes although another
+	// coordinator does, and with false when the isolation is no longer evident.
 	Isolated func(bool)
-	// Background is called when work fails that no request waits for. What
-	// describes that work.
+	// Background is called when background work fails. The first argument describes the work.
 	Background func(what string, err error)
 }

@@ -7,15 +7,13 @@ import (
 	"time"
 )
 
-// TenantLimits limits the load of one tenant on one coordinator, and what the
-// tenant stores. A field of 0
-// takes the value from the coordinator's configuration, and NoLimit means that
-// there is no limit.
+// TenantLimits limits the load of one tenant on one coordinator, and how much the tenant stores. A field of 0 takes
+// the value from the coordinator's configuration. NoLimit removes a limit.
 type TenantLimits struct {
 	OperationsPerSecond int64
-	BytesPerSecond      int64 // of values, written and read
-	Concurrency         int64 // operations in progress
-	StoredBytes         int64 // of keys and values, in all of the cluster
+	BytesPerSecond      int64 // BytesPerSecond counts the values written and read.
+	Concurrency         int64 // Concurrency counts the operations in progress.
+	StoredBytes         int64 // StoredBytes counts keys and values in the whole cluster.
 }
 
 // DefaultTenantCacheSize is how many tenants a coordinator keeps in memory by default.
@@ -50,34 +48,30 @@ type StoredSizes struct {
 	// Bytes are the sizes of the keys and values of each tenant, counted once
 	// whatever the replication factor, without tombstones, expired values and leases.
 	Bytes []int64
-	// Above is set while nodes hold keys that they do not own, because of a topology
-	// change. The sizes may then be too great.
+	// Above means that Bytes may be too high, because a topology change has left keys on former replicas.
 	Above bool
 }
 
-// Tenant is a tenant, as metadata stores it.
+// Tenant is a tenant as kept in the metadata store.
 type Tenant struct {
 	ID                string
 	ReplicationFactor int
-	CreatedAt         time.Time // in whole seconds
-	UpdatedAt         time.Time // in whole seconds; every change of the limits raises it
+	CreatedAt         time.Time // CreatedAt has whole seconds.
+	UpdatedAt         time.Time // UpdatedAt has whole seconds, and rises with every change of Limits.
 	Limits            TenantLimits
-	// Keyspace is the tenant's keyspace: the name under which storage nodes keep
-	// its keys. It equals ID unless a tenant with the same id was deleted
-	// before. A new keyspace hides the keys that are still being removed.
+	// Keyspace is the name under which storage nodes keep the tenant's keys. Keyspace equals ID unless a tenant
+	// with the same id was deleted before. A new keyspace hides the old keys that are still being removed.
 	Keyspace string
-	// Since is the epoch at which the tenant got its current replication
-	// factor.
+	// Since is the epoch at which the tenant got the current replication factor.
 	Since uint64
 	// AsOf is the epoch of the topology when the tenant was read.
 	AsOf uint64
-	// Unrecorded marks the stand-in for a keyspace that has neither a tenant nor a recorded
-	// deletion. Its replication factor is a guess, so none of its keys may be dropped.
+	// Unrecorded marks a placeholder for a keyspace that has neither a tenant nor a recorded deletion.
+	// The placeholder's replication factor is a guess, so no key of the keyspace may be dropped.
 	Unrecorded bool
 }
 
-// CheckEpoch returns ErrMigrationConflict if the tenant was read at another
-// epoch than the given one. An epoch of 0 is not checked.
+// CheckEpoch returns ErrMigrationConflict unless the tenant was read at the given epoch. Epoch 0 is not checked.
 func (t *Tenant) CheckEpoch(epoch uint64) error {
 	if epoch == 0 || t.AsOf == epoch {
 		return nil
@@ -85,13 +79,11 @@ func (t *Tenant) CheckEpoch(epoch uint64) error {
 	return fmt.Errorf("%w: the decision about tenant %q was made at epoch %d, but the epoch is now %d", ErrMigrationConflict, t.ID, epoch, t.AsOf)
 }
 
-// The keyspace of the first tenant with an id is that id. For later tenants
-// with the same id, it is followed by keyspaceMark, which no id contains, and the
-// number of tenants that were deleted before.
+// keyspaceMark separates the tenant id from the tenant generation in a keyspace. No id contains the mark.
+// The keyspace of generation 0 is the id alone.
 const keyspaceMark = "\x01"
 
-// MaxKeyspaceBytes is the maximum number of bytes by which a keyspace is longer
-// than the tenant's id.
+// MaxKeyspaceBytes is the maximum number of bytes by which a keyspace is longer than the tenant's id.
 const MaxKeyspaceBytes = len(keyspaceMark) + 20
 
 // TenantKeyspace returns the keyspace of a tenant. Generation is the number of
@@ -103,8 +95,7 @@ func TenantKeyspace(id string, generation uint64) string {
 	return id + keyspaceMark + strconv.FormatUint(generation, 10)
 }
 
-// TenantOfKeyspace returns the id of the tenant that a keyspace belongs to, or
-// belonged to.
+// TenantOfKeyspace returns the id of the tenant that a keyspace belongs or belonged to.
 func TenantOfKeyspace(keyspace string) string {
 	id, _, _ := strings.Cut(keyspace, keyspaceMark)
 	return id
@@ -113,19 +104,18 @@ func TenantOfKeyspace(keyspace string) string {
 // generationOfKeyspace is the inverse of TenantKeyspace.
 func generationOfKeyspace(keyspace string) uint64 {
 	_, text, _ := strings.Cut(keyspace, keyspaceMark)
-	generation, _ := strconv.ParseUint(text, 10, 64) // 0 if there is none
+	generation, _ := strconv.ParseUint(text, 10, 64) // A keyspace without the mark has generation 0.
 	return generation
 }
 
 // MaxReplicationFactor is the highest replication factor of a tenant.
 const MaxReplicationFactor = 10
 
-// The maximum sizes, in bytes, that any part of the program accepts. A
-// configuration may only lower them.
+// No part of the program accepts more than the following sizes in bytes. A configuration may set lower limits.
 const (
-	MaxTenantBytes = 256      // a tenant's id
-	MaxKeyBytes    = 1 << 10  // a key, before it is escaped (see keyname.MaxBytes)
-	MaxValueBytes  = 10 << 20 // a value
+	MaxTenantBytes = 256     // MaxTenantBytes bounds a tenant's id.
+	MaxKeyBytes    = 1 << 10 // MaxKeyBytes bounds a key before escaping (see keyname.MaxBytes).
+	MaxValueBytes  = 10 << 20
 
 	// MaxIDBytes bounds every other name: the ids of coordinators, storage nodes
 	// and migrations, and idempotency keys.

@@ -12,29 +12,27 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Topology describes which storage nodes hold data, the topology change in
-// progress, and those that are waiting. It is one document. Each step of a
-// change replaces it as a whole, by compare-and-set on its version.
+// Topology is one document with the storage nodes and the running and waiting migrations. Each step of a migration
+// replaces the whole document, by compare-and-set on Version.
 type Topology struct {
-	// Cluster is the random id that the cluster gets with its first topology.
+	// Cluster is the random id that the cluster gets with the first topology.
 	Cluster string `json:"cluster,omitempty"`
-	// Version counts the changes of the document. It is 0 before the first.
+	// Version counts the changes of the document, and is 0 before the first change.
 	Version uint64 `json:"version"`
-	// Epoch counts the steps that change the replicas of any key, or accept older
-	// disks of replicas. Every call on a replica carries it. It includes the ClusterVersion.
+	// Epoch counts the steps that change the replicas of any key, or accept older disks of replicas.
+	// Every call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
 	Epoch uint64 `json:"epoch"`
-	// TenantsEpoch is the last epoch that changed a tenant's replication
-	// factor.
+	// TenantsEpoch is the last epoch that changed a tenant's replication factor.
 	TenantsEpoch uint64        `json:"tenants_epoch,omitempty"`
-	Nodes        []StorageNode `json:"nodes,omitempty"` // sorted by id
+	Nodes        []StorageNode `json:"nodes,omitempty"` // Nodes are sorted by id.
 	// Gone contains the sorted ids of former members.
 	Gone []string `json:"gone,omitempty"`
-	// Migrations contains the migration in progress, those that are waiting,
-	// and the last that ended, oldest first. At most one is in progress.
+	// Migrations contains the running, the waiting and the most recently ended migrations, oldest first.
+	// At most one migration is in progress.
 	Migrations []Migration `json:"migrations,omitempty"`
 }
 
-// encodedTopology states the cluster version, which is its format.
+// encodedTopology is the stored form of a Topology. Format is the cluster version of the topology's epoch.
 type encodedTopology struct {
 	Format ClusterVersion `json:"format"`
 	Topology
@@ -49,11 +47,11 @@ func (t Topology) Encode() ([]byte, error) {
 	return b, nil
 }
 
-// DecodeTopology decodes a topology. It drops the fields of newer cluster versions, so callers
-// must check the epoch. Its errors wrap ErrClusterVersion or ErrCorrupt.
+// DecodeTopology decodes a topology. Fields of newer cluster versions are dropped, so callers must check the epoch.
+// An error wraps ErrClusterVersion or ErrCorrupt.
 func DecodeTopology(b []byte) (Topology, error) {
 	var e encodedTopology
-	err := json.Unmarshal(b, &e) // it skips fields of other types
+	err := json.Unmarshal(b, &e) // After a type mismatch, Unmarshal still decodes the other fields.
 	switch stated := e.Format == e.ClusterVersion(); {
 	case err != nil && stated && e.Format > NewestClusterVersion:
 		return Topology{}, fmt.Errorf("decode topology: %w", SupportedVersions().CheckEpoch(e.Epoch))
@@ -65,14 +63,12 @@ func DecodeTopology(b []byte) (Topology, error) {
 	return e.Topology, nil
 }
 
-// Ring returns the ring of the current members. While a change is in progress,
-// these are the members before it.
+// Ring returns the ring of the current members. During a migration, Ring returns the ring before the migration.
 func (t *Topology) Ring() (*ring.Ring, error) {
 	return t.ring(isMember, placedZone)
 }
 
-// NextRing returns the ring after the change in progress. It is nil if no
-// change is in progress, or if the change keeps the members.
+// NextRing returns the ring after the migration in progress, or nil if no migration is changing the ring.
 func (t *Topology) NextRing() (*ring.Ring, error) {
 	m := t.Current()
 	if m == nil || m.Kind == MigrationResize || m.Kind == MigrationReplace {
@@ -123,8 +119,7 @@ func (t *Topology) Migration(id string) *Migration {
 	return nil
 }
 
-// Rebuilding reports whether the replacement of a node's disk, or of a part of it, is waiting
-// or in progress.
+// Rebuilding reports whether a replacement of all or part of a node's disk is waiting or in progress.
 func (t *Topology) Rebuilding(id string) bool {
 	return slices.ContainsFunc(t.Migrations, func(m Migration) bool {
 		unfinished := m.Status == MigrationPending || m.Status == MigrationInProgress
@@ -141,15 +136,13 @@ func (t *Topology) Node(id string) *StorageNode {
 	return &t.Nodes[at]
 }
 
-// Known reports whether a node with this id is registered, or was a member
-// before.
+// Known reports whether a node with this id is registered, or was a member before.
 func (t *Topology) Known(id string) bool {
 	_, gone := slices.BinarySearch(t.Gone, id)
 	return gone || t.Node(id) != nil
 }
 
-// Members returns the number of current members. While a change is in
-// progress, these are the members before it.
+// Members returns the number of nodes in Ring.
 func (t *Topology) Members() (n int) {
 	for i := range t.Nodes {
 		if isMember(&t.Nodes[i]) {
@@ -159,12 +152,10 @@ func (t *Topology) Members() (n int) {
 	return n
 }
 
-// NodeStatus is a storage node's membership. It does not tell whether the node
-// can be reached.
+// NodeStatus is a storage node's membership, regardless of whether the node can be reached.
 type NodeStatus string
 
-// An active node holds its ranges, an inactive one is joining, and a draining
-// one is leaving.
+// An active node holds ranges, an inactive node is joining, and a draining node is leaving.
 const (
 	NodeActive   NodeStatus = "active"
 	NodeInactive NodeStatus = "inactive"
@@ -183,27 +174,24 @@ func CheckZone(s string) error {
 // StorageNode is a registered storage node.
 type StorageNode struct {
 	ID           string     `json:"id"`
-	UUID         string     `json:"uuid,omitempty"` // of its data directory; empty until it was first reached
+	UUID         string     `json:"uuid,omitempty"` // UUID identifies the data directory, and is empty before the first contact.
 	Host         string     `json:"host"`
 	Port         int        `json:"port"`
 	VirtualNodes int        `json:"virtual_nodes"`
 	Status       NodeStatus `json:"status"`
 	// Zone is where the node runs. Nodes in a zone may fail together.
 	Zone string `json:"zone,omitempty"`
-	// PlacedZone is the zone that the choice of replicas uses. It may differ from
-	// Zone until an operator applies the zones, because that moves data.
+	// PlacedZone is the zone by which replicas are placed. PlacedZone follows Zone only when an operator applies
+	// the zones, because a new placement moves data.
 	PlacedZone string `json:"placed_zone,omitempty"`
-	// Joined is the version of the topology with which the node became a member, or 0. A
-	// node that has left and joined again has another one.
+	// Joined is the topology version at which the node last became a member, or 0.
 	Joined uint64 `json:"joined,omitempty"`
-	// CleanupEpoch is the epoch since which the node may hold keys that it does not
-	// own, or 0. The node receives no range until it has dropped them.
+	// CleanupEpoch is the epoch since which the node may hold keys of ranges that have moved away, or 0.
+	// The node receives no new range until the leftover keys are dropped.
 	CleanupEpoch uint64 `json:"cleanup_epoch,omitempty"`
-	// Generation is the highest known generation of its disk. A disk with a
-	// lower one is an older copy, and has no vote.
+	// Generation is the highest known disk generation. A disk with a lower generation does not count for quorums.
 	Generation uint64 `json:"generation,omitempty"`
-	// Synced is set only in order to connect to a node that has moved. It is Heartbeat.Synced
-	// of the former connection.
+	// Synced passes Heartbeat.Synced from the former connection to a new connection, when a node's address changes.
 	Synced uint64 `json:"-"`
 }
 

@@ -7,29 +7,22 @@ import (
 	"time"
 )
 
-// Trace records the steps of one operation. It is passed in with the request,
-// empty, and can be read at any time. The operation may continue after its
-// response, and these steps are recorded too. Methods are safe for concurrent
-// use.
-//
-// Context and Ended must be set before the trace is passed in, and not changed
-// after that.
+// Trace records the steps of one operation. The caller passes an empty Trace with the request, and may read the
+// Trace at any time. Steps after the response are recorded too. All methods are safe for concurrent use.
+// Context and Ended must not change once the request has started.
 type Trace struct {
-	// Context is the operation's span in a distributed trace. Each call on a
-	// replica gets a span of its own in the same trace. Zero means that there
-	// is none.
+	// Context is the operation's span in a distributed trace, or zero. Each call on a replica gets a child span.
 	Context TraceContext
-	// Ended is called once, when the operation and all its calls have ended,
-	// unless it is nil. It must not block. It is not called for an operation
-	// that never began, for example because its tenant does not exist.
+	// A non-nil Ended is called once, when the operation and all replica calls have ended, and must not block.
+	// Ended is not called for an operation that never began, for example because the tenant does not exist.
 	Ended func(*Trace)
 
 	mu      sync.Mutex
 	began   time.Time
 	steps   []TraceStep
-	left    int // steps beyond maxTraceSteps
+	left    int // left counts the steps that were dropped beyond maxTraceSteps.
 	winner  Head
-	settled bool // winner is known
+	settled bool // settled is set once winner is known.
 }
 
 // TraceContext identifies a span as the W3C Trace Context does: by the two
@@ -38,11 +31,10 @@ type TraceContext struct {
 	High, Low, Span uint64
 }
 
-// Child returns a new span of the same trace, or the zero TraceContext if
-// there is no trace.
+// Child returns a new span of the same trace, or the zero TraceContext if there is no trace.
 func (c TraceContext) Child() TraceContext {
 	if c.Span != 0 {
-		c.Span = rand.Uint64() | 1 // never 0
+		c.Span = rand.Uint64() | 1 // The low bit keeps the span id from being 0.
 	}
 	return c
 }
@@ -54,23 +46,19 @@ const maxTraceSteps = 128
 type TraceKind uint8
 
 const (
-	// TraceSkip means that a replica is not asked, because it is known to be
-	// unavailable.
+	// TraceSkip means that a replica is not asked, because the replica is known to be unavailable.
 	TraceSkip TraceKind = iota
-	// TraceSend and TraceReply are the start and the end of a call on a
-	// replica.
+	// TraceSend and TraceReply are the start and the end of a call on a replica.
 	TraceSend
 	TraceReply
-	// TraceRecord and TraceRecorded are the start and the end of a step on the
-	// idempotency record.
+	// TraceRecord and TraceRecorded are the start and the end of a step on the idempotency record.
 	TraceRecord
 	TraceRecorded
-	// TraceHint means that a hint is made for a replica that missed the
-	// version.
+	// TraceHint means that a hint is made for a replica that missed the version.
 	TraceHint
 	// TraceResponse means that the result is known.
 	TraceResponse
-	// TraceTransaction is a phase of a transaction. It lasts for TraceStep.Took.
+	// TraceTransaction is a phase of a transaction, which lasts for TraceStep.Took.
 	TraceTransaction
 )
 
@@ -80,20 +68,18 @@ func (k TraceKind) String() string {
 
 // TraceStep is one step of an operation.
 type TraceStep struct {
-	At   time.Duration // since the operation began
+	At   time.Duration // At is the time since the operation began.
 	Kind TraceKind
-	Node string // for a skip, send, reply or hint
-	// What is the part of the operation. For a call it is clocks, send, read,
-	// fetch or repair. For an idempotency record it is reserve, assign, complete,
-	// release or retract. For a transaction it is open, collect, check, wait or commit.
+	Node string // Node is set for a skip, send, reply or hint.
+	// What names the phase. A replica call has clocks, send, read, fetch or repair. An idempotency record has
+	// reserve, assign, complete, release or retract. A transaction has open, collect, check, wait or commit.
 	What  string
-	Hedge bool          // for a send: an additional call, because another replica is slow
-	Took  time.Duration // for a reply or a transaction
-	Held  Head          // for a reply without Err: the version that the replica holds
-	Err   error         // for a skip, reply or recorded
-	Span  uint64        // for a send or reply: the span of the call, if the trace has a context
-	// Relation is how Held relates to the winning version: Equal, Before
-	// (dominated) or Concurrent (a conflict).
+	Hedge bool          // Hedge marks a send that was added because another replica is slow.
+	Took  time.Duration // Took is set for a reply or a transaction.
+	Held  Head          // Held is the replica's version in a successful reply.
+	Err   error         // Err may be set for TraceSkip, TraceReply and TraceRecorded.
+	Span  uint64        // Span is the span id of a send or reply, if the trace has a Context.
+	// Relation is how Held relates to the winning version: Equal, Before (dominated) or Concurrent (a conflict).
 	Relation Relation
 }
 
@@ -117,16 +103,14 @@ func (t *Trace) Steps() (steps []TraceStep, left int, winner Head) {
 	return steps, t.left, t.winner
 }
 
-// Began returns the wall clock time at which the operation began. It is zero
-// before that.
+// Began returns the wall clock time at which the operation began, or zero if the operation has not begun.
 func (t *Trace) Began() time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.began
 }
 
-// Begin records when the operation began, by the wall clock. Only the engine
-// calls Begin, Record and Settle.
+// Begin records when the operation began, by the wall clock. Only the engine calls Begin, Record and Settle.
 func (t *Trace) Begin(at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -5,22 +5,23 @@ import (
 	"time"
 )
 
-// ErrTransactionLimit is the error of a transaction beyond a limit. It wraps ErrInvalidRequest.
+// ErrTransactionLimit is the error of a transaction that exceeds one of the limits below.
 var ErrTransactionLimit = fmt.Errorf("%w: the transaction is too large", ErrInvalidRequest)
 
-// Limits of a transaction.
+// A transaction has the following limits.
 const (
 	MaxTransactionKeys = 1000
 	MaxUndeclaredKeys  = 32
-	MaxChangedBytes    = 8 << 20  // of the values that it stores
-	MaxCollectedBytes  = 32 << 20 // of the values that its keys have
+	MaxChangedBytes    = 8 << 20  // MaxChangedBytes bounds the values that a transaction stores.
+	MaxCollectedBytes  = 32 << 20 // MaxCollectedBytes bounds the current values of a transaction's keys.
 	MaxReceiptBytes    = 512 << 10
 )
 
-// TransactionFunc decides how keys change, depending on their values. Get returns the keys as they all
-// were at one moment, which is now by the coordinator's clock. It reports false for a key that the
-// request has not declared. The function then returns anything, and runs again with that key. It must
-// be pure, and the last run counts.
+// TransactionFunc decides how keys change, depending on the current values. The function must be pure, because the
+// engine may run the function several times, and only the last run counts.
+//
+// Get reads from a snapshot of all keys, taken at now by the coordinator's clock. Get reports false for a key that
+// the request has not declared. The result of that run is ignored, and the next run has the key.
 //
 // The response is returned to the caller. An error ends the transaction without effect, and unlike a
 // response is not remembered for the idempotency key.
@@ -30,15 +31,14 @@ type TransactionFunc func(get func(key string) (State, bool), now time.Time) (ch
 // Transactions are strictly serializable, together with all other operations at quorum.
 type TransactionRequest struct {
 	Tenant string
-	// Writes are the keys that Run may change, and Reads the others that it needs. Repeated keys
-	// count once. An undeclared key costs further round trips.
+	// Writes are the keys that Run may change, and Reads are the keys that Run only reads. Repeated keys count once.
+	// An undeclared key costs further round trips.
 	Reads, Writes []string
 	Run           TransactionFunc
-	// Expected, unless it is nil, reports the undeclared keys that do not count towards MaxUndeclaredKeys.
+	// A non-nil Expected reports which undeclared keys do not count towards MaxUndeclaredKeys.
 	Expected func(key string) bool
-	// IdempotencyKey, Fingerprint, Encode and Decode are the same as in UpdateRequest, except
-	// that the key belongs to the whole tenant, and a response may have MaxReceiptBytes.
-	// They are ignored without Writes.
+	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored without Writes.
+	// The idempotency key is scoped to the whole tenant, and a response may have up to MaxReceiptBytes.
 	IdempotencyKey string
 	Fingerprint    Fingerprint
 	Encode         func(response any) []byte
@@ -50,25 +50,25 @@ type TransactionRequest struct {
 
 // TransactionResult is the response to a transaction.
 type TransactionResult struct {
-	Response  any  // of the TransactionFunc
-	Committed bool // it has changed keys
-	Duplicate bool // as in UpdateResult
+	Response  any  // Response is what the TransactionFunc returned.
+	Committed bool // Committed is set if the transaction has changed keys.
+	Duplicate bool // Duplicate is set if Response comes from an earlier request with the same idempotency key.
 }
 
-// TransactionStats counts the transactions of a coordinator, and what their locks have cost.
+// TransactionStats counts the transactions of a coordinator, and the waits and aborts that locks have caused.
 type TransactionStats struct {
-	// Transactions by outcome. Unchanged ones have succeeded without a commit.
+	// The first four fields count transactions by outcome. An Unchanged transaction has succeeded without a commit.
 	Committed, Unchanged, NotApplied, InDoubt uint64
 
 	Attempts uint64
-	Aborts   uint64 // of transactions whose locks have lasted too long, or whose commit was in doubt
-	Waits    uint64 // requests of any kind that have waited for a lock or a claim
+	Aborts   uint64 // Aborts counts the transactions that were aborted for locking too long or for a commit in doubt.
+	Waits    uint64 // Waits counts the requests of any kind that have waited for a lock or a Priority.
 
-	RecordBytes, ReceiptBytes uint64 // written by commits
+	RecordBytes, ReceiptBytes uint64 // RecordBytes and ReceiptBytes count what commits have written.
 }
 
-// Draft is the keys of a transaction while its function runs. It reads each key once, and shows later
-// steps the changes of earlier ones.
+// Draft is a TransactionFunc's working copy of the keys. A Draft reads each key once, and later reads see
+// earlier changes.
 type Draft struct {
 	Now     time.Time
 	get     func(string) (State, bool)
@@ -89,14 +89,14 @@ func NewDraft(get func(string) (State, bool), now time.Time) *Draft {
 func (d *Draft) key(name string) *draftKey {
 	k := d.keys[name]
 	if k == nil {
-		found, _ := d.get(name) // if it is not declared, the function runs again
+		found, _ := d.get(name) // For an undeclared key, the engine runs the TransactionFunc again.
 		k = &draftKey{state: found}
 		d.keys[name] = k
 	}
 	return k
 }
 
-// Get returns a key. After a change, it has no ChangeID.
+// Get returns the state of a key. A key that Apply has changed has no ChangeID.
 func (d *Draft) Get(name string) State {
 	found := d.key(name).state
 	d.handled += len(found.Value)

@@ -4,12 +4,12 @@ import "time"
 
 // State is the value of a key that an UpdateFunc finds.
 type State struct {
-	Exists  bool   // there is a value, which has not expired
-	Value   []byte // nil without a value, or if it was not fetched (see UpdateRequest.NeedsValue)
+	Exists  bool   // Exists is set if the key has a value that has not expired.
+	Value   []byte // Value is nil if absent or not fetched (see UpdateRequest.NeedsValue).
 	Type    ValueType
-	Expires int64    // in nanoseconds since 1970; 0: never
-	Change  ChangeID // also known if the key was deleted or has expired
-	// Age is how long a replica has held the value, by its own clock (see Heartbeat.Clock).
+	Expires int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
+	Change  ChangeID // Change is also set for a deleted or expired key.
+	// Age is how long a replica has held the value, by Heartbeat.Clock.
 	Age time.Duration
 	// Remembered is ReadResult.Remembered if a read has found the state, and zero otherwise.
 	Remembered time.Time
@@ -20,10 +20,9 @@ type State struct {
 
 // Observation is what a read has found, kept to tell later whether the key has changed.
 //
-// An absent key is identified by its tombstone or its expired version. Neither changes when it
-// is repaired, stripped or proposed again. Once it is collected, the key looks like one that
-// was never written. That hides no change of a recent observation, because a tombstone
-// is collected only long after it was written.
+// An absent key is identified by the ChangeID of the tombstone or expired version, which survives repairs,
+// stripping and repeated proposals. After garbage collection, the key looks as if never written. Collection cannot
+// hide a change from a recent observation, because a tombstone is collected only long after the deletion.
 type Observation struct {
 	exists     bool
 	change     ChangeID
@@ -33,8 +32,7 @@ type Observation struct {
 // Observe returns the observation of a state that a read has found.
 func (s *State) Observe() Observation { return Observation{s.Exists, s.Change, s.Remembered} }
 
-// Holds reports whether the key has neither been written nor expired between the
-// observation and found. It reports false if that is unknown.
+// Holds reports whether the key has certainly neither been written nor expired between the observation and found.
 func (o Observation) Holds(found *State) bool {
 	if found.Change == (ChangeID{}) {
 		return !o.exists && time.Now().Before(o.remembered)
@@ -42,32 +40,32 @@ func (o Observation) Holds(found *State) bool {
 	return o.exists == found.Exists && o.change == found.Change
 }
 
-// ShortValueBytes is the size up to which a value comes with a promise (see CallPrepare), so
-// that every UpdateFunc gets it.
+// ShortValueBytes is the size up to which a response to CallPrepare includes the value. Every UpdateFunc therefore
+// receives such short values.
 const ShortValueBytes = 4 << 10
 
 // MutationKind is what a conditional operation does to a key.
 type MutationKind uint8
 
 const (
-	MutationNone MutationKind = iota // the key stays as it is
+	MutationNone MutationKind = iota // MutationNone leaves the value unchanged.
 	MutationSet
 	MutationDelete
 )
 
-// Mutation is how an UpdateFunc changes a key.
+// Mutation is how an UpdateFunc changes a key. Value, Type and Expires apply only to MutationSet.
 type Mutation struct {
 	Kind    MutationKind
-	Value   []byte    // for MutationSet; it must not be changed afterwards
-	Type    ValueType // for MutationSet
-	Expires int64     // for MutationSet, as in State
-	// Lock locks the key, and Unlock removes its lock. They need UpdateRequest.Locking. With
-	// MutationNone, the key keeps its value, its ChangeID and its clock.
+	Value   []byte // Value must not be changed afterwards.
+	Type    ValueType
+	Expires int64 // Expires is in nanoseconds since 1970. 0 means no expiry.
+	// Lock locks the key, and Unlock removes the key's lock. Both fields need UpdateRequest.Locking.
+	// With MutationNone, the key's value, ChangeID and clock stay the same.
 	Lock   *Lock
 	Unlock bool
 }
 
-// State returns the key after a MutationSet or a MutationDelete, without its ChangeID.
+// State returns the key's state after a MutationSet or a MutationDelete, without a ChangeID.
 func (m *Mutation) State() State {
 	if m.Kind != MutationSet {
 		return State{}
@@ -75,13 +73,12 @@ func (m *Mutation) State() State {
 	return State{Exists: true, Value: m.Value, Type: m.Type, Expires: m.Expires}
 }
 
-// UpdateFunc decides how a key changes, depending on its value. Now is the coordinator's clock.
-// The response is returned to the caller. It must be a pure function, because it may
-// run several times. The last response counts.
+// UpdateFunc decides how a key changes, depending on the current value. Now is the coordinator's clock. The second
+// result is the response for the caller. The function must be pure: only the last of several runs counts.
 type UpdateFunc func(found State, now time.Time) (Mutation, any)
 
-// UpdateRequest asks the engine to change a key depending on its value. The UpdateFunc sees the
-// newest value, and nothing else changes the key in between.
+// UpdateRequest asks the engine to change a key depending on the current value. The UpdateFunc sees the newest
+// value, and nothing else changes the key between the read and the change.
 type UpdateRequest struct {
 	Tenant string
 	Key    string
@@ -91,19 +88,18 @@ type UpdateRequest struct {
 	// NeedsValue is set if Update depends on State.Value. Otherwise a value of more
 	// than ShortValueBytes may be missing.
 	NeedsValue bool
-	// Locking is set by transactions: Update runs even if the key is locked or claimed. Other
-	// requests wait then. Since is 0 unless the request has waited before.
+	// Locking is set by transactions, and runs Update even if the key has a Lock or an older Priority, for which
+	// other requests wait. Since is 0 unless the request has waited before.
 	Locking bool
 	Since   Since
 	// Level is Quorum or All. Other levels mean Quorum.
 	Level Level
-	// IdempotencyKey makes the operation take effect at most once, as in WriteRequest.
-	// Every repetition gets the first response, even if that says that the key did not
-	// permit the change. Fingerprint identifies the operation and its arguments. Encode
-	// and Decode convert its response. They are needed only with an IdempotencyKey.
+	// IdempotencyKey makes the operation take effect at most once, as in WriteRequest. Every repetition gets the
+	// first response, even a response that reports a failed condition. A request with an IdempotencyKey also needs
+	// Fingerprint, a hash of the operation and the arguments, and Encode and Decode, which convert the response.
 	IdempotencyKey string
 	Fingerprint    Fingerprint
-	Encode         func(response any) []byte // at most MaxResponseBytes-1
+	Encode         func(response any) []byte // Encode returns fewer than MaxResponseBytes.
 	Decode         func([]byte) (response any, err error)
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
@@ -112,16 +108,15 @@ type UpdateRequest struct {
 
 // UpdateResult is the response to a conditional operation.
 type UpdateResult struct {
-	Response any      // of the UpdateFunc
-	Change   ChangeID // of the key after the operation; the zero ChangeID if it was never written
+	Response any      // Response is what the UpdateFunc returned.
+	Change   ChangeID // Change is the key's newest change after the operation, or zero if the key was never written.
 	Clock    Clock
-	Replicas int // as in WriteResult
+	Replicas int // Replicas is the number of acknowledgements that Level requires.
 	Level    Level
-	// Duplicate is set if the response is that of an earlier request with the same
-	// idempotency key.
+	// Duplicate is set if Response comes from an earlier request with the same idempotency key.
 	Duplicate bool
-	// Blocked means that the UpdateFunc has not run, because the key is locked or claimed.
-	// The engine waits instead of returning this. Lock is zero for a claim.
+	// Blocked means that the UpdateFunc has not run, because of the transaction named by Lock, or because of a
+	// Priority if Lock is zero. Only the engine sees a blocked result, and then waits and tries again.
 	Blocked bool
 	Lock    TransactionID
 }

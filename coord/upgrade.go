@@ -6,17 +6,16 @@ import (
 )
 
 // ClusterVersion decides which formats, messages and tables all processes of a cluster use.
-// It never falls, and rises only when an operator finishes an upgrade.
+// The cluster version never falls, and rises only when an operator finishes an upgrade.
 //
-// It is a part of the epoch: version 1 has the epochs below one billion, version 2 the next
-// billion, and so on. So everything that protects the epoch also protects the version. Every
-// call carries it, a storage node stores it before it serves the call, coordinators with a
-// lower one are rejected, and a metadata store that goes back in time is overruled.
+// The epoch encodes the cluster version: version 1 has the epochs below one billion, version 2 the next billion,
+// and so on. The rules for epochs therefore protect the cluster version too. A storage node stores a higher epoch
+// before serving a call, rejects calls with a lower epoch, and overrules a metadata store that went back in time.
 type ClusterVersion uint32
 
-// The cluster versions that this build supports.
+// This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
-	OldestClusterVersion ClusterVersion = 1 // release 0.1.0
+	OldestClusterVersion ClusterVersion = 1 // Release 0.1.0 has cluster version 1.
 	NewestClusterVersion ClusterVersion = 1
 )
 
@@ -60,12 +59,12 @@ func (s ClusterVersions) CheckEpoch(epoch uint64) error {
 	return nil
 }
 
-// Process is a coordinator or a storage node, with its build.
+// Process is a coordinator or a storage node that takes part in an upgrade.
 type Process struct {
-	Coordinator bool // otherwise it is a storage node
+	Coordinator bool // Coordinator is false for a storage node.
 	ID          string
-	Version     string          // of its software; empty if it is unknown
-	Supports    ClusterVersions // zero if it is unknown
+	Version     string          // Version is the software release, or empty if unknown.
+	Supports    ClusterVersions // Supports is zero if unknown.
 	// Obstacle is why the process keeps the upgrade from being finished, or nil.
 	Obstacle error
 }
@@ -82,7 +81,7 @@ func (p *Process) Kind() string {
 type Upgrade struct {
 	Current ClusterVersion
 	// Target is the newest version that any available process supports, and at least Current.
-	// An upgrade is in progress while it is higher.
+	// An upgrade is in progress while Target is higher than Current.
 	Target    ClusterVersion
-	Processes []Process // coordinators, then storage nodes, each ordered by id
+	Processes []Process // Processes lists the coordinators and then the storage nodes, each ordered by id.
 }

@@ -8,10 +8,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Writer identifies the coordinator process that issued a version. Metadata
-// increments the incarnation at every start, so no pair of timestamp and
-// writer is ever issued twice, even if a process forgets everything when it
-// dies.
+// Writer identifies the coordinator process that issued a version. The metadata store increments the incarnation
+// at every start, so no pair of timestamp and writer is ever issued twice, even after a crash.
 type Writer struct {
 	ID          string
 	Incarnation uint64
@@ -24,7 +22,7 @@ func (w Writer) compare(x Writer) int {
 	return cmp.Compare(w.Incarnation, x.Incarnation)
 }
 
-// ValueType says how to read the bytes of a value. The engine only carries it along.
+// ValueType says how to read the bytes of a value. The engine stores the type, but never interprets values.
 type ValueType uint8
 
 // A plain write stores a string. Package collection has the format of the other types.
@@ -36,7 +34,7 @@ const (
 	TypeList
 )
 
-// Known reports whether the type is one of those above.
+// Known reports whether t is a declared ValueType.
 func (t ValueType) Known() bool { return t <= TypeList }
 
 // String returns the name that Redis has for the type.
@@ -47,33 +45,30 @@ func (t ValueType) String() string {
 	return fmt.Sprintf("type %d", t)
 }
 
-// Head is a version without its value. Timestamp and Writer are its identity.
-// Clock shows why it replaced the previous version. The zero Head represents a
-// key that was never written, and is less than every other.
+// Head is a version without the value. Timestamp and Writer identify the version, and Clock shows which writes the
+// version descends from. The zero Head represents a key that was never written, and is less than every other Head.
 type Head struct {
-	// Timestamp is a reading of the writer's hybrid logical clock, in
-	// nanoseconds since 1970. It is the writer's wall clock, or just above
-	// every timestamp that the writer had seen.
+	// Timestamp is a reading of the writer's hybrid logical clock, in nanoseconds since 1970: the writer's wall
+	// clock, or just above every timestamp that the writer had seen.
 	Timestamp int64
 	Writer    Writer
 	Clock     Clock
 	Tombstone bool
-	Type      ValueType // of the value; TypeString for a tombstone
-	// Stripped is set if a replica has dropped the bytes of this expired value (see
-	// Replica.DropExpiredValues). It describes one copy, and is no part of the version's identity.
+	Type      ValueType // Type is TypeString for a tombstone.
+	// Stripped is set if a replica has dropped the bytes of this expired value (see Replica.DropExpiredValues).
+	// Stripped describes one copy, and is no part of the version's identity.
 	Stripped bool
-	// Expires is when the value ends, in nanoseconds since 1970, or 0 if it
-	// never does. It is part of the version, so that replicas agree on it.
+	// Expires is when the value ends, in nanoseconds since 1970, or 0 for no expiry. The expiry is part of the
+	// version, so that all replicas agree.
 	Expires int64
-	// History is set for versions that were written by conditional operations, and
-	// for plain ones that expire before their timestamp.
+	// History is set for conditional versions, and for plain versions whose Expires is before Timestamp.
 	History *History
-	// Lock is set while a transaction may change the key. Only versions with a History have one.
+	// Lock is set while a transaction may change the key. A version with a Lock always has a History.
 	Lock *Lock
 }
 
-// Version is a value or a deletion, as it was written. Nobody may change
-// Value. It is empty for a tombstone and a stripped version, and may be empty for a value.
+// Version is a written value or a deletion. Nobody may change Value. Value is empty for a tombstone and for a
+// stripped version, and a live value may be empty too.
 type Version struct {
 	Head
 	Value []byte
@@ -85,21 +80,19 @@ func (h *Head) Exists() bool { return h.Timestamp != 0 }
 // Live reports whether the version is a value that has not expired by now.
 func (h *Head) Live(now time.Time) bool { return h.Exists() && !h.Tombstone && !h.Expired(now) }
 
-// Expired reports whether the value has expired by now. A stripped one has, whatever the clock says.
+// Expired reports whether the value has expired by now. A stripped value is expired at any time.
 func (h *Head) Expired(now time.Time) bool {
 	return h.Expires != 0 && (h.Stripped || now.UnixNano() >= h.Expires)
 }
 
-// TakeValue gives v the value of another copy of the same version. If that copy is
-// stripped, so is v: otherwise it would pass for an empty value.
+// TakeValue gives v the value of another copy of the same version. The Stripped flag is copied too, so that a
+// stripped value does not pass for an empty value.
 func (v *Version) TakeValue(from *Version) {
 	v.Value, v.Stripped = from.Value, from.Stripped && mutant.Planted != mutant.StrippedLooksWhole
 }
 
-// Compare orders versions by (timestamp, writer). This order is total. The
-// higher version replaces the other on every replica, in any order of
-// arrival. A writer's timestamp exceeds every timestamp that it has seen, so
-// the order never contradicts causality.
+// Compare orders versions totally, by (timestamp, writer). The higher version wins on every replica, in any order
+// of arrival. A new timestamp exceeds every timestamp that the writer has seen, so the order respects causality.
 func (h *Head) Compare(x *Head) int {
 	if mutant.Planted == mutant.CounterIdentity && h.Writer.ID == x.Writer.ID &&
 		h.Clock.Counter(h.Writer.ID) == x.Clock.Counter(h.Writer.ID) {

@@ -13,27 +13,22 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// justAbove is how far a new version may always be above what a replica holds
-// or has dropped, no matter how far both are ahead of the replica's clock. A
-// key that once received a timestamp from a broken clock is written just above
-// it from then on, and must stay writable. One second has room for a billion
-// such writes.
+// justAbove is how far a new timestamp may always exceed the highest timestamp that a replica knows for the key,
+// even far ahead of the replica's clock. A key that once received a timestamp from a broken clock so stays writable.
+// One second has room for a billion such writes.
 const justAbove = time.Second
 
-// Admit reports whether a replica must store an incoming version. A replica
-// calls it in the transaction that reads what it holds and writes what it
-// keeps.
+// Admit reports whether a replica must store an incoming version. The replica calls Admit atomically with reading
+// held and storing the version. Only a version higher than held is stored.
 //
-// Only a version higher than held is stored. Unless the version is known to be
-// committed (IntentRepair), the replica rejects it with a *PreemptedError if its ballot is
-// below promised (see Promises) or below that of a conditional version which it holds.
-// The low-water mark counts as a promise, because it contains those of the range's former replicas.
-// Far ahead of the clock it also covers the replica's own, so there the promised ballot passes.
+// Unless the version is committed (coord.IntentRepair), Admit returns a *coord.PreemptedError if the version's
+// ballot is below promised, or below the ballot of a conditional held version. The low-water mark counts as a
+// promise, because the mark contains the promises of the range's former replicas. A mark far ahead of the clock
+// also contains this replica's own promises, so the promised ballot passes such a mark.
 //
-// A new write (IntentWrite) whose timestamp is more than maxOffset ahead of wall, the
-// replica's own time, fails with ErrReplicaRejected, unless it is just above held or the low-water mark
-// (see Call.LowWaterMark). The timestamps of other versions have passed this check before, or
-// follow one that has.
+// A new write (coord.IntentWrite) more than maxOffset ahead of the replica's time, wall, fails with
+// coord.ErrReplicaRejected, unless the timestamp is just above held, promised or the mark. The timestamps of other
+// intents have passed this check before, or follow a timestamp that has passed.
 func Admit(held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head, intent coord.Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
 	if mutant.Planted == mutant.BlindApply || mutant.Planted == mutant.TombstoneAbsent && held.Tombstone {
 		return true, nil

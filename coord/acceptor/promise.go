@@ -13,34 +13,30 @@ import (
 )
 
 const (
-	// promiseMemory is how long a replica remembers the promise for a key at
-	// least, unless there are more than maxPromises.
+	// A replica remembers a key's promise for at least promiseMemory, unless there are more than maxPromises.
 	promiseMemory = 10 * time.Second
 	maxPromises   = 1 << 16
-	// promiseLead is how much more than the highest promise a replica stores, so
-	// that it seldom has to store the number again.
+	// promiseLead is how far the stored bound is ahead of the highest promise, so that the bound is seldom written.
 	promiseLead = time.Second
 )
 
-// Promises are the ballots that a replica has promised: it rejects lower ones for the
-// same key. They are kept in memory. The replica stores one number that is above all
-// of them, and after a restart all keys count as promised up to it.
+// Promises are the ballots that a replica has promised, by key. The promises are kept in memory. The replica stores
+// only an upper bound of all promises, and after a restart every key counts as promised up to the bound.
 //
-// A ballot far ahead of the clock must not move all keys into the future. The replica
-// stores it as the low-water mark of the key's range instead.
+// A ballot far ahead of the clock must not move all keys into the future. The replica stores such a ballot as the
+// low-water mark of the key's range instead of raising the bound.
 //
-// Promises also tell whether a change may have been proposed that the replica has not
-// received (see Call.Undecided). That is known for each key while its promise is in memory,
-// then for its range, and after a restart only for all keys together.
+// Promises also tell whether a change may have been proposed that the replica has not received (see
+// coord.Call.Undecided). The answer is per key while the key's promise is in memory, then per range, and after a
+// restart the same for all keys.
 //
 // The methods are safe for concurrent use.
 type Promises struct {
 	wall      func() time.Time
 	maxOffset time.Duration
-	started   int64 // what was stored at the start
+	started   int64 // started is the stored bound at the replica's start.
 
-	// rest is the highest timestamp that was promised for a key without a promise
-	// of its own: before the start, or long ago.
+	// rest is the highest timestamp among the promises that are no longer in memory, because of age or a restart.
 	rest atomic.Int64
 	size atomic.Int64
 
@@ -48,28 +44,27 @@ type Promises struct {
 	stored        int64
 	recent, older map[coord.Position]promise
 	turned        time.Duration
-	undecided     map[uint16]int64 // by range: the highest among the promises that were forgotten
+	undecided     map[uint16]int64 // undecided has the highest undecided timestamp among each range's forgotten promises.
 }
 
 type promise struct {
 	ballot    coord.Ballot
 	busyUntil time.Duration
-	marked    bool // the low-water mark of its range covers it
-	// undecided is the highest timestamp that was promised for a change and not released. A release
-	// of ballot sets it back to before.
+	marked    bool // marked is set if the ballot is stored in the low-water mark of the key's range.
+	// undecided is the highest timestamp that was promised for a change and not released.
+	// Releasing ballot resets undecided to the value of before.
 	undecided, before int64
-	superseded        bool // the replica holds at least undecided, or is syncing such a version
+	superseded        bool // superseded is set if the replica holds, or is syncing, a version at or above undecided.
 }
 
-// Cover is what a replica must store before it responds, so that a promise survives a restart.
+// Cover is what a replica must store before responding, so that a promise survives a restart.
 type Cover struct {
-	Stored       int64 // the new number for NewPromises, or 0
-	LowWaterMark int64 // what the low-water mark of the key's range must be at least, or 0
+	Stored       int64 // Stored is the new upper bound of all promises (see NewPromises), or 0.
+	LowWaterMark int64 // LowWaterMark is the new minimum for the low-water mark of the key's range, or 0.
 }
 
-// NewPromises returns the promises of a replica that starts. Stored is the number that
-// it has stored, or 0. Wall is its wall clock. A ballot that is more than maxOffset ahead of
-// it is far ahead.
+// NewPromises returns the promises of a starting replica. Stored is the last Cover.Stored, or 0. A ballot counts
+// as far ahead if the ballot is more than maxOffset ahead of the replica's wall clock.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
 	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[coord.Position]promise{}, undecided: map[uint16]int64{}}
 	if mutant.Planted != mutant.PromiseInMemory {
@@ -91,7 +86,7 @@ func (p *Promises) Of(key *coord.Position) coord.Ballot {
 	return p.general()
 }
 
-// general returns the ballot that is promised for keys without a promise of their own.
+// general returns the ballot that counts as promised for every key that has no promise in memory.
 func (p *Promises) general() coord.Ballot {
 	if rest := p.rest.Load(); rest != 0 {
 		return coord.Ballot{Timestamp: rest, Writer: lastWriter}
@@ -99,10 +94,9 @@ func (p *Promises) general() coord.Ballot {
 	return coord.Ballot{}
 }
 
-// Report returns Call.LowWaterMark and Call.Undecided for a key. Held is the version that the
-// replica holds, and mark the low-water mark of the key's range. A promise far ahead of the
-// clock is left out of the low-water mark unless the range is, too: the other replicas may be
-// a quorum without it.
+// Report returns Call.LowWaterMark and Call.Undecided for a key. Held is the replica's version, and mark is the
+// low-water mark of the key's range. The reported mark omits a promise far ahead of the clock, unless mark is far
+// ahead too, because the other replicas may form a quorum without this replica.
 func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lowWaterMark, undecided int64) {
 	// The mark contains the promises of the range's former replicas.
 	promised, undecided := p.rest.Load(), max(mark, p.started)
@@ -125,7 +119,7 @@ func (p *Promises) farAhead(timestamp int64) bool {
 	return timestamp > p.wall().Add(p.maxOffset).UnixNano()
 }
 
-// find returns the promise for a key. mu is held.
+// find returns the promise for a key. The caller holds mu.
 func (p *Promises) find(key *coord.Position) promise {
 	if known, ok := p.recent[*key]; ok {
 		return known
@@ -136,12 +130,11 @@ func (p *Promises) find(key *coord.Position) promise {
 	return promise{ballot: p.general()}
 }
 
-// Prepare promises to reject every lower ballot for a key, or returns an error that
-// wraps ErrReplicaRejected. Held is the version that the replica holds, and mark its
-// low-water mark for the key. A ballot far ahead of the clock needs IntentPropose, unless it is just
-// above these. Other ballots, even of the same writer, are rejected as busy for the
-// time of hold: a proposal that is preempted may end in doubt. Now is the replica's own clock.
-// Repeats is Call.Repeats.
+// Prepare promises to reject every ballot below b for a key, or returns an error that wraps ErrReplicaRejected.
+// Held is the replica's version, mark is the low-water mark of the key's range, now is the replica's running time,
+// and repeats is Call.Repeats. A ballot far ahead of the clock needs IntentPropose, unless the ballot is just above
+// a known timestamp. For the duration of hold, Prepare rejects other ballots as busy, even from the same writer,
+// because a preempted proposal may end in doubt.
 func (p *Promises) Prepare(key *coord.Position, b coord.Ballot, intent coord.Intent, repeats bool, held *coord.Head, mark int64, now, hold time.Duration) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,8 +170,8 @@ func (p *Promises) Prepare(key *coord.Position, b coord.Ballot, intent coord.Int
 	return p.keep(key, made, now), nil
 }
 
-// Accept records that Admit has let a version pass. A conditional version promises its ballot
-// if it is stored. If not, a plain write has overtaken it, and others need not wait any more.
+// Accept records that a version has passed Admit. A stored conditional version counts as a promise of the version's
+// ballot. If a plain write has overtaken the version, so that stored is false, other proposers may proceed at once.
 func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now time.Duration) Cover {
 	if !h.Conditional() {
 		return Cover{}
@@ -190,21 +183,21 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 		return Cover{}
 	}
 	known := p.find(key)
-	if h.Ballot().Compare(known.ballot) < 0 { // a repair
+	if h.Ballot().Compare(known.ballot) < 0 { // Only a repair passes Admit below the promise.
 		return Cover{}
 	}
-	// Reads do not see the version until it is synced, so its ballot stays undecided for them.
+	// Reads do not see the version before the sync, so the ballot stays undecided for reads.
 	return p.keep(key, promise{ballot: h.Ballot(), undecided: known.undecided, before: known.undecided, superseded: true}, now)
 }
 
-// Release lets others prepare a key, because nothing will be proposed under a ballot.
+// Release lets other proposers prepare a key at once, because nothing will be proposed under ballot b.
 func (p *Promises) Release(key *coord.Position, b coord.Ballot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.amend(key, b, func(known *promise) { known.busyUntil, known.undecided = 0, known.before })
 }
 
-// amend changes the promise for a key if that has a certain ballot. mu is held.
+// amend changes the promise for a key if the promise has ballot b. The caller holds mu.
 func (p *Promises) amend(key *coord.Position, b coord.Ballot, change func(*promise)) {
 	for _, m := range []map[coord.Position]promise{p.recent, p.older} {
 		if known, ok := m[*key]; ok && known.ballot == b {
@@ -214,7 +207,7 @@ func (p *Promises) amend(key *coord.Position, b coord.Ballot, change func(*promi
 	}
 }
 
-// keep records a promise. mu is held.
+// keep records a promise, and forgets the oldest promises when due. The caller holds mu.
 func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (cover Cover) {
 	switch timestamp := made.ballot.Timestamp; {
 	case p.farAhead(timestamp):
@@ -248,7 +241,7 @@ func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (c
 	return cover
 }
 
-// Stored returns the number that the replica has stored.
+// Stored returns the upper bound of all promises that the replica has stored.
 func (p *Promises) Stored() int64 {
 	p.mu.RLock()
 	defer p.mu.RUnlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// The binary form of a Head, as storage nodes and idempotency stores keep it:
+// A coord.Head has the following binary form:
 //
 //	format (1 byte, 1) | flags (1 byte) | timestamp | writer id | incarnation |
 //	number of clock entries | per entry: id, counter, updated | history, with flagHistory |
@@ -17,30 +17,29 @@ import (
 //
 // A history is
 //
-//	part | timestamp of the newest plain write, or 0 | its writer id and incarnation, unless 0 |
+//	part | timestamp of the newest plain write, or 0 | writer id and incarnation of a plain write |
 //	number of updates | per update: timestamp, hash of the writer (4 bytes)
 //
 // A lock is
 //
 //	transaction (16 bytes) | since | name of the record
 //
-// The three highest bits of the flags are the type. With a history, expires is stored as it is, because it
-// may be before the timestamp.
+// The three highest bits of the flags are the value type. A head with a history stores expires as an absolute time,
+// because expires may then be before the timestamp.
 //
-// Integers are unsigned varints. A string is its length as a varint, followed
-// by its bytes. Updated is stored as timestamp - updated, which is small, and
-// never negative for a clock made by With.
+// Integers are unsigned varints. A string is a varint length followed by the bytes. Updated is stored as
+// timestamp - updated, which is small, and never negative for a clock made by coord.Clock.With.
 const (
 	headFormat    = 1
 	flagTombstone = 1 << 0
 	flagExpires   = 1 << 1
 	flagHistory   = 1 << 2
-	flagStripped  = 1 << 3 // only with flagExpires
-	flagLock      = 1 << 4 // only with flagHistory
+	flagStripped  = 1 << 3 // flagStripped requires flagExpires.
+	flagLock      = 1 << 4 // flagLock requires flagHistory.
 	typeShift     = 5
 )
 
-// AppendHead appends the binary form of h to dst. h must exist.
+// AppendHead appends the binary form of h to dst. The head must not be zero.
 func AppendHead(dst []byte, h *coord.Head) []byte {
 	flags := byte(h.Type) << typeShift
 	if h.Tombstone {
@@ -108,10 +107,8 @@ func appendString(dst []byte, s string) []byte {
 	return append(dst, s...)
 }
 
-// DecodeHead decodes a head from the front of b and returns the bytes that
-// follow it. The head does not refer to b. If intern is not nil, it converts
-// the bytes of a coordinator's id to a string, so that a reader of many heads
-// can share the few ids that exist.
+// DecodeHead decodes a head from the front of b and returns the remaining bytes. The head does not refer to b.
+// A non-nil intern converts coordinator ids to strings, so that a reader of many heads can share the few ids.
 func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte, err error) {
 	if intern == nil {
 		intern = func(b []byte) string { return string(b) }
@@ -177,7 +174,7 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 	return h, d.rest, nil
 }
 
-// decoder reads fields until the first error, which it keeps.
+// decoder reads the fields of a head, and remembers the first error.
 type decoder struct {
 	rest   []byte
 	intern func([]byte) string
@@ -210,7 +207,7 @@ func (d *decoder) int63(field string) int64 {
 	return int64(v)
 }
 
-// DecodeHistory decodes the history of a version with a timestamp.
+// DecodeHistory decodes a history. Timestamp is the timestamp of the history's version.
 func DecodeHistory(b []byte, timestamp int64, intern func([]byte) string) (*coord.History, error) {
 	d := decoder{rest: b, intern: intern}
 	h := d.history(timestamp)
@@ -220,7 +217,7 @@ func DecodeHistory(b []byte, timestamp int64, intern func([]byte) string) (*coor
 	return h, d.err
 }
 
-// history decodes the history of a version with a timestamp.
+// history decodes a history, and rejects entries that are later than the version's timestamp.
 func (d *decoder) history(timestamp int64) *coord.History {
 	h := new(coord.History)
 	part := d.uvarint("part")

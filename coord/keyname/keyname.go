@@ -1,9 +1,9 @@
 // Package keyname maps the keys of the Redis protocol, which are any bytes in one of 16 databases, to
 // stored keys, which are text: valid UTF-8 without NUL, and not empty.
 //
-// A key of database 0 that is such a text is stored as it is, so all protocols share it. Any other key is
-// stored as its longest such prefix, a mark, and the rest in percent-encoding. So listings and watches of
-// a prefix find it. Keys of other databases begin with a second mark and the database's number.
+// A key of database 0 that is valid text is stored unchanged, so all protocols share the key. Any other key is
+// stored as the longest valid prefix, a mark, and the rest in percent-encoding. Listings and watches of a prefix
+// therefore find the key. Keys of other databases begin with a second mark and the database's number.
 //
 //	database  key         stored
 //	0         user:7      user:7
@@ -25,7 +25,7 @@ const Databases = 16
 // MaxBytes is the size of the longest stored key for a key of coord.MaxKeyBytes.
 const MaxBytes = len(databaseMark) + 1 + len(escapeMark) + 3*coord.MaxKeyBytes
 
-// MarkByte begins both marks, and every internal key. A stored key without it is a plain key of database 0.
+// MarkByte begins both marks and every internal key. A stored key without MarkByte is a plain key of database 0.
 const MarkByte = 1
 
 const (
@@ -37,7 +37,7 @@ const (
 // OtherDatabases is the prefix of the stored keys of all databases but 0.
 const OtherDatabases = databaseMark
 
-// Stored returns the stored key for a key in a database below Databases. It is never an internal key.
+// Stored returns the stored key for a key in a database below Databases. The result is never an internal key.
 func Stored(db int, key string) string {
 	if n := plainBytes(key); n < len(key) || key == "" {
 		key = key[:n] + escapeMark + url.PathEscape(key[n:])
@@ -45,14 +45,14 @@ func Stored(db int, key string) string {
 	return databasePrefix(db) + key
 }
 
-// Parse is the inverse of Stored. It reports false if Stored never returns its argument.
+// Parse is the inverse of Stored. The result ok is false for a string that Stored never returns.
 func Parse(stored string) (db int, key string, ok bool) {
 	key = stored
 	if db = Database(stored); db > 0 {
 		key = stored[len(databaseMark)+1:]
 	}
 	if plain, escaped, found := strings.Cut(key, escapeMark); found {
-		rest, _ := url.PathUnescape(escaped) // after an error, the comparison fails
+		rest, _ := url.PathUnescape(escaped) // After an error, the comparison below fails.
 		key = plain + rest
 	}
 	return db, key, Stored(db, key) == stored
@@ -66,10 +66,10 @@ func Database(stored string) int {
 	return 0
 }
 
-// Prefix returns a prefix of the stored keys of all keys in a database that begin with prefix. Other keys
-// may have it, too, and in database 0 those of other databases.
+// Prefix returns a stored prefix that matches all keys of a database that begin with prefix. The result may match
+// further keys too, and for database 0 even keys of other databases.
 func Prefix(db int, prefix string) string {
-	prefix, _, _ = strings.Cut(prefix, "\x01") // it may be the beginning of a mark
+	prefix, _, _ = strings.Cut(prefix, "\x01") // MarkByte may be the beginning of a mark.
 	return databasePrefix(db) + prefix[:plainBytes(prefix)]
 }
 
@@ -80,7 +80,7 @@ func databasePrefix(db int) string {
 	return databaseMark + digits[db:db+1]
 }
 
-// plainBytes returns how much of a key needs no escaping.
+// plainBytes returns the length of the key's longest prefix that needs no escaping.
 func plainBytes(key string) int {
 	for i, r := range key {
 		switch r {
