@@ -13,93 +13,92 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// The operations that run concurrently form a wave. The size of a reply is unknown until it
-// has arrived, so waves start small and grow while their replies stay within waveBytes.
+// These constants limit the steps of a round. The size of a reply is unknown in advance, so rounds
+// start small, and grow while the replies of a round stay within roundBytes.
 const (
-	firstWave = 32
-	maxWave   = 1024
-	waveBytes = 4 << 20
+	firstRound = 32
+	maxRound   = 1024
+	roundBytes = 4 << 20
 )
 
-// job is a command and its progress.
+// job is a parsed command and the progress of the command's steps.
 type job struct {
 	command.Task
-	group   *entry.Group // if it has several steps
-	started int          // steps
-	done    bool         // Reply is valid
-	held    int          // bytes that count as memory of the client until the reply is sent
+	group   *entry.Group // group admits the steps together. A single step has no group.
+	started int          // started counts the steps that have started.
+	replies []resp.Reply // replies collects the replies of the steps for Task.Join.
+	done    bool         // done is set when Reply is final.
+	held    int          // held is how many bytes count as the client's memory until the reply is sent.
 }
 
 func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
 
-// startedStep is a step in flight.
-type startedStep struct {
+// round is a set of steps that run concurrently. No two steps of a round share a key.
+// The connection waits for all steps of a round before starting the next round.
+type round struct {
+	limit int // limit is the maximum number of steps.
+	steps []runningStep
+	keys  map[string]struct{} // keys omits the last step's Key, so that a single command needs no map.
+	left  atomic.Int64        // left counts the running steps, plus 1 while steps are being added.
+	ended chan struct{}
+}
+
+// runningStep links a step to the engine's operation and to the job that gets the reply.
+type runningStep struct {
 	*command.Step
 	job       *job
 	operation *entry.Operation
 }
 
-// wave is the operations in flight. No two have the same key.
-type wave struct {
-	limit int // of steps
-	steps []startedStep
-	keys  map[string]struct{} // of all steps but the last
-	left  atomic.Int64
-	ended chan struct{}
-}
-
 // Ended implements entry.Waiter.
-func (w *wave) Ended() {
-	if w.left.Add(-1) == 0 {
-		w.ended <- struct{}{}
+func (r *round) Ended() {
+	if r.left.Add(-1) == 0 {
+		r.ended <- struct{}{}
 	}
 }
 
-func (w *wave) has(key string) bool {
-	_, found := w.keys[key]
-	return found || len(w.steps) > 0 && w.steps[len(w.steps)-1].Key == key
+func (r *round) has(key string) bool {
+	_, found := r.keys[key]
+	return found || len(r.steps) > 0 && r.steps[len(r.steps)-1].Key == key
 }
 
-func (w *wave) add(s startedStep) {
-	if n := len(w.steps); n > 0 {
-		w.reserve(w.steps[n-1].Key)
+func (r *round) add(s runningStep, otherKeys []string) {
+	if n := len(r.steps); n > 0 {
+		r.reserve(r.steps[n-1].Key)
 	}
-	if s.Joint != nil {
-		w.reserve(s.Joint.Keys()...)
+	if len(otherKeys) > 0 {
+		r.reserve(otherKeys...)
 	}
-	if s.Script != nil && len(s.Script.Keys) > 0 {
-		w.reserve(s.Script.Keys...)
-	}
-	w.steps = append(w.steps, s)
-	w.left.Add(1)
+	r.steps = append(r.steps, s)
+	r.left.Add(1)
 }
 
-func (w *wave) reserve(keys ...string) {
-	if w.keys == nil {
-		w.keys = map[string]struct{}{}
+func (r *round) reserve(keys ...string) {
+	if r.keys == nil {
+		r.keys = map[string]struct{}{}
 	}
 	for _, key := range keys {
-		w.keys[key] = struct{}{}
+		r.keys[key] = struct{}{}
 	}
 }
 
-// advance runs waves until the first job is done, and returns how many jobs at the start are.
-// Commands for the same key run in their order.
+// advance runs rounds until the first job is done, and returns the number of leading jobs that are done.
+// Commands on the same key run in the order of arrival.
 func (c *connection) advance(jobs []job) (done int) {
 	if j := &jobs[0]; !j.done && j.Serial != nil {
 		j.Reply, j.done = j.Serial(c), true
 		c.hold(j, j.Reply.Size())
 	}
 	for !jobs[0].done {
-		c.wave.left.Store(1)
+		c.round.left.Store(1)
 		for i := range jobs {
 			if j := &jobs[i]; !j.done && (j.Serial != nil || !c.startSteps(j)) {
 				break
 			}
 		}
-		c.wave.Ended()
-		<-c.wave.ended
-		c.finishWave()
+		c.round.Ended()
+		<-c.round.ended
+		c.finishRound()
 	}
 	for done < len(jobs) && jobs[done].done {
 		done++
@@ -107,22 +106,21 @@ func (c *connection) advance(jobs []job) (done int) {
 	return done
 }
 
-// startSteps adds steps of a job to the wave. It reports whether later jobs may follow.
+// startSteps adds steps of a job to the round. The result says whether later jobs may join the round.
 func (c *connection) startSteps(j *job) bool {
-	w := &c.wave
-	switch next := &j.Steps[j.started]; {
-	case len(w.steps) >= w.limit, next.Joint != nil && slices.ContainsFunc(next.Joint.Keys(), w.has):
+	r, next := &c.round, &j.Steps[j.started]
+	otherKeys, alone := next.Conflicts()
+	switch {
+	case len(r.steps) >= r.limit, alone && len(r.steps) > 0, slices.ContainsFunc(otherKeys, r.has):
 		return false
-	case next.Script != nil && (next.Script.Alone && len(w.steps) > 0 || slices.ContainsFunc(next.Script.Keys, w.has)):
-		return false
-	case w.has(next.Key):
+	case r.has(next.Key):
 		return len(j.Steps) == 1
 	case j.Guard != nil && j.Guard() != nil:
 		j.Reply, j.done = *j.Guard(), true
 		return true
 	case j.group == nil && len(j.Steps) == 1:
-		c.start(j)
-		return next.Script == nil || !next.Script.Alone
+		c.startNext(j, otherKeys)
+		return !alone
 	case j.group == nil:
 		var failure *entry.Failure
 		if j.group, failure = c.admit(j.Steps); failure != nil {
@@ -130,14 +128,14 @@ func (c *connection) startSteps(j *job) bool {
 			return true
 		}
 	}
-	if len(w.steps) == 0 {
+	if len(r.steps) == 0 {
 		time.Sleep(time.Until(j.group.Due()))
 	}
 	for range j.group.Width() {
-		if len(w.steps) >= w.limit || w.has(j.Steps[j.started].Key) || len(w.steps) > 0 && time.Until(j.group.Due()) > 0 {
+		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) || len(r.steps) > 0 && time.Until(j.group.Due()) > 0 {
 			break
 		}
-		if c.start(j); j.started == len(j.Steps) {
+		if c.startNext(j, nil); j.started == len(j.Steps) {
 			return true
 		}
 	}
@@ -147,10 +145,11 @@ func (c *connection) startSteps(j *job) bool {
 // admit validates and admits steps as one request.
 func (c *connection) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
 	group, readOnly := c.server.opts.Gate.NewGroup(), true
-	for i := range steps {
-		r := c.request(&steps[i])
-		group.Add(&r, steps[i].ReadOnly)
-		readOnly = readOnly && steps[i].ReadOnly
+	for _, s := range steps {
+		r := c.request(s.Key, s.Op.(command.KeyOp))
+		_, reads := s.Op.(*command.Read)
+		group.Add(&r, reads)
+		readOnly = readOnly && reads
 	}
 	err := group.Invalid()
 	if err == nil {
@@ -162,7 +161,7 @@ func (c *connection) admit(steps []command.Step) (*entry.Group, *entry.Failure) 
 	return group, nil
 }
 
-// fail reports a command that is rejected before any of its operations has started.
+// fail reports a command that is rejected before any operation has started.
 func (c *connection) fail(err error, readOnly bool) *entry.Failure {
 	call := entry.Call{Method: entry.WriteKey, Source: c, Tenant: c.tenant, Caller: c.caller, Began: time.Now()}
 	if readOnly {
@@ -171,77 +170,81 @@ func (c *connection) fail(err error, readOnly bool) *entry.Failure {
 	return c.server.opts.Gate.Fail(&call, err)
 }
 
-func (c *connection) request(s *command.Step) entry.KeyRequest {
-	r := entry.KeyRequest{Tenant: c.tenant, Key: s.Key, Value: s.Value, OtherBytes: s.Bytes, Delete: s.Deletes, Frees: s.Frees, Raw: true}
-	if s.Write != nil {
-		r.Value, r.TTL = s.Write.Value, s.Write.TTL
-	}
+func (c *connection) request(key string, op command.KeyOp) entry.KeyRequest {
+	r := op.Request()
+	r.Tenant, r.Key, r.Raw = c.tenant, key, true
 	return r
 }
 
-// start starts the next step of a job.
-func (c *connection) start(j *job) {
-	gate, s := c.server.opts.Gate, &j.Steps[j.started]
+// startNext starts the next step of a job as a part of the current round.
+func (c *connection) startNext(j *job, otherKeys []string) {
+	s := &j.Steps[j.started]
 	j.started++
 	o := c.server.operations.Get().(*entry.Operation)
 	o.Caller, o.Source, o.Began, o.Group = c.caller, c, time.Now(), j.group
-	c.wave.add(startedStep{s, j, o})
-	_ = gate.Enter(1) // a shutdown waits for the commands that were accepted before it
-	switch r := c.request(s); {
-	case s.Joint != nil:
-		req := coord.TransactionRequest{Tenant: c.tenant, Reads: s.Joint.Reads, Writes: s.Joint.Writes, Run: s.Joint.Transaction}
-		if s.Script != nil {
-			req.Run, req.Expected = s.Script.Transaction, s.Script.Expected
-		}
-		gate.StartTransaction(c.ctx, o, &entry.Transaction{TransactionRequest: req, Bytes: s.Joint.Bytes, Raw: true}, &c.wave)
-	case s.ReadOnly:
-		gate.StartRead(c.ctx, o, &r, 0, "", &c.wave)
-	case s.Write != nil:
-		gate.StartWrite(c.ctx, o, &r, "", &c.wave)
-	default:
-		step := *s // the function may outlive the job
-		gate.StartUpdate(c.ctx, o, &r, func(found coord.State, now time.Time) (coord.Mutation, any) {
-			return step.Apply(&found, now)
-		}, "", &c.wave)
+	c.round.add(runningStep{s, j, o}, otherKeys)
+	_ = c.server.opts.Gate.Enter(1) // A shutdown waits for the commands that were already accepted.
+	c.start(o, s.Key, s.Op)
+}
+
+// start passes an operation to the gate. The gate calls round.Ended when o has the result.
+func (c *connection) start(o *entry.Operation, key string, op command.Op) {
+	switch gate := c.server.opts.Gate; op := op.(type) {
+	case *command.Read:
+		gate.StartRead(c.ctx, o, new(c.request(key, op)), 0, "", &c.round)
+	case *command.Put:
+		gate.StartWrite(c.ctx, o, new(c.request(key, op)), "", &c.round)
+	case *command.Update:
+		gate.StartUpdate(c.ctx, o, new(c.request(key, op)), func(found coord.State, now time.Time) (coord.Mutation, any) {
+			return op.Apply(&found, now)
+		}, "", &c.round)
+	case *command.Transaction:
+		t := entry.Transaction(*op)
+		t.Tenant, t.Raw = c.tenant, true
+		gate.StartTransaction(c.ctx, o, &t, &c.round)
+	case *command.MultiKey:
+		c.start(o, key, op.Transaction())
+	case *command.Script:
+		c.start(o, key, op.Op)
 	}
 }
 
-// finishWave takes the results of a wave that has ended.
-func (c *connection) finishWave() {
-	w, bytes, built := &c.wave, 0, 0
-	for _, s := range w.steps {
-		s.finish()
-		size := s.Reply.Size()
-		// A read has made room only for its value, and the reply for a collection can be much larger.
-		if more := size - len(s.operation.Read.Value); more > limit.Large && s.ReadOnly && s.Script == nil {
-			if c.memory.HasRoom(built + more) {
+// finishRound passes the results of an ended round to the jobs.
+func (c *connection) finishRound() {
+	r, bytes, built := &c.round, 0, 0
+	for _, s := range r.steps {
+		reply := s.reply()
+		size := reply.Size()
+		// A read has reserved memory only for the stored value, but the reply for a collection can be much larger.
+		if _, reads := s.Op.(*command.Read); reads && size-len(s.operation.Read.Value) > limit.Large {
+			if more := size - len(s.operation.Read.Value); c.memory.HasRoom(built + more) {
 				built += more
 			} else {
-				s.Reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
+				reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
 			}
 		}
-		s.continueScript()
+		s.deliver(reply)
 		s.job.held += size
 		bytes += size
 	}
 	c.memory.Hold(bytes)
-	for _, s := range w.steps {
+	for _, s := range r.steps {
 		s.operation.Release()
 		c.server.operations.Put(s.operation)
 		if !s.job.done {
 			s.job.conclude()
 		}
 	}
-	if n := len(w.steps); n > 0 {
+	if n := len(r.steps); n > 0 {
 		c.server.opts.Gate.Leave(n)
-		w.limit = max(min(waveBytes/max(bytes/n, 1), max(w.limit, 2*n), maxWave), 1)
+		r.limit = max(min(roundBytes/max(bytes/n, 1), max(r.limit, 2*n), maxRound), 1)
 	}
-	clear(w.steps)
-	clear(w.keys)
-	w.steps = w.steps[:0]
+	clear(r.steps)
+	clear(r.keys)
+	r.steps = r.steps[:0]
 }
 
-// conclude sets the reply of a job if all its steps have ended, or one has failed.
+// conclude sets the reply of a job if all steps have ended, or a step has failed.
 func (j *job) conclude() {
 	var failure *entry.Failure
 	if j.group != nil {
@@ -252,17 +255,13 @@ func (j *job) conclude() {
 		j.Reply = rejection(failure)
 	case j.started < len(j.Steps):
 		return
-	default:
-		replies := make([]resp.Reply, 0, 8)
-		for i := range j.Steps {
-			replies = append(replies, j.Steps[i].Reply)
-		}
-		j.Reply = j.Result(replies)
+	case j.Join != nil:
+		j.Reply = j.Result(j.replies)
 	}
 	j.end()
 }
 
-// end marks a job as done. None of its steps is in flight.
+// end marks a job as done. No step of the job may be running.
 func (j *job) end() {
 	if !j.done && j.group != nil {
 		j.group.Release()
@@ -270,34 +269,35 @@ func (j *job) end() {
 	j.done = true
 }
 
-// finish sets the reply of a step whose operation has ended.
-func (s startedStep) finish() {
-	o := s.operation
-	switch {
-	case o.Failure != nil && errors.Is(o.Err, coord.ErrTransactionLimit) && (s.Script == nil || s.Script.Divisible):
-		advised := *o.Failure
-		advised.Message += pipelineAdvice
-		s.Reply = rejection(&advised)
-	case o.Failure != nil && o.Failure != entry.KeyNotFound:
-		s.Reply = rejection(o.Failure)
-	case s.ReadOnly:
-		found := o.Read.State(o.Failure == nil)
-		_, s.Reply = s.Apply(&found, o.Read.Now)
-	case s.Write != nil:
-		s.Reply = resp.OK()
-	default:
-		s.Reply = o.Response.(resp.Reply)
+// reply returns the reply of a step whose operation has ended.
+func (s runningStep) reply() resp.Reply {
+	if !s.failed() {
+		return s.Op.Reply(s.operation)
 	}
+	failure := *s.operation.Failure
+	if script, ok := s.Op.(*command.Script); errors.Is(s.operation.Err, coord.ErrTransactionLimit) && (!ok || script.Divisible) {
+		failure.Message += pipelineAdvice
+	}
+	return rejection(&failure)
 }
 
-// continueScript starts a job again if its scripts need another kind of operation.
-func (s startedStep) continueScript() {
-	if s.Script == nil {
-		return
+func (s runningStep) failed() bool {
+	return s.operation.Failure != nil && s.operation.Failure != entry.KeyNotFound
+}
+
+// deliver gives the step's reply to the job. If a script needs another stage, the job starts over with that stage.
+func (s runningStep) deliver(reply resp.Reply) {
+	j := s.job
+	if script, ok := s.Op.(*command.Script); ok {
+		if next := script.Ended(reply, s.failed()); next != nil {
+			*s.Step, j.started = *next, 0
+			return
+		}
 	}
-	failure := s.operation.Failure
-	if next := s.Script.Ended(s.Reply, failure != nil && failure != entry.KeyNotFound); next != nil {
-		*s.Step, s.job.started = *next, 0
+	if j.Join == nil {
+		j.Reply = reply
+	} else {
+		j.replies = append(slices.Grow(j.replies, len(j.Steps)-len(j.replies)), reply)
 	}
 }
 
@@ -312,8 +312,10 @@ func (c *connection) drop(jobs []job) {
 	bytes := 0
 	for i := range jobs {
 		j := &jobs[i]
-		if !j.done && len(j.Steps) > 0 && j.Steps[0].Script != nil { // it may hold memory between two stages
-			j.Steps[0].Script.Ended(resp.Reply{}, true)
+		if !j.done && len(j.Steps) > 0 {
+			if script, ok := j.Steps[0].Op.(*command.Script); ok { // A script may hold memory between two stages.
+				script.Ended(resp.Reply{}, true)
+			}
 		}
 		j.end()
 		bytes += j.held

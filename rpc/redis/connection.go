@@ -56,7 +56,7 @@ type connection struct {
 	batch  []job
 	bytes  int // that the batch occupies
 	ending bool
-	wave   wave
+	round  round
 }
 
 // selection is the result of the last SELECT.
@@ -74,7 +74,7 @@ func (c *connection) serve() {
 	c.in = resp.NewReader(c.socket, c.memory)
 	defer c.in.Close()
 	defer c.discard()
-	c.wave.limit, c.wave.ended = firstWave, make(chan struct{}, 1)
+	c.round.limit, c.round.ended = firstRound, make(chan struct{}, 1)
 	for !c.ending {
 		args, more, err := c.in.Next()
 		switch {
@@ -118,7 +118,7 @@ func (c *connection) receive() {
 // abort ends the connection with a last reply, because its input cannot be parsed any further.
 func (c *connection) abort(reply string, reason rejections.Reason) {
 	c.count(reason)
-	c.batch = append(c.batch, newJob(command.Rejected(reply)))
+	c.batch = append(c.batch, newJob(command.BadArguments(reply)))
 	c.ending = true
 }
 
@@ -150,8 +150,8 @@ func (c *connection) flush() {
 	c.ending = out.Flush() != nil || c.ending
 	out.Reset(nil)
 	c.server.writers.Put(out)
-	if c.batch, c.bytes = c.batch[:0], 0; max(cap(c.batch), cap(c.wave.steps)) > idleBatch {
-		c.batch, c.wave.steps, c.wave.keys = nil, nil, nil
+	if c.batch, c.bytes = c.batch[:0], 0; max(cap(c.batch), cap(c.round.steps)) > idleBatch {
+		c.batch, c.round.steps, c.round.keys = nil, nil, nil
 	}
 }
 
@@ -200,19 +200,19 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case cmd == nil:
 		name := resp.Printable(args[0])
 		if strings.EqualFold(name, "cluster") { // clients ask it to find out, and look for the word
-			return command.Rejected("ERR This instance has cluster support disabled"), false
+			return command.BadArguments("ERR This instance has cluster support disabled"), false
 		}
 		c.server.opts.Gate.Rejections().AddUnknownCommand(name, c.denied == nil)
-		return command.Rejected("ERR unknown command '" + name + "'"), false
+		return command.BadArguments("ERR unknown command '" + name + "'"), false
 	case !cmd.Accepts(len(args)):
 		c.count(rejections.InvalidRequest)
-		return command.Rejected(command.ArityError(cmd.Name)), false
+		return command.BadArguments(command.ArityError(cmd.Name)), false
 	case c.denied != nil && !cmd.Is(command.BeforeAuth):
 		c.count(rejections.Unauthenticated)
-		return command.Rejected("NOAUTH Authentication required."), false
+		return command.BadArguments("NOAUTH Authentication required."), false
 	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open: // the queued commands would run as another tenant
 		c.count(rejections.InvalidRequest)
-		return command.Rejected("ERR Command not allowed inside a transaction"), false
+		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
 		return command.Replied(rejection(c.fail(entry.ErrNoMemory, !cmd.Is(command.Write)))), false
 	case cmd.Name == "ping" && c.loading():
@@ -223,7 +223,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	t = cmd.Parse(c, args)
 	switch usesKeys := len(t.Steps) > 0 || t.Serial != nil; {
 	case !usesKeys:
-		if t.Invalid {
+		if t.Fault != command.NoFault {
 			c.count(rejections.InvalidRequest)
 		}
 	case c.noDatabase:
@@ -237,7 +237,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case c.closed != nil:
 		return command.Replied(postponement(c.fail(c.closed, !cmd.Is(command.Write)))), false
 	}
-	return t, !t.Refused
+	return t, t.Fault < command.MultiFault
 }
 
 // ID implements entry.Source.

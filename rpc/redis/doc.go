@@ -11,7 +11,7 @@
 // run concurrently, those with the same key one after another. The replies are written
 // in order, before more commands are parsed. So a slow client delays only itself.
 //
-// A MULTI block, and a command that moves data between keys, is a command.Joint. It is one
+// A MULTI block, and a command that moves data between keys, is a command.MultiKey. It is one
 // conditional operation if it names one key, and otherwise a transaction. Every other command with
 // several keys is an entry.Group: it is validated and admitted as a whole, but runs key by key.
 package redis

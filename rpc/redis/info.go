@@ -78,9 +78,9 @@ const maxConfigPatterns = 256
 func parseConfig(c *connection, args [][]byte) command.Task {
 	switch {
 	case !strings.EqualFold(string(args[1]), "GET"):
-		return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Only CONFIG GET is supported.")
+		return command.BadArguments("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Only CONFIG GET is supported.")
 	case len(args) == 2 || len(args) > 2+maxConfigPatterns:
-		return command.Refused(command.ArityError("config|get"))
+		return command.AbortsMulti(command.ArityError("config|get"))
 	}
 	var patterns []command.Glob
 	for _, pattern := range args[2:] {

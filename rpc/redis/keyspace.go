@@ -123,7 +123,7 @@ func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *ato
 	group.SetLimit(flushWidth)
 	for _, key := range keys {
 		group.Go(func() error {
-			return patiently(ctx, func() error {
+			return retryLimited(ctx, func() error {
 				_, err := c.server.opts.Gate.Write(ctx, &entry.KeyRequest{Tenant: c.tenant, Key: key, Delete: true, Raw: true})
 				if failed, ok := errors.AsType[*coord.WriteError](err); err == nil || ok && failed.Outcome == coord.InDoubt {
 					changed.Store(true)
@@ -150,7 +150,7 @@ func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit 
 		}
 		return err
 	}
-	for err := next(); ; err = patiently(ctx, next) {
+	for err := next(); ; err = retryLimited(ctx, next) {
 		if err != nil {
 			return err
 		}
@@ -160,8 +160,8 @@ func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit 
 	}
 }
 
-// patiently repeats an operation while the limits reject it, until ctx ends.
-func patiently(ctx context.Context, operation func() error) error {
+// retryLimited repeats an operation while the limits reject it, until ctx ends.
+func retryLimited(ctx context.Context, operation func() error) error {
 	for ctx.Err() == nil {
 		err := operation()
 		rejected, ok := errors.AsType[*limit.Rejection](err)

@@ -124,7 +124,7 @@ func (s *Server) run(c *connection) {
 	var cancel context.CancelFunc
 	c.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()
-	if c.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.claim(c.caller, c.tenant) {
+	if c.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.acquire(c.caller, c.tenant) {
 		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // the pool ends the wait for a silent client
 		return
 	}

@@ -47,7 +47,7 @@ func parseAuth(c *connection, args [][]byte) command.Task {
 	case 3:
 		user, password = args[1], args[2]
 	default:
-		return command.Rejected(command.SyntaxError)
+		return command.BadArguments(command.SyntaxError)
 	}
 	if rejection := c.authenticate(string(user), string(password)); rejection != "" {
 		return command.Replied(resp.Error(rejection))
@@ -82,7 +82,7 @@ func (c *connection) authenticate(user, password string) (rejection string) {
 		c.fail(err, true)
 		return "WRONGPASS " + err.Error()
 	}
-	if !c.claim(caller, tenant) {
+	if !c.acquire(caller, tenant) {
 		return tooManyClients
 	}
 	c.tenant, c.caller, c.denied, c.noTenant = tenant, caller, nil, false
@@ -97,10 +97,10 @@ func parseHello(c *connection, args [][]byte) command.Task {
 	if len(args) > 1 {
 		version, valid := entry.ParseNumber(args[1])
 		if !valid {
-			return command.Rejected("ERR Protocol version is not an integer or out of range")
+			return command.BadArguments("ERR Protocol version is not an integer or out of range")
 		}
 		if version != 2 && version != 3 {
-			return command.Rejected("NOPROTO unsupported protocol version")
+			return command.BadArguments("NOPROTO unsupported protocol version")
 		}
 		resp3 = version == 3
 	}
@@ -111,11 +111,11 @@ func parseHello(c *connection, args [][]byte) command.Task {
 			i += 2
 		case option == "SETNAME" && i+1 < len(args):
 			if name = string(args[i+1]); !validName(name) {
-				return command.Rejected(invalidName)
+				return command.BadArguments(invalidName)
 			}
 			i++
 		default:
-			return command.Rejected("ERR Syntax error in HELLO option '" + resp.Printable(args[i]) + "'")
+			return command.BadArguments("ERR Syntax error in HELLO option '" + resp.Printable(args[i]) + "'")
 		}
 	}
 	if auth {
@@ -150,7 +150,7 @@ func parseClient(c *connection, args [][]byte) command.Task {
 		return command.Replied(resp.OK())
 	case sub == "SETNAME" && len(args) == 3:
 		if !validName(string(args[2])) {
-			return command.Rejected(invalidName)
+			return command.BadArguments(invalidName)
 		}
 		c.name = string(args[2])
 		return command.Replied(resp.OK())
@@ -171,9 +171,9 @@ func parseClient(c *connection, args [][]byte) command.Task {
 		// Many clients try it on each connection. Redis responds likewise, so it is not counted as a rejection.
 		return command.Replied(resp.Error("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP."))
 	case sub == "TRACKING" || sub == "CACHING":
-		return command.Rejected("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
+		return command.BadArguments("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
 	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID", "INFO", "NO-EVICT", "NO-TOUCH", "HELP"}, sub):
-		return command.Rejected(command.ArityError("client|" + strings.ToLower(sub)))
+		return command.BadArguments(command.ArityError("client|" + strings.ToLower(sub)))
 	}
-	return command.Rejected("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP.")
+	return command.BadArguments("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP.")
 }

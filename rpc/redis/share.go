@@ -12,7 +12,7 @@ const tooManyClients = "ERR max number of clients reached"
 
 // claim gives the connection a place, and the memory of a tenant. If there is no place, the
 // connection ends.
-func (c *connection) claim(caller *entry.Caller, tenant string) bool {
+func (c *connection) acquire(caller *entry.Caller, tenant string) bool {
 	if c.admitted.Acquire(caller.Holder()) != nil {
 		c.ending = true
 		return false

@@ -48,7 +48,7 @@ func own(parse func(*connection, [][]byte) command.Task, cmd command.Command) co
 		if c, ok := env.(*connection); ok {
 			return parse(c, args)
 		}
-		return command.Refused("ERR This Redis command is not allowed from script")
+		return command.AbortsMulti("ERR This Redis command is not allowed from script")
 	}
 	return cmd
 }

@@ -84,7 +84,7 @@ func (c *connection) queue(t command.Task, size int) command.Task {
 
 func parseMulti(c *connection, _ [][]byte) command.Task {
 	if c.transaction.open {
-		return command.Rejected("ERR MULTI calls can not be nested")
+		return command.BadArguments("ERR MULTI calls can not be nested")
 	}
 	c.transaction.open, c.transaction.before = true, c.selection
 	return command.Replied(resp.OK())
@@ -92,7 +92,7 @@ func parseMulti(c *connection, _ [][]byte) command.Task {
 
 func parseDiscard(c *connection, _ [][]byte) command.Task {
 	if !c.transaction.open {
-		return command.Rejected("ERR DISCARD without MULTI")
+		return command.BadArguments("ERR DISCARD without MULTI")
 	}
 	c.discard()
 	return command.Replied(resp.OK())
@@ -107,7 +107,7 @@ func parseUnwatch(c *connection, _ [][]byte) command.Task {
 
 func parseWatch(c *connection, args [][]byte) command.Task {
 	if c.transaction.open {
-		return command.Rejected("ERR WATCH inside MULTI is not allowed")
+		return command.BadArguments("ERR WATCH inside MULTI is not allowed")
 	}
 	for _, key := range args[1:] {
 		if _, again := c.transaction.watched[string(key)]; again {
@@ -125,19 +125,19 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 	read := command.Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for _, argument := range args[1:] {
 		key := string(argument)
-		read.Steps = append(read.Steps, command.Step{Key: key, ReadOnly: true, Other: command.PreserveOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+		read.Steps = append(read.Steps, command.Step{Key: key, Op: &command.Read{Other: command.PreserveOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 			if seen[key] == nil {
 				seen[key] = new(found.Observe())
 			}
 			return command.Keep(resp.OK())
-		}})
+		}}})
 	}
 	return read
 }
 
 func parseExec(c *connection, _ [][]byte) command.Task {
 	if !c.transaction.open {
-		return command.Rejected("ERR EXEC without MULTI")
+		return command.BadArguments("ERR EXEC without MULTI")
 	}
 	after := c.selection
 	x := c.discard()
@@ -153,18 +153,18 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 
 // blockTask returns a transaction as one atomic task.
 func (c *connection) blockTask(x *transaction) command.Task {
-	j := command.Joint{Reads: slices.Collect(maps.Keys(x.watched)), Run: x.run}
+	block := command.MultiKey{Reads: slices.Collect(maps.Keys(x.watched)), Run: x.run}
 	for i := range x.tasks {
-		j.Declare(&x.tasks[i])
+		block.Declare(&x.tasks[i])
 	}
-	if x.request == nil && len(j.Reads)+len(j.Writes) > 0 {
+	if x.request == nil && len(block.Reads)+len(block.Writes) > 0 {
 		x.request = c.server.scripts.NewRequest(c)
 	}
 	var t command.Task
 	if x.request != nil {
-		t = x.request.Task(&j)
+		t = x.request.Task(&block)
 	} else {
-		t = j.Task()
+		t = block.Task()
 	}
 	t.Guard = func() *resp.Reply {
 		for _, seen := range x.watched {

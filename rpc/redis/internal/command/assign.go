@@ -44,15 +44,15 @@ type assignment struct {
 	returnsOld bool
 }
 
-func (a assignment) step(key []byte) Step {
-	s := Step{Key: string(key), Value: a.value, Run: a.run}
-	if !a.returnsOld && !a.only.comparesValue() {
-		s.Other = ReplaceOther
+// op returns a Put if the assignment does not depend on the current value, and otherwise an Update.
+func (a assignment) op() Op {
+	switch {
+	case a.returnsOld || a.only.comparesValue():
+		return &Update{Run: a.run, Value: a.value}
+	case a.only.name != "" || !a.life.isPlain():
+		return &Update{Run: a.run, Value: a.value, Other: ReplaceOther}
 	}
-	if ttl, plain := a.life.ttl(); plain && !a.returnsOld && a.only.name == "" {
-		s.Write = &BlindWrite{a.value, ttl}
-	}
-	return s
+	return &Put{a.value, a.life}
 }
 
 func (a assignment) run(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
@@ -68,23 +68,23 @@ func (a assignment) run(found *coord.State, now time.Time) (coord.Mutation, resp
 
 func parseSet(env Env, args [][]byte) Task {
 	if len(args) == 3 {
-		return OnKey(assignment{value: env.Own(args[2])}.step(args[1]))
+		return OnKey(args[1], &Put{value: env.Own(args[2])})
 	}
 	var options [3]choice
 	if _, valid := parseChoices(args[3:], options[:],
 		[]string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX", "IFEQ", "IFNE"}, []string{"GET"}); !valid {
-		return Rejected(SyntaxError)
+		return BadArguments(SyntaxError)
 	}
 	life, rejection := parseLifetime(options[0], "set")
 	if rejection != "" {
-		return Rejected(rejection)
+		return BadArguments(rejection)
 	}
-	return OnKey(assignment{env.Own(args[2]), life, conditionOf(env, options[1]), options[2].name != ""}.step(args[1]))
+	return OnKey(args[1], assignment{env.Own(args[2]), life, conditionOf(env, options[1]), options[2].name != ""}.op())
 }
 
 func parseSetNX(env Env, args [][]byte) Task {
 	value := env.Own(args[2])
-	return OnKey(Step{Key: string(args[1]), Value: value, Other: ReplaceOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(args[1], &Update{Value: value, Other: ReplaceOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		if found.Exists {
 			return Keep(resp.Integer(0))
 		}
@@ -97,26 +97,26 @@ func settingWith(name, unit string) Parser {
 	return func(env Env, args [][]byte) Task {
 		life, rejection := parseLifetime(choice{unit, args[2]}, name)
 		if rejection != "" {
-			return Rejected(rejection)
+			return BadArguments(rejection)
 		}
-		return OnKey(assignment{value: env.Own(args[3]), life: life}.step(args[1]))
+		return OnKey(args[1], assignment{value: env.Own(args[3]), life: life}.op())
 	}
 }
 
 func parseGetSet(env Env, args [][]byte) Task {
-	return OnKey(assignment{value: env.Own(args[2]), returnsOld: true}.step(args[1]))
+	return OnKey(args[1], assignment{value: env.Own(args[2]), returnsOld: true}.op())
 }
 
 func parseMSet(env Env, args [][]byte) Task {
 	if len(args)%2 == 0 {
-		return Rejected(ArityError("mset"))
+		return BadArguments(ArityError("mset"))
 	}
 	return assignEach(env, args[1:], lifetime{})
 }
 
 func parseMSetNX(env Env, args [][]byte) Task {
 	if len(args)%2 == 0 {
-		return Rejected(ArityError("msetnx"))
+		return BadArguments(ArityError("msetnx"))
 	}
 	return allOrNone(assignEach(env, args[1:], lifetime{}), condition{name: "NX"})
 }
@@ -125,17 +125,17 @@ func parseMSetEX(env Env, args [][]byte) Task {
 	n, valid := entry.ParseNumber(args[1])
 	switch {
 	case !valid || n < 1 || n > math.MaxInt32:
-		return Rejected("ERR invalid numkeys value")
+		return BadArguments("ERR invalid numkeys value")
 	case 2*n > int64(len(args)-2):
-		return Rejected("ERR wrong number of key-value pairs")
+		return BadArguments("ERR wrong number of key-value pairs")
 	}
 	var options [2]choice
 	if _, valid := parseChoices(args[2+2*n:], options[:], []string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX"}); !valid {
-		return Rejected(SyntaxError)
+		return BadArguments(SyntaxError)
 	}
 	life, rejection := parseLifetime(options[0], "msetex")
 	if rejection != "" {
-		return Rejected(rejection)
+		return BadArguments(rejection)
 	}
 	return allOrNone(assignEach(env, args[2:2+2*n], life), conditionOf(env, options[1]))
 }
@@ -144,21 +144,21 @@ func parseMSetEX(env Env, args [][]byte) Task {
 func assignEach(env Env, pairs [][]byte, life lifetime) Task {
 	t := Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for pair := range slices.Chunk(pairs, 2) {
-		t.Steps = append(t.Steps, assignment{value: env.Own(pair[1]), life: life}.step(pair[0]))
+		t.Steps = append(t.Steps, Step{string(pair[0]), assignment{value: env.Own(pair[1]), life: life}.op()})
 	}
 	return t
 }
 
 // allOrNone runs the steps of a task at one moment if a condition holds for all their keys. The reply is 1 or 0.
 func allOrNone(t Task, only condition) Task {
-	j := new(Joint)
-	j.Declare(&t)
-	j.Run = func(keys *coord.Draft) resp.Reply {
+	m := new(MultiKey)
+	m.Declare(&t)
+	m.Run = func(keys *coord.Draft) resp.Reply {
 		if slices.ContainsFunc(t.Steps, func(s Step) bool { return !only.holds(new(keys.Get(s.Key))) }) {
 			return resp.Integer(0)
 		}
 		t.RunOn(keys)
 		return resp.Integer(1)
 	}
-	return j.Task()
+	return m.Task()
 }

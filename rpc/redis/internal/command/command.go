@@ -44,12 +44,10 @@ func (c *Command) Accepts(n int) bool { return n == c.Arity || c.Arity < 0 && n 
 // Parse makes a task of the command's name and arguments. It replaces the keys in args with stored keys.
 func (c *Command) Parse(env Env, args [][]byte) Task {
 	if !c.Accepts(len(args)) {
-		return Refused(ArityError(c.Name))
+		return AbortsMulti(ArityError(c.Name))
 	}
 	if refusal := c.Keys.store(env.Database(), args); refusal != "" {
-		t := Refused(refusal)
-		t.LongKey = true
-		return t
+		return Task{Reply: resp.Error(refusal), Fault: LongKeyFault}
 	}
 	return c.Parser(env, args)
 }
@@ -83,13 +81,9 @@ func ArityError(name string) string {
 	return "ERR wrong number of arguments for '" + name + "' command"
 }
 
-// keyOnly is the parser of a command whose one argument is the key of a step.
-func keyOnly(s Step) Parser {
-	return func(_ Env, args [][]byte) Task {
-		step := s
-		step.Key = string(args[1])
-		return OnKey(step)
-	}
+// keyOnly returns the parser of a command whose only argument is a key.
+func keyOnly(op Op) Parser {
+	return func(_ Env, args [][]byte) Task { return OnKey(args[1], op) }
 }
 
 // Keep is the result of a function that leaves the key as it is.

@@ -31,13 +31,13 @@ func parsePing(env Env, args [][]byte) Task {
 	case 2:
 		return Replied(resp.Bulk(env.Own(args[1])))
 	}
-	return Rejected(ArityError("ping"))
+	return BadArguments(ArityError("ping"))
 }
 
 func parseSelect(env Env, args [][]byte) Task {
 	db, rejection := parseDatabase(args[1])
 	if rejection != "" {
-		return Rejected(rejection)
+		return BadArguments(rejection)
 	}
 	env.Select(db)
 	return Replied(resp.OK())

@@ -26,11 +26,11 @@ func addingTimes(sign int64) Parser {
 	return func(_ Env, args [][]byte) Task {
 		switch by, valid := entry.ParseNumber(args[2]); {
 		case !valid:
-			return Rejected(NotIntegerError)
+			return BadArguments(NotIntegerError)
 		case sign < 0 && by == math.MinInt64:
-			return Rejected("ERR decrement would overflow")
+			return BadArguments("ERR decrement would overflow")
 		default:
-			return OnKey(Step{Key: string(args[1]), Run: add(sign * by)})
+			return OnKey(args[1], &Update{Run: add(sign * by)})
 		}
 	}
 }
@@ -51,7 +51,7 @@ func add(by int64) Func {
 
 func parseIncrByFloat(_ Env, args [][]byte) Task {
 	by, validIncrement := ParseLongDouble(args[2]) // WRONGTYPE takes precedence
-	return OnKey(Step{Key: string(args[1]), Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(args[1], &Update{Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		n, valid := counterIn(found, ParseLongDouble)
 		if !valid || !validIncrement {
 			return Keep(resp.Error(NotFloatError))
@@ -79,7 +79,7 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 		[]string{"SATURATE"}, []string{"EX", "PX", "EXAT", "PXAT", "PERSIST"}, []string{"ENX"})
 	operands, saturate, end, onlyFirst := [3]choice(options[:3]), options[3].name != "", options[4], options[5].name != ""
 	if !valid || repeated || onlyFirst && end.name == "PERSIST" {
-		return Rejected(SyntaxError)
+		return BadArguments(SyntaxError)
 	}
 	parse := parseBoundedInteger
 	if operands[0].name == "BYFLOAT" {
@@ -95,9 +95,9 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 		rejection = "ERR ENX flag requires an expiration"
 	}
 	if rejection != "" {
-		return Rejected(rejection)
+		return BadArguments(rejection)
 	}
-	return OnKey(Step{Key: string(args[1]), Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(args[1], &Update{Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		switch next, reply := increment(found); {
 		case next == nil:
 			return Keep(reply)

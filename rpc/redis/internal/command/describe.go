@@ -41,7 +41,7 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 			found = append(found, t.Lookup(name).describe())
 		}
 	default:
-		return Rejected(SubcommandError("COMMAND", args[1]))
+		return BadArguments(SubcommandError("COMMAND", args[1]))
 	}
 	return Replied(resp.Array(found...))
 }
@@ -67,13 +67,13 @@ func (t *Table) keysOf(env Env, args [][]byte) Task {
 	var keys []resp.Reply
 	switch c := t.Lookup(args[0]); {
 	case c == nil:
-		return Rejected("ERR Invalid command specified")
+		return BadArguments("ERR Invalid command specified")
 	case c.Keys == Keys{}:
-		return Rejected("ERR The command has no key arguments")
+		return BadArguments("ERR The command has no key arguments")
 	case !c.Accepts(len(args)):
-		return Rejected("ERR Invalid number of arguments specified for command")
+		return BadArguments("ERR Invalid number of arguments specified for command")
 	case !c.Keys.each(args, func(i int) { keys = append(keys, resp.Bulk(env.Own(args[i]))) }):
-		return Rejected("ERR Invalid arguments specified for command")
+		return BadArguments("ERR Invalid arguments specified for command")
 	}
 	return Replied(resp.Array(keys...))
 }

@@ -15,7 +15,7 @@ func expiryCommands() []Command {
 		{Name: "pexpire", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("pexpire", "PX"), Differs: far},
 		{Name: "expireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("expireat", "EXAT"), Differs: far},
 		{Name: "pexpireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("pexpireat", "PXAT"), Differs: far},
-		{Name: "persist", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(Step{Run: persist, Frees: true, Other: PreserveOther})},
+		{Name: "persist", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: persist, SkipQuota: true, Other: PreserveOther})},
 		{Name: "ttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(reportExpiry(relative, time.Second))},
 		{Name: "pttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(reportExpiry(relative, time.Millisecond))},
 		{Name: "expiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(reportExpiry(absolute, time.Second))},
@@ -39,18 +39,18 @@ func expiring(name, unit string) Parser {
 			case "LT":
 				lt = true
 			default:
-				return Rejected("ERR Unsupported option " + resp.Printable(option))
+				return BadArguments("ERR Unsupported option " + resp.Printable(option))
 			}
 		}
 		switch {
 		case nx && (xx || gt || lt):
-			return Rejected("ERR NX and XX, GT or LT options at the same time are not compatible")
+			return BadArguments("ERR NX and XX, GT or LT options at the same time are not compatible")
 		case gt && lt:
-			return Rejected("ERR GT and LT options at the same time are not compatible")
+			return BadArguments("ERR GT and LT options at the same time are not compatible")
 		case rejection != "":
-			return Rejected(rejection)
+			return BadArguments(rejection)
 		}
-		return OnKey(Step{Key: string(args[1]), Frees: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+		return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 			until, next := found.Expires, life.end(found, now)
 			later := next/int64(time.Millisecond) - until/int64(time.Millisecond)
 			if !found.Exists || nx && until != 0 || xx && until == 0 || gt && (until == 0 || later <= 0) || lt && until != 0 && later >= 0 {

@@ -25,14 +25,14 @@ func keyCommands() []Command {
 
 // inspecting is the parser of a command that reads its one argument, a key of any type.
 func inspecting(run Func) Parser {
-	return keyOnly(Step{Run: run, ReadOnly: true, Other: PreserveOther})
+	return keyOnly(&Read{Run: run, Other: PreserveOther})
 }
 
-// each makes a step of each key.
-func each(keys [][]byte, run Func, readOnly bool) []Step {
+// each returns one step for each key.
+func each(keys [][]byte, op Op) []Step {
 	steps := make([]Step, len(keys))
 	for i, key := range keys {
-		steps[i] = Step{Key: string(key), Run: run, ReadOnly: readOnly, Other: PreserveOther}
+		steps[i] = Step{string(key), op}
 	}
 	return steps
 }
@@ -55,18 +55,14 @@ func remove(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 
 // parseDelete is the parser of DEL and UNLINK.
 func parseDelete(_ Env, args [][]byte) Task {
-	t := Task{Steps: each(args[1:], remove, false), Join: sum}
-	for i := range t.Steps {
-		t.Steps[i].Deletes = true
-	}
-	return t
+	return Task{Join: sum, Steps: each(args[1:], &Update{Run: remove, Other: PreserveOther, Deletes: true})}
 }
 
 // parseExists is the parser of EXISTS and TOUCH.
 func parseExists(_ Env, args [][]byte) Task {
-	return Task{Join: sum, Steps: each(args[1:], func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+	return Task{Join: sum, Steps: each(args[1:], &Read{Other: PreserveOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		return Keep(resp.Boolean(found.Exists))
-	}, true)}
+	}})}
 }
 
 func typeOf(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
@@ -85,7 +81,7 @@ func copyKey(keys *coord.Draft, from, to string) {
 // parseRename is the parser of RENAME and RENAMENX.
 func parseRename(_ Env, args [][]byte) Task {
 	from, to, onlyNew := string(args[1]), string(args[2]), len(args[0]) == len("renamenx")
-	j := Joint{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
 		switch {
 		case !keys.Get(from).Exists:
 			return resp.Error("ERR no such key")
@@ -100,7 +96,7 @@ func parseRename(_ Env, args [][]byte) Task {
 		}
 		return resp.OK()
 	}}
-	return j.Task()
+	return m.Task()
 }
 
 const sameKeyError = "ERR source and destination objects are the same"
@@ -115,37 +111,37 @@ func parseCopy(_ Env, args [][]byte) Task {
 			i++
 			db, rejection := parseDatabase(args[i])
 			if rejection != "" {
-				return Rejected(rejection)
+				return BadArguments(rejection)
 			}
 			to = keyname.Stored(db, ClientKey(to))
 		default:
-			return Rejected(SyntaxError)
+			return BadArguments(SyntaxError)
 		}
 	}
 	if from == to {
-		return Rejected(sameKeyError)
+		return BadArguments(sameKeyError)
 	}
-	j := Joint{Reads: []string{from}, Writes: []string{to}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Reads: []string{from}, Writes: []string{to}, Run: func(keys *coord.Draft) resp.Reply {
 		if !keys.Get(from).Exists || !replace && keys.Get(to).Exists {
 			return resp.Integer(0)
 		}
 		copyKey(keys, from, to)
 		return resp.Integer(1)
 	}}
-	return j.Task()
+	return m.Task()
 }
 
 func parseMove(_ Env, args [][]byte) Task {
 	db, rejection := parseDatabase(args[2])
 	if rejection != "" {
-		return Rejected(rejection)
+		return BadArguments(rejection)
 	}
 	from := string(args[1])
 	to := keyname.Stored(db, ClientKey(from))
 	if from == to {
-		return Rejected(sameKeyError)
+		return BadArguments(sameKeyError)
 	}
-	j := Joint{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
 		if !keys.Get(from).Exists || keys.Get(to).Exists {
 			return resp.Integer(0)
 		}
@@ -153,5 +149,5 @@ func parseMove(_ Env, args [][]byte) Task {
 		keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
 		return resp.Integer(1)
 	}}
-	return j.Task()
+	return m.Task()
 }

@@ -52,12 +52,12 @@ const CursorBits = 53
 func parseScan(env Env, args [][]byte) Task {
 	cursor, err := strconv.ParseUint(string(args[1]), 10, CursorBits)
 	if err != nil {
-		return Rejected("ERR invalid cursor")
+		return BadArguments("ERR invalid cursor")
 	}
 	db, pattern, count, hasType := env.Database(), []byte("*"), int64(scanPage), func(coord.ValueType) bool { return true }
 	for i := 2; i < len(args); i += 2 {
 		if i+1 == len(args) {
-			return Rejected(SyntaxError)
+			return BadArguments(SyntaxError)
 		}
 		switch argument := args[i+1]; strings.ToUpper(string(args[i])) {
 		case "MATCH":
@@ -65,16 +65,16 @@ func parseScan(env Env, args [][]byte) Task {
 		case "COUNT":
 			var valid bool
 			if count, valid = entry.ParseNumber(argument); !valid {
-				return Rejected(NotIntegerError)
+				return BadArguments(NotIntegerError)
 			}
 			if count < 1 {
-				return Rejected(SyntaxError)
+				return BadArguments(SyntaxError)
 			}
 		case "TYPE":
 			name := strings.ToLower(string(argument))
 			hasType = func(t coord.ValueType) bool { return t.String() == name }
 		default:
-			return Rejected(SyntaxError)
+			return BadArguments(SyntaxError)
 		}
 	}
 	match, prefix, possible := CompileGlob(pattern)
@@ -150,7 +150,7 @@ func parseRandomKey(env Env, _ [][]byte) Task {
 // parseFlush is the parser of FLUSHDB and FLUSHALL.
 func parseFlush(env Env, args [][]byte) Task {
 	if repeated, valid := parseChoices(args[1:], make([]choice, 1), []string{"SYNC", "ASYNC"}); repeated || !valid {
-		return Rejected(SyntaxError)
+		return BadArguments(SyntaxError)
 	}
 	db := env.Database()
 	if len(args[0]) == len("flushall") {

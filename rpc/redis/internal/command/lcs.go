@@ -22,7 +22,7 @@ type lcsOptions struct {
 func parseLCS(_ Env, args [][]byte) Task {
 	first, second := string(args[1]), string(args[2])
 	o, rejection := parseLCSOptions(args[3:])
-	j := Joint{Reads: []string{first, second}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Reads: []string{first, second}, Run: func(keys *coord.Draft) resp.Reply {
 		switch a, b := keys.Get(first), keys.Get(second); {
 		case a.Exists && a.Type != coord.TypeString || b.Exists && b.Type != coord.TypeString:
 			return resp.Error("ERR The specified keys must contain string values")
@@ -34,7 +34,7 @@ func parseLCS(_ Env, args [][]byte) Task {
 			return o.reply(a.Value, commonRuns(a.Value, b.Value))
 		}
 	}}
-	t := j.Task()
+	t := m.Task()
 	t.Memory = maxLCSCells / 8
 	return t
 }

@@ -45,9 +45,9 @@ func (l lifetime) end(found *coord.State, now time.Time) int64 {
 	return max(from+max(l.milliseconds, -latestMilliseconds)*int64(time.Millisecond), 1) // 0 would mean never
 }
 
-// ttl returns the lifetime for a BlindWrite, if it is one that a plain write accepts.
-func (l lifetime) ttl() (ttl time.Duration, plain bool) {
-	return time.Duration(l.milliseconds) * time.Millisecond, l.kind == forever || l.kind == relative && l.milliseconds <= entry.MaxTTL.Milliseconds()
+// isPlain reports whether a write without consensus can express the lifetime.
+func (l lifetime) isPlain() bool {
+	return l.kind == forever || l.kind == relative && l.milliseconds <= entry.MaxTTL.Milliseconds()
 }
 
 // parseTimeIn parses a time in a unit: EX, PX, EXAT or PXAT. It may be in the past.

@@ -17,10 +17,10 @@ func stringCommands() []Command {
 	const noDigests = "There is no `IFDEQ` or `IFDNE`."
 	pairs := Keys{First: 1, Last: -1, Paired: true}
 	return []Command{
-		{Name: "get", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(Step{Run: get, ReadOnly: true})},
+		{Name: "get", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(&Read{Run: get})},
 		{Name: "mget", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseMGet, Differs: keyByKey},
 		{Name: "getex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseGetEX},
-		{Name: "getdel", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(Step{Run: getDel, Frees: true})},
+		{Name: "getdel", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: getDel, SkipQuota: true})},
 		{Name: "delex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseDelEX, Differs: noDigests},
 		{Name: "delifeq", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseDelIfEq, Differs: "It is a command of Valkey."},
 
@@ -33,7 +33,7 @@ func stringCommands() []Command {
 		{Name: "msetnx", Arity: -3, Keys: pairs, Flags: Write, Parser: parseMSetNX},
 		{Name: "msetex", Arity: -4, Keys: Keys{Count: 1, Paired: true}, Flags: Write, Parser: parseMSetEX},
 
-		{Name: "strlen", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(Step{Run: strLen, ReadOnly: true})},
+		{Name: "strlen", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(&Read{Run: strLen})},
 		{Name: "getrange", Arity: 4, Keys: oneKey(), Flags: ReadOnly, Parser: parseGetRange},
 		{Name: "substr", Arity: 4, Keys: oneKey(), Flags: ReadOnly, Parser: parseGetRange},
 		{Name: "append", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseAppend},
@@ -41,8 +41,8 @@ func stringCommands() []Command {
 		{Name: "lcs", Arity: -3, Keys: twoKeys(), Flags: ReadOnly | NoScript, Parser: parseLCS,
 			Differs: "The product of the two lengths may be at most " + strconv.Itoa(maxLCSCells) + "."},
 
-		{Name: "incr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(Step{Run: add(1)})},
-		{Name: "decr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(Step{Run: add(-1)})},
+		{Name: "incr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: add(1)})},
+		{Name: "decr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: add(-1)})},
 		{Name: "incrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(1)},
 		{Name: "decrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(-1)},
 		{Name: "incrbyfloat", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseIncrByFloat},
@@ -61,19 +61,20 @@ func value(found *coord.State) resp.Reply {
 func get(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) { return Keep(value(found)) }
 
 func parseMGet(_ Env, args [][]byte) Task {
-	return Task{Steps: each(args[1:], get, true), Join: func(replies []resp.Reply) resp.Reply { return resp.Array(append([]resp.Reply{}, replies...)...) }}
+	steps := each(args[1:], &Read{Run: get, Other: PreserveOther})
+	return Task{Steps: steps, Join: func(replies []resp.Reply) resp.Reply { return resp.Array(replies...) }}
 }
 
 func parseGetEX(_ Env, args [][]byte) Task {
 	var option [1]choice
 	if _, valid := parseChoices(args[2:], option[:], []string{"EX", "PX", "EXAT", "PXAT", "PERSIST"}); !valid {
-		return Rejected(SyntaxError)
+		return BadArguments(SyntaxError)
 	}
 	if option[0].name == "" {
-		return OnKey(Step{Key: string(args[1]), Run: get, ReadOnly: true})
+		return OnKey(args[1], &Read{Run: get})
 	}
 	life, rejection := parseLifetime(option[0], "getex")
-	return OnKey(Step{Key: string(args[1]), Frees: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(args[1], &Update{SkipQuota: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		next := life.end(found, now)
 		switch {
 		case found.Exists && rejection != "":
@@ -97,12 +98,12 @@ func parseDelEX(env Env, args [][]byte) Task {
 		return parseDelete(env, args)
 	}
 	if len(args) != 4 {
-		return Rejected(ArityError("delex"))
+		return BadArguments(ArityError("delex"))
 	}
 	var option [1]choice
 	_, valid := parseChoices(args[2:], option[:], []string{"IFEQ", "IFNE"})
 	remove := removeIf(conditionOf(env, option[0]))
-	return OnKey(Step{Key: string(args[1]), Frees: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		switch {
 		case found.Exists && found.Type != coord.TypeString:
 			return Keep(resp.Error("ERR Key should be of string type if conditions are specified"))
@@ -114,7 +115,7 @@ func parseDelEX(env Env, args [][]byte) Task {
 }
 
 func parseDelIfEq(env Env, args [][]byte) Task {
-	return OnKey(Step{Key: string(args[1]), Frees: true, Run: removeIf(conditionOf(env, choice{"IFEQ", args[2]}))})
+	return OnKey(args[1], &Update{SkipQuota: true, Run: removeIf(conditionOf(env, choice{"IFEQ", args[2]}))})
 }
 
 func removeIf(c condition) Func {
@@ -135,9 +136,9 @@ func parseGetRange(_ Env, args [][]byte) Task {
 	first, validFirst := entry.ParseNumber(args[2])
 	last, validLast := entry.ParseNumber(args[3])
 	if !validFirst || !validLast {
-		return Rejected(NotIntegerError)
+		return BadArguments(NotIntegerError)
 	}
-	return OnKey(Step{Key: string(args[1]), ReadOnly: true, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(args[1], &Read{Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		size := int64(len(found.Value))
 		index := func(i int64) int64 {
 			if i < 0 {
@@ -155,7 +156,7 @@ func parseGetRange(_ Env, args [][]byte) Task {
 
 func parseAppend(env Env, args [][]byte) Task {
 	more := env.Own(args[2])
-	return OnKey(Step{Key: string(args[1]), Value: more, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return OnKey(args[1], &Update{Value: more, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		if found.Exists && len(more) == 0 {
 			return strLen(found, now)
 		}
@@ -167,14 +168,14 @@ func parseSetRange(env Env, args [][]byte) Task {
 	offset, valid := entry.ParseNumber(args[2])
 	switch {
 	case !valid:
-		return Rejected(NotIntegerError)
+		return BadArguments(NotIntegerError)
 	case offset < 0:
-		return Rejected("ERR offset is out of range")
+		return BadArguments("ERR offset is out of range")
 	case len(args[3]) == 0:
-		return OnKey(Step{Key: string(args[1]), ReadOnly: true, Run: strLen})
+		return OnKey(args[1], &Read{Run: strLen})
 	}
 	part := env.Own(args[3])
-	t := OnKey(Step{Key: string(args[1]), Value: part, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+	t := OnKey(args[1], &Update{Value: part, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		return overwrite(found, offset, part)
 	}})
 	if offset <= coord.MaxValueBytes {

@@ -28,7 +28,7 @@ func parsersOf(t coord.ValueType) func(func(*call) command.Task) command.Parser 
 			c := call{env: env, args: args, valueType: t}
 			task := parse(&c)
 			if c.rejection != "" {
-				return command.Rejected(c.rejection)
+				return command.BadArguments(c.rejection)
 			}
 			return task
 		}

@@ -124,12 +124,12 @@ func (c *combination) members(vs *values) []member {
 // parseSets is the parser of SUNION, SINTER and SDIFF.
 func (o operator) parseSets(c *call) command.Task {
 	sets := combination{operator: o, keys: c.keys(1, len(c.args))}
-	return c.joint(sets.keys, nil, func(vs *values) resp.Reply { return resp.Set(parts(sets.members(vs), nameOf)...) })
+	return c.multiKey(sets.keys, nil, func(vs *values) resp.Reply { return resp.Set(parts(sets.members(vs), nameOf)...) })
 }
 
 func (o operator) parseSetsStore(c *call) command.Task {
 	to, sets := c.keys(1, 2), combination{operator: o, keys: c.keys(2, len(c.args))}
-	return c.joint(sets.keys, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], sets.members(vs)) })
+	return c.multiKey(sets.keys, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], sets.members(vs)) })
 }
 
 const negativeLimitError = "ERR LIMIT can't be negative"
@@ -148,7 +148,7 @@ func parseSInterCard(c *call) command.Task {
 	for i := 2 + int(n); c.has(i) && c.require(c.is(i, "limit") && c.has(i+1), command.SyntaxError); i += 2 {
 		limit = c.atLeast(i+1, 0, negativeLimitError)
 	}
-	return c.joint(sets.keys, nil, func(vs *values) resp.Reply { return countUpTo(sets.members(vs), limit) })
+	return c.multiKey(sets.keys, nil, func(vs *values) resp.Reply { return countUpTo(sets.members(vs), limit) })
 }
 
 // output is what a command of sorted sets does with its result.
@@ -175,7 +175,7 @@ func combineSorted(o operator, out output) func(*call) command.Task {
 		to, sets := c.keys(1, from-1), combination{operator: o, keys: c.keys(from, from+int(n))}
 		withScores, limit := c.combineOptions(from+int(n), &sets, out)
 		rejection := c.postpone()
-		return c.joint(sets.keys, to, func(vs *values) resp.Reply {
+		return c.multiKey(sets.keys, to, func(vs *values) resp.Reply {
 			switch {
 			case rejection != "":
 				sets.inputs(vs) // a wrong type is reported first

@@ -70,7 +70,7 @@ func popFirst(frontWord, backWord string, item part) func(*call) command.Task {
 			i += 2
 		}
 		c.require(!c.has(i), command.SyntaxError)
-		return c.joint(nil, keys, func(vs *values) resp.Reply {
+		return c.multiKey(nil, keys, func(vs *values) resp.Reply {
 			for _, key := range keys {
 				if popped := vs.open(key).pop(most, from); len(popped) > 0 {
 					return resp.Array(resp.String(command.ClientKey(key)), resp.Array(parts(popped, item)...))

@@ -145,7 +145,7 @@ func parseLMove(c *call) command.Task {
 // move returns the task that moves an item from the first key to the second.
 func (c *call) move(from, to end) command.Task {
 	keys := c.keys(1, 3)
-	return c.joint(nil, keys, func(vs *values) resp.Reply {
+	return c.multiKey(nil, keys, func(vs *values) resp.Reply {
 		item := first(vs.open(keys[0]).pop(1, from))
 		reply := nameOf(item)
 		if item != nil {

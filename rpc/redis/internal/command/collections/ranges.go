@@ -179,5 +179,5 @@ func (q query) parse(c *call) command.Task {
 func parseZRangeStore(c *call) command.Task {
 	to, from, q := c.keys(1, 2), c.keys(2, 3), query{general: true}
 	q.read(c, 3, stored)
-	return c.joint(from, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], q.pick(vs.open(from[0]).members)) })
+	return c.multiKey(from, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], q.pick(vs.open(from[0]).members)) })
 }

@@ -46,7 +46,7 @@ func parseSAdd(c *call) command.Task {
 
 func parseSMove(c *call) command.Task {
 	keys, name := c.keys(1, 3), c.own(3)[0]
-	return c.joint(nil, keys, func(vs *values) resp.Reply {
+	return c.multiKey(nil, keys, func(vs *values) resp.Reply {
 		from := vs.open(keys[0])
 		if len(from.members) == 0 {
 			return count(0)

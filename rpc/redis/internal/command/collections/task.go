@@ -20,18 +20,24 @@ const (
 type operation func(v *value) resp.Reply
 
 // read returns the task of an operation that changes nothing.
-func (c *call) read(op operation) command.Task { return c.onKey(command.Step{ReadOnly: true}, op) }
+func (c *call) read(op operation) command.Task {
+	return command.OnKey(c.args[1], &command.Read{Run: c.onValue(op), Type: c.valueType})
+}
 
 // shrink returns the task of an operation that only removes members.
-func (c *call) shrink(op operation) command.Task { return c.onKey(command.Step{Frees: true}, op) }
+func (c *call) shrink(op operation) command.Task {
+	return command.OnKey(c.args[1], &command.Update{Run: c.onValue(op), Type: c.valueType, SkipQuota: true})
+}
 
-// write returns the task of an operation that may store its arguments.
-func (c *call) write(op operation) command.Task { return c.onKey(command.Step{Value: c.sent}, op) }
+// write returns the task of an operation that may store the command's arguments.
+func (c *call) write(op operation) command.Task {
+	return command.OnKey(c.args[1], &command.Update{Run: c.onValue(op), Type: c.valueType, Value: c.sent})
+}
 
-func (c *call) onKey(s command.Step, op operation) command.Task {
+// onValue returns the function that decodes a key's collection, applies op, and encodes the result.
+func (c *call) onValue(op operation) command.Func {
 	t, maxMembers := c.valueType, c.env.MaxMembers()
-	s.Key, s.Type = string(c.args[1]), t
-	s.Run = func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+	return func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		v, failure := open(t, found)
 		if failure != "" {
 			return command.Keep(resp.Error(failure))
@@ -49,7 +55,6 @@ func (c *call) onKey(s command.Step, op operation) command.Task {
 		}
 		return change, reply
 	}
-	return command.OnKey(s)
 }
 
 // values is the collections of a command on several keys, during one run. It remembers the first
@@ -62,10 +67,10 @@ type values struct {
 	failure   string
 }
 
-// joint returns the task of a pure function that works on several keys at one moment.
-func (c *call) joint(reads, writes []string, run func(*values) resp.Reply) command.Task {
+// multiKey returns the task of a pure function that works on several keys at one moment.
+func (c *call) multiKey(reads, writes []string, run func(*values) resp.Reply) command.Task {
 	t, maxMembers := c.valueType, c.env.MaxMembers()
-	j := command.Joint{Reads: reads, Writes: writes, Bytes: len(c.sent), Run: func(keys *coord.Draft) resp.Reply {
+	m := command.MultiKey{Reads: reads, Writes: writes, Bytes: len(c.sent), Run: func(keys *coord.Draft) resp.Reply {
 		vs := values{keys: keys, valueType: t, byKey: map[string]*value{}}
 		reply := run(&vs)
 		if vs.failure == "" && !reply.IsError() {
@@ -76,7 +81,7 @@ func (c *call) joint(reads, writes []string, run func(*values) resp.Reply) comma
 		}
 		return reply
 	}}
-	return j.Task()
+	return m.Task()
 }
 
 // open returns the collection of a key, and the same one if it is called again. After a failure, all are empty.

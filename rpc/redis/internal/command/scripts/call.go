@@ -43,7 +43,7 @@ func (c *call) hasSameScript(other *call) bool { return c.script == other.script
 var errFirstKey = errors.New("the script has reached a key")
 
 // probe runs the script without data. If the error is errFirstKey, it returns the keys of that command.
-func (c *call) probe(now time.Time, budget lua.Budget) (first command.Joint, err error) {
+func (c *call) probe(now time.Time, budget lua.Budget) (first command.MultiKey, err error) {
 	h := c.newHost(now)
 	_, err = c.script.Run(&c.input, h, &lua.Account{Limit: budget})
 	return h.touched, err
@@ -52,8 +52,8 @@ func (c *call) probe(now time.Time, budget lua.Budget) (first command.Joint, err
 // host executes the commands of one run. It implements script.Host and command.Env.
 type host struct {
 	*call
-	keys    *coord.Draft  // nil: the run ends at its first key
-	touched command.Joint // by the current command
+	keys    *coord.Draft     // nil: the run ends at its first key
+	touched command.MultiKey // by the current command
 	now     time.Time
 	db      int
 	random  rand.PCG
@@ -90,14 +90,14 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	}
 	task := cmd.Parse(h, args)
 	switch {
-	case task.LongKey: // its reply says not_applied, which must be true of the whole script
+	case task.Fault == command.LongKeyFault: // its reply says not_applied, which must be true of the whole script
 		return resp.Reply{}, &lua.BoundError{Limit: coord.MaxKeyBytes, Unit: "bytes in a key"}
 	case task.Serial != nil:
 		return h.list(meter, args)
 	case len(task.Steps) == 0:
 		return task.Reply, nil
 	}
-	h.touched = command.Joint{Reads: h.touched.Reads[:0], Writes: h.touched.Writes[:0]}
+	h.touched = command.MultiKey{Reads: h.touched.Reads[:0], Writes: h.touched.Writes[:0]}
 	if h.touched.Declare(&task); h.keys == nil {
 		return resp.Reply{}, errFirstKey
 	}

@@ -75,9 +75,9 @@ func (r *Runner) parser(parse func(Client, [][]byte) command.Task) command.Parse
 		c, ok := env.(Client)
 		switch {
 		case r.off:
-			return command.Refused("ERR scripts are turned off by the setting redis.scripts")
+			return command.AbortsMulti("ERR scripts are turned off by the setting redis.scripts")
 		case !ok:
-			return command.Refused(notAllowed)
+			return command.AbortsMulti(notAllowed)
 		}
 		return parse(c, args)
 	}
@@ -90,11 +90,11 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	case bySHA && len(args[1]) != shaBytes:
 		return r.noScript()
 	case !valid:
-		return command.Rejected(command.NotIntegerError)
+		return command.BadArguments(command.NotIntegerError)
 	case keys > int64(len(args)-3):
-		return command.Rejected("ERR Number of keys can't be greater than number of args")
+		return command.BadArguments("ERR Number of keys can't be greater than number of args")
 	case keys < 0:
-		return command.Rejected("ERR Number of keys can't be negative")
+		return command.BadArguments("ERR Number of keys can't be negative")
 	}
 	s, err := r.find(c.Tenant(), args[1], bySHA)
 	switch {
@@ -104,7 +104,7 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	case s == nil:
 		return r.noScript()
 	case readOnly && s.HasFlags && !s.NoWrites:
-		return command.Rejected("ERR Can not execute a script with write flag using *_ro command.")
+		return command.BadArguments("ERR Can not execute a script with write flag using *_ro command.")
 	}
 	call := newCall(c, s, args[3:], int(keys), readOnly || s.NoWrites)
 	var t command.Task
@@ -113,7 +113,7 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 		request, call.listings = r.NewRequest(c), &listings{space: c}
 		t = request.Task(request.add(call, c.Now()))
 	} else {
-		t = command.OnKey(command.Step{Joint: request.add(call, c.Now())})
+		t = command.OnKey("", request.add(call, c.Now()))
 	}
 	if slices.IndexFunc(request.calls, call.hasSameScript) == len(request.calls)-1 {
 		t.Retains = s.Size // even if the cache drops it
@@ -183,7 +183,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 		return command.Replied(resp.Array(known...))
 	case sub == "flush":
 		if mode := strings.ToLower(resp.Printable(args[len(args)-1])); len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
-			return command.Rejected("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+			return command.BadArguments("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 		}
 		r.cache.flush(c.Tenant())
 		return command.Replied(resp.OK())
@@ -192,7 +192,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 	case sub == "help" && len(args) == 2:
 		return command.Help("SCRIPT", "EXISTS <sha1> [<sha1> ...]", "FLUSH [ASYNC|SYNC]", "KILL", "LOAD <script>")
 	case sub == "load" || sub == "exists" || sub == "kill" || sub == "help":
-		return command.Refused(command.ArityError("script|" + sub))
+		return command.AbortsMulti(command.ArityError("script|" + sub))
 	}
-	return command.Refused("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try SCRIPT HELP.")
+	return command.AbortsMulti("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try SCRIPT HELP.")
 }

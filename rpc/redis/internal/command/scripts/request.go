@@ -42,7 +42,7 @@ type Request struct {
 	calls  []*call
 	names  names
 
-	joint *command.Joint // all commands, and the keys that they are known to touch
+	block *command.MultiKey // all commands, and the keys that they are known to touch
 	// alone is set if the request must not run beside other commands of its connection: it touches
 	// keys that they cannot expect, or takes long.
 	alone  bool
@@ -60,7 +60,7 @@ func (r *Runner) NewRequest(client Client) *Request {
 }
 
 // add adds a script. The result runs it, and has its first keys.
-func (r *Request) add(c *call, now time.Time) *command.Joint {
+func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	r.calls, r.now = append(r.calls, c), now
 	r.names.add(c.db, c.input.Keys)
 	first, err := c.probe(now, smallBudget())
@@ -71,20 +71,20 @@ func (r *Request) add(c *call, now time.Time) *command.Joint {
 }
 
 // Task returns the cheapest atomic task for commands among which are the scripts of the request.
-func (r *Request) Task(j *command.Joint) command.Task {
-	r.joint = j
-	keys := j.Keys()
+func (r *Request) Task(m *command.MultiKey) command.Task {
+	r.block = m
+	keys := m.Keys()
 	switch {
 	case r.long || slices.ContainsFunc(keys, func(key string) bool { return key != keys[0] }):
 	case len(keys) > 0:
-		return command.OnKey(r.onKey(keys[0]))
+		return command.OnKey(keys[0], r.onKey(keys[0]))
 	default:
 		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now); finished {
 			r.end(false)
 			return command.Replied(reply)
 		}
 	}
-	return command.OnKey(r.transaction())
+	return command.Task{Steps: []command.Step{r.transaction()}}
 }
 
 // Affords reports whether the current run may go on after the commands of its block have handled so many
@@ -103,8 +103,8 @@ const unfinished = "\n"
 func isUnfinished(reply resp.Reply) bool { return reply.IsStatus() && reply.Text() == unfinished }
 
 // onKey returns the step that runs the request as an operation on one key.
-func (r *Request) onKey(key string) command.Step {
-	s := r.joint.Whole(key, len(r.joint.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+func (r *Request) onKey(key string) *command.Script {
+	op := r.block.SingleKey(len(r.block.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
 			if name != key {
 				return coord.State{}, false
@@ -116,14 +116,13 @@ func (r *Request) onKey(key string) command.Step {
 		}
 		return changes[key], reply
 	})
-	s.Script = &command.Script{Keys: r.names.besides(key), Alone: r.alone, Ended: func(reply resp.Reply, failed bool) *command.Step {
+	return &command.Script{Op: op, Keys: r.names.besides(key), Alone: r.alone, Ended: func(reply resp.Reply, failed bool) *command.Step {
 		if !failed && isUnfinished(reply) {
 			return new(r.transaction())
 		}
 		r.end(failed)
 		return nil
 	}}
-	return s
 }
 
 func (r *Request) readOnly() bool {
@@ -140,7 +139,7 @@ func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (
 func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
 	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget == smallBudget()}
 	keys := coord.NewDraft(r.run.fetch, now)
-	reply := r.joint.Run(keys)
+	reply := r.block.Run(keys)
 	r.spent += r.run.account.Used.Steps
 	if r.run.changes = keys.Changes(); len(r.run.missing) > 0 {
 		return nil, resp.Reply{}
@@ -151,20 +150,22 @@ func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, b
 // transaction returns the step that runs the request as a transaction. It declares the keys that an
 // unfinished run has asked for.
 func (r *Request) transaction() command.Step {
-	j := &command.Joint{Reads: r.joint.Reads, Writes: r.joint.Writes, Bytes: r.joint.Bytes}
+	t := &command.Transaction{Bytes: r.block.Bytes}
+	t.Reads, t.Writes, t.Run = r.block.Reads, r.block.Writes, r.transact
+	t.Expected = func(key string) bool { return !r.names.lacks(key) }
 	if r.run != nil {
 		r.alone = r.alone || slices.ContainsFunc(r.run.missing, r.names.lacks)
-		j.Reads = slices.Concat(j.Reads, slices.DeleteFunc(r.run.missing, r.names.lacks)) // the transaction counts the others
-		for _, key := range j.Reads {
+		// Keys outside KEYS stay undeclared, so that the transaction's limit on such keys applies.
+		t.Reads = slices.Concat(t.Reads, slices.DeleteFunc(r.run.missing, r.names.lacks))
+		for _, key := range t.Reads {
 			if _, changed := r.run.changes[key]; changed {
-				j.Writes = append(j.Writes, key)
+				t.Writes = append(t.Writes, key)
 			}
 		}
 	}
-	alone := r.alone || r.long
-	s := command.Step{Joint: j, Script: &command.Script{
-		Keys: r.names.stored, Alone: alone, Divisible: len(r.calls) == 0, Transaction: r.transact,
-		Expected: func(key string) bool { return !r.names.lacks(key) },
+	alone, keys := r.alone || r.long, slices.Concat(t.Writes, t.Reads, r.names.stored)
+	s := command.Step{Op: &command.Script{
+		Op: t, Keys: keys, Alone: alone, Divisible: len(r.calls) == 0,
 		Ended: func(reply resp.Reply, failed bool) *command.Step {
 			if failed || !isUnfinished(reply) {
 				r.end(failed)
@@ -177,7 +178,7 @@ func (r *Request) transaction() command.Step {
 			return new(r.transaction())
 		},
 	}}
-	if keys := j.Keys(); len(keys) > 0 {
+	if len(keys) > 0 {
 		s.Key = keys[0]
 	}
 	return s
