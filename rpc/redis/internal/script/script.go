@@ -128,8 +128,8 @@ func (s *Script) Run(in *Input, host Host, account *lua.Account) (reply resp.Rep
 	err = lua.Run(environment(), account, func(m *lua.Machine) {
 		lua.Private[session](m).host = host
 		library.Seed(m, in.Seed)
-		m.Define("KEYS", list(m, in.Keys))
-		m.Define("ARGV", list(m, in.Args))
+		m.Globals.Define("KEYS", list(m, in.Keys))
+		m.Globals.Define("ARGV", list(m, in.Args))
 		var result lua.Value
 		if raised := m.Protect(func() { result = m.CallOne(s.main) }); raised != nil {
 			reply = s.failure(m, raised)

@@ -6,11 +6,11 @@ func coroutineLibrary() functions {
 	return functions{
 		"create": func(c lua.Call) []lua.Value { return c.Return(newCoroutine(c)) },
 		"status": func(c lua.Call) []lua.Value { return c.Return(coroutineArgument(c).Status()) },
-		"yield":  func(c lua.Call) []lua.Value { return c.Yield(c.Args) },
+		"yield":  func(c lua.Call) []lua.Value { return c.Coroutines.Yield(c.Args) },
 		"resume": resume,
 		"wrap":   wrap,
 		"running": func(c lua.Call) []lua.Value {
-			if running := c.Running(); running != nil {
+			if running := c.Coroutines.Running(); running != nil {
 				return c.Return(running)
 			}
 			return c.Return(nil)
@@ -20,7 +20,7 @@ func coroutineLibrary() functions {
 
 func newCoroutine(c lua.Call) (created *lua.Coroutine) {
 	if f, ok := c.Arg(1).(*lua.Function); ok {
-		created = c.NewCoroutine(f)
+		created = c.Coroutines.New(f)
 	}
 	c.Check(created != nil, 1, "Lua function expected")
 	return created
@@ -34,7 +34,7 @@ func coroutineArgument(c lua.Call) *lua.Coroutine {
 
 func resume(c lua.Call) []lua.Value {
 	coroutine := coroutineArgument(c)
-	values, raised := c.Resume(coroutine, c.Args[1:])
+	values, raised := c.Coroutines.Resume(coroutine, c.Args[1:])
 	if raised != nil {
 		return c.Return(false, raised.Value)
 	}
@@ -44,7 +44,7 @@ func resume(c lua.Call) []lua.Value {
 func wrap(c lua.Call) []lua.Value {
 	coroutine := newCoroutine(c)
 	return c.Return(c.NewNative(func(c lua.Call) []lua.Value {
-		values, raised := c.Resume(coroutine, c.Args)
+		values, raised := c.Coroutines.Resume(coroutine, c.Args)
 		if raised != nil {
 			raiseAt(c, raised.Value, 1)
 		}

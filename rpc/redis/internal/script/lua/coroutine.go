@@ -25,31 +25,37 @@ var errStopped = errors.New("the run has ended")
 // Status returns what coroutine.status returns.
 func (c *Coroutine) Status() string { return c.status }
 
-// NewCoroutine returns a suspended coroutine. It returns nil if the function is written in Go.
-func (m *Machine) NewCoroutine(f *Function) *Coroutine {
+// Coroutines creates the coroutines of one run, and switches the machine between the coroutines.
+type Coroutines struct {
+	m       *Machine
+	started []*Coroutine // started lists the coroutines whose goroutines Run must stop.
+}
+
+// New returns a suspended coroutine, or nil if the function is written in Go.
+func (cs *Coroutines) New(f *Function) *Coroutine {
 	if f.code == nil {
 		return nil
 	}
-	m.Allocate(coroutineBytes)
+	cs.m.Allocate(coroutineBytes)
 	return &Coroutine{status: "suspended", function: f}
 }
 
 // Running returns the current coroutine, or nil in the main program.
-func (m *Machine) Running() *Coroutine { return m.coroutine }
+func (cs *Coroutines) Running() *Coroutine { return cs.m.coroutine }
 
 // Resume continues a coroutine. It returns the values that it yields or returns, or its error.
-func (m *Machine) Resume(c *Coroutine, args []Value) ([]Value, *Error) {
+func (cs *Coroutines) Resume(c *Coroutine, args []Value) ([]Value, *Error) {
 	if c.status != "suspended" {
 		return nil, &Error{Value: "cannot resume " + c.status + " coroutine"}
 	}
+	m, resumer := cs.m, cs.m.thread
 	m.Spend(errorSteps + len(args))
-	resumer := m.thread
 	if c.next == nil {
 		c.next, c.stop = iter.Pull(func(yield func(struct{}) bool) {
 			c.yield, m.thread = yield, thread{coroutine: c, frame: frame{depth: resumer.depth}}
 			c.cause = try(func() { c.values = m.Call(c.function, c.values...) })
 		})
-		m.coroutines = append(m.coroutines, c)
+		cs.started = append(cs.started, c)
 	}
 	resumer.coroutine.become("normal")
 	c.status, c.values = "running", args
@@ -74,8 +80,8 @@ func (c *Coroutine) become(status string) {
 
 // Yield suspends the current coroutine, and returns the values with which it is resumed. Only Lua
 // functions may lie between it and the start of the coroutine.
-func (m *Machine) Yield(values []Value) []Value {
-	own := m.thread
+func (cs *Coroutines) Yield(values []Value) []Value {
+	m, own := cs.m, cs.m.thread
 	c := own.coroutine
 	m.Spend(len(own.callers) + len(values))
 	if c == nil || own.site == nil || slices.ContainsFunc(own.callers[2:], func(f frame) bool { return f.site == nil }) {

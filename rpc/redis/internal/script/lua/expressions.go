@@ -104,7 +104,7 @@ func (c *compiler) variable(e *ast.IdentExpr) expression {
 		name, line := Value(e.Value), e.Line()
 		return func(m *Machine) Value {
 			m.line = line
-			return m.global(name)
+			return m.Globals.get(name)
 		}
 	case index >= 0:
 		return func(m *Machine) Value { return m.function.upvalues[index].value }

@@ -19,10 +19,9 @@ type Machine struct {
 	thread
 	env *Environment
 
-	variables  *Table // global variables of this run
-	allGlobals *Table // _G, once a script has asked for it
+	Globals    Globals
+	Coroutines Coroutines
 	private    []any
-	coroutines []*Coroutine
 	results    []Value // of the statement return
 	returned   [4]Value
 }
@@ -70,6 +69,7 @@ func Abort(err error) { panic(abortion{err}) }
 func Run(env *Environment, account *Account, f func(m *Machine)) (err error) {
 	m := &Machine{env: env, meter: meter{Account: *account, began: time.Now()}}
 	m.stack, m.callers = make([]Value, 0, 24), make([]frame, 0, 3)
+	m.Globals.m, m.Coroutines.m = m, m
 	switch cause := try(func() { f(m) }).(type) {
 	case nil:
 	case *Error:
@@ -79,7 +79,7 @@ func Run(env *Environment, account *Account, f func(m *Machine)) (err error) {
 	default:
 		err = fmt.Errorf("%w: %v", ErrDefect, cause)
 	}
-	for _, c := range m.coroutines {
+	for _, c := range m.Coroutines.started {
 		c.stop()
 	}
 	account.Used = m.total()
@@ -158,49 +158,6 @@ func (m *Machine) fail(level int, format string, args []any) {
 	}
 	m.Allocate(size)
 	m.Raise(m.Where(level) + fmt.Sprintf(format, args...))
-}
-
-// Define adds a global variable for this run.
-func (m *Machine) Define(name, v Value) {
-	if m.variables == nil {
-		m.variables = m.NewTable()
-	}
-	m.Set(m.variables, name, v)
-}
-
-// global returns a global variable that is not in the environment.
-func (m *Machine) global(name Value) Value {
-	if m.variables != nil {
-		if v := m.Get(m.variables, name); v != nil {
-			return v
-		}
-	}
-	if name == "_G" {
-		return m.globalTable()
-	}
-	text, _ := m.ToString(name)
-	m.failHere(unknownGlobal, text)
-	return nil
-}
-
-const unknownGlobal = "Script attempted to access nonexistent global variable '%s'"
-
-func (m *Machine) globalTable() *Table {
-	if m.allGlobals == nil {
-		all := m.NewTable()
-		m.Define("_G", all)
-		for _, part := range []*Table{m.env.Globals, m.variables} {
-			for name, v := range m.Pairs(part) {
-				m.Set(all, name, v)
-			}
-		}
-		all.meta = Frozen(map[string]Value{"__index": Native(func(c Call) []Value {
-			c.Fail(unknownGlobal, c.String(2))
-			return nil
-		})})
-		all.frozen, m.allGlobals = true, all
-	}
-	return m.allGlobals
 }
 
 // Private returns the state that a library keeps during one run. It is identified by its type, and is
