@@ -31,8 +31,8 @@ var (
 // Member is a field of a hash, a member of a set or a sorted set, or an item of a list.
 type Member struct {
 	Name  []byte
-	Value []byte  // only in a hash
-	Score float64 // only in a sorted set
+	Value []byte  // Value is used only in a hash.
+	Score float64 // Score is used only in a sorted set.
 }
 
 // Compare is the order of a sorted set: by score, and then by the bytes of the name.
@@ -43,8 +43,8 @@ func Compare(a, b Member) int {
 	return bytes.Compare(a.Name, b.Name)
 }
 
-// Encode returns the stored form of members that are known to be valid and in order. It stores
-// a score of -0 as 0. Use Build for members from outside.
+// Encode returns the stored form of members that are known to be valid and in order. A score of -0 is
+// stored as 0. Use Build for unchecked members.
 func Encode(t coord.ValueType, members []Member) []byte {
 	data := append(make([]byte, 0, Size(t, members)), format)
 	data = binary.AppendUvarint(data, uint64(len(members)))
@@ -78,7 +78,7 @@ func Size(t coord.ValueType, members []Member) int {
 }
 
 // Build returns the stored form of members, or ErrInvalid if there are none, a name is repeated
-// or a score is NaN. It sorts the members of a sorted set in place.
+// or a score is NaN. The members of a sorted set are sorted in place.
 func Build(t coord.ValueType, members []Member) ([]byte, error) {
 	if t == coord.TypeSortedSet {
 		slices.SortFunc(members, Compare)
@@ -90,13 +90,13 @@ func Build(t coord.ValueType, members []Member) ([]byte, error) {
 }
 
 // Decode returns the members of a stored collection, or ErrInvalid. Names and values refer to
-// data, so they must not be changed. The slice has room for one more member. Decode checks only
+// data, and must not be changed. The slice has room for one more member. Decode checks only
 // the structure; Validate checks everything.
 func Decode(t coord.ValueType, data []byte) ([]Member, error) {
 	return decode(t, data, 0)
 }
 
-// decode applies the limit of Validate before it allocates, because a Member is much larger than its stored form.
+// decode checks maxMembers before allocating, because a Member is much larger than a stored member.
 func decode(t coord.ValueType, data []byte, maxMembers int) ([]Member, error) {
 	if err := checkType(t); err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func (m *Member) decode(t coord.ValueType, data []byte) (rest []byte, ok bool) {
 	return rest, ok
 }
 
-// Validate returns ErrInvalid unless Build could have made data, and ErrTooManyMembers if it has
+// Validate returns ErrInvalid unless Build could have made data, and ErrTooManyMembers if data has
 // more than maxMembers members. A limit of 0 permits any number.
 func Validate(t coord.ValueType, data []byte, maxMembers int) error {
 	members, err := decode(t, data, maxMembers)
@@ -203,7 +203,7 @@ func appendSized(data, text []byte) []byte {
 	return append(binary.AppendUvarint(data, uint64(len(text))), text...)
 }
 
-// cutSized is the inverse of appendSized. Appending to its text cannot overwrite the rest.
+// cutSized is the inverse of appendSized. The capacity of text is limited, so that an append cannot overwrite rest.
 func cutSized(data []byte) (text, rest []byte, ok bool) {
 	length, n := binary.Uvarint(data)
 	if n <= 0 || length > uint64(len(data)-n) {

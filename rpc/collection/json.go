@@ -14,14 +14,14 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// ToJSON returns a stored collection as one line of JSON, or ErrInvalid. It keeps the order of the members:
+// ToJSON returns a stored collection as one line of JSON, or ErrInvalid. The members keep their order:
 //
 //	set, list       ["a","b"]
 //	hash            {"name":"Ada","born":"1815"}
 //	sorted set      {"a":1.5,"b":"inf"}
 //
-// Bytes that are not UTF-8 appear as {"base64":"/w=="} in place of a string. If a hash or a sorted
-// set has such a name, it is an array of pairs: [[{"base64":"/w=="},"value"]].
+// Bytes that are not UTF-8 appear as {"base64":"/w=="} in place of a string. A hash or a sorted
+// set with such a name becomes an array of pairs: [[{"base64":"/w=="},"value"]].
 func ToJSON(t coord.ValueType, data []byte) ([]byte, error) {
 	members, err := Decode(t, data)
 	if err != nil {
@@ -52,7 +52,7 @@ func ToJSON(t coord.ValueType, data []byte) ([]byte, error) {
 	return append(out, end...), nil
 }
 
-// Readable returns a string as it is, and a collection as ToJSON does.
+// Readable returns a string unchanged, and a collection as ToJSON does.
 func Readable(t coord.ValueType, data []byte) ([]byte, error) {
 	if t == coord.TypeString {
 		return data, nil
@@ -69,7 +69,7 @@ func appendText(out, text []byte) []byte {
 	buffer := bytes.NewBuffer(out)
 	encoder := json.NewEncoder(buffer)
 	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(string(text)) // every string can be encoded
+	_ = encoder.Encode(string(text)) // Every string can be encoded.
 	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
 }
 
@@ -80,14 +80,14 @@ func appendScore(out []byte, score float64) []byte {
 	case math.IsInf(score, -1):
 		return append(out, `"-inf"`...)
 	}
-	number, _ := json.Marshal(score) // Decode has rejected NaN
+	number, _ := json.Marshal(score) // Decode has rejected NaN.
 	return append(out, number...)
 }
 
-// FromJSON is the inverse of ToJSON. It accepts pairs for any hash or sorted set, and the members
-// of a sorted set in any order. Its errors are ErrInvalid.
+// FromJSON is the inverse of ToJSON. FromJSON accepts pairs for any hash or sorted set, and the members
+// of a sorted set in any order. All errors wrap ErrInvalid.
 func FromJSON(t coord.ValueType, text []byte) ([]byte, error) {
-	if !utf8.Valid(text) { // the decoder would replace such bytes silently
+	if !utf8.Valid(text) { // The decoder would replace such bytes silently.
 		return nil, fmt.Errorf("%w: the JSON of the %s is not UTF-8", ErrInvalid, t)
 	}
 	p := parser{tokens: json.NewDecoder(bytes.NewReader(text))}
@@ -103,7 +103,7 @@ func FromJSON(t coord.ValueType, text []byte) ([]byte, error) {
 	return Build(t, members)
 }
 
-// parser reads tokens, because a Go map would lose the order of an object. It stops at its first error.
+// parser reads JSON token by token, because a Go map would lose the order of an object. The first error stops the parser.
 type parser struct {
 	tokens *json.Decoder
 	err    error
@@ -150,7 +150,7 @@ func (p *parser) members(t coord.ValueType) (members []Member) {
 		}
 		members = append(members, m)
 	}
-	p.next() // the decoder checks that the bracket matches
+	p.next() // The decoder checks that the bracket matches.
 	return members
 }
 

@@ -11,18 +11,18 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Clients send INFO whenever they connect, so its count of keys must be cheap.
+// These constants keep the count of keys cheap, because clients send INFO whenever they connect.
 const (
 	censusPages    = 10
 	censusTimeout  = time.Second
-	censusLifetime = 10 * time.Second // of a count that has failed or needed several pages
+	censusLifetime = 10 * time.Second // A count that failed or needed several pages is cached this long.
 	maxCensuses    = 4096
 )
 
-// census counts a tenant's keys at the beginning of the ring. They are a random sample, because tokens are hashes.
+// census counts a tenant's keys at the beginning of the ring. The keys are a random sample, because tokens are hashes.
 type census struct {
 	databases [keyname.Databases]struct{ keys, expiring int }
-	share     float64 // of the ring that was counted
+	share     float64 // share is the fraction of the ring that was counted.
 }
 
 func (s *census) add(page *coord.KeysPage) {
@@ -37,10 +37,10 @@ func (s *census) add(page *coord.KeysPage) {
 	}
 }
 
-// estimate returns the number in the whole ring for one in the sample.
+// estimate extrapolates a count in the sample to the whole ring.
 func (s *census) estimate(n int) int64 { return int64(math.Round(float64(n) / s.share)) }
 
-// censuses remembers the expensive counts by tenant. It is safe for concurrent use.
+// censuses caches the expensive counts by tenant. The methods are safe for concurrent use.
 type censuses struct {
 	mu     sync.Mutex
 	recent map[string]recentCensus
@@ -51,7 +51,7 @@ type recentCensus struct {
 	until time.Time
 }
 
-// get returns the last count of a tenant. If that is too old, only one caller learns it, and counts again.
+// get returns a tenant's last count. If the count has expired, valid is false for only one caller, which counts again.
 func (m *censuses) get(tenant string) (last census, valid bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,8 +77,8 @@ func (m *censuses) forget(tenant string) {
 	delete(m.recent, tenant)
 }
 
-// countKeys returns a count of the tenant's keys, which may be a remembered one unless fresh is set. If
-// the keys cannot be listed, it is the last remembered one, or empty.
+// countKeys returns a count of the tenant's keys, which may come from the cache unless fresh is set.
+// If the keys cannot be listed, the result is the last cached count, or empty.
 func (c *connection) countKeys(fresh bool) census {
 	known := &c.server.censuses
 	last, valid := known.get(c.tenant)

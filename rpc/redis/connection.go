@@ -21,18 +21,18 @@ const (
 	maxBatchBytes = 8 << 20
 	// argumentBytes is about what the step and the reply for one argument occupy.
 	argumentBytes = 320
-	// smallCommand is the size up to which a command is not worth counting as memory of its client.
+	// smallCommand is the size in bytes up to which a command does not count as the client's memory.
 	smallCommand = 2 << 10
 	// idleBatch is how many commands an idle connection keeps space for.
 	idleBatch = 32
 )
 
-// connection is the connection of one client.
+// connection serves one client. Only the connection's own goroutine uses the fields.
 type connection struct {
 	server   *Server
 	conn     net.Conn
-	ctx      context.Context // of its operations; it ends with the connection
-	admitted *admission.Conn // conn without TLS
+	ctx      context.Context // ctx is the context of all operations, and ends with the connection.
+	admitted *admission.Conn // admitted is the network connection underneath TLS.
 	memory   *memory
 	socket   *duplex
 	in       *resp.Reader
@@ -42,19 +42,19 @@ type connection struct {
 	resp3  bool
 	tenant string
 	caller *entry.Caller
-	// denied is why commands are rejected until the client has sent AUTH; nil: they are not.
+	// denied is the reason why the client must send AUTH before other commands, or nil.
 	denied error
 	selection
-	// noTenant is like noDatabase, after a failed AUTH for another tenant.
+	// noTenant is set after AUTH for another tenant has failed. Commands on keys are then rejected.
 	noTenant bool
-	// closed is why the gate rejects commands, or nil. It is not renewed while a pipeline
-	// arrives, because clients repeat a whole pipeline whose first command it has rejected.
+	// closed is the reason why the gate rejects commands, or nil. The reason is not cleared in the middle of a
+	// pipeline, because clients repeat a whole pipeline whose first command was rejected.
 	closed error
 
 	transaction transaction
 
 	batch  []job
-	bytes  int // that the batch occupies
+	bytes  int // bytes is the memory that the batch occupies.
 	ending bool
 	round  round
 }
@@ -62,8 +62,8 @@ type connection struct {
 // selection is the result of the last SELECT.
 type selection struct {
 	db int
-	// After SELECT has failed, commands on keys are rejected. Many clients ignore that failure, and
-	// would use the keys of the wrong database.
+	// noDatabase is set after SELECT has failed. Commands on keys are then rejected, because many clients
+	// ignore the failure, and would use the keys of the wrong database.
 	noDatabase bool
 }
 
@@ -92,7 +92,7 @@ func (c *connection) serve() {
 	}
 }
 
-// receive waits for more commands, and finds out whether they may still run.
+// receive waits for more input, and then checks that the gate is open and the client's token is still valid.
 func (c *connection) receive() {
 	within := c.in.Pending()
 	if err := c.in.Fill(); err != nil {
@@ -115,7 +115,7 @@ func (c *connection) receive() {
 	}
 }
 
-// abort ends the connection with a last reply, because its input cannot be parsed any further.
+// abort ends the connection with a last reply, because the input cannot be parsed any further.
 func (c *connection) abort(reply string, reason rejections.Reason) {
 	c.count(reason)
 	c.batch = append(c.batch, newJob(command.BadArguments(reply)))
@@ -126,8 +126,8 @@ func (c *connection) count(reason rejections.Reason) {
 	c.server.opts.Gate.Rejections().Add(rejections.Redis, reason)
 }
 
-// flush runs the batch, and sends each reply when those before it are sent. If the client
-// does not take them, the remaining commands do not run, and the connection ends.
+// flush runs the batch, and sends the replies in order. If the client does not read the replies,
+// the remaining commands do not run, and the connection ends.
 func (c *connection) flush() {
 	if len(c.batch) == 0 {
 		return
@@ -142,7 +142,7 @@ func (c *connection) flush() {
 		}
 		c.drop(done)
 		jobs = jobs[len(done):]
-		_, err = out.Write(nil) // returns the error of an earlier write
+		_, err = out.Write(nil) // An empty write returns the error of an earlier write.
 	}
 	if len(jobs) > 0 {
 		c.drop(jobs)
@@ -155,15 +155,15 @@ func (c *connection) flush() {
 	}
 }
 
-// take adds a command to the batch.
+// take parses a command, and adds the command to the batch.
 func (c *connection) take(args [][]byte) {
 	cmd := c.server.commands.Lookup(args[0])
 	if cmd != nil && cmd.Is(command.Session) {
-		// It changes what the commands before it depend on.
+		// A session command changes the tenant or the protocol, so the earlier commands must run first.
 		if c.flush(); c.ending {
 			return
 		}
-		c.noTenant = c.noTenant || c.namesOtherTenant(cmd, args) // until the command succeeds
+		c.noTenant = c.noTenant || c.namesOtherTenant(cmd, args) // A successful AUTH clears noTenant.
 	}
 	size := len(args) * argumentBytes
 	overhead := size
@@ -183,23 +183,23 @@ func (c *connection) take(args [][]byte) {
 		x.flushes = x.flushes || t.Serial != nil && cmd.Is(command.Write)
 		t = c.queue(t, size)
 	}
-	// The arguments count as a part of the reader's buffer. EXEC takes over its transaction.
+	// The arguments are already counted with the reader's buffer. EXEC takes over the bytes of the queued commands.
 	j, more := newJob(t), t.Reply.Size()+max(queued-c.transaction.bytes, 0)
 	if size += more; size > smallCommand {
 		c.hold(&j, overhead+more)
 	}
 	c.batch, c.bytes = append(c.batch, j), c.bytes+size
 	if t.Serial != nil && cmd.Name == "exec" {
-		c.flush() // its result determines the database of the next command
+		c.flush() // The result of EXEC determines the database of the next command.
 	}
 }
 
-// parse makes a task of a command. If the command is not accepted, the task replies why.
+// parse makes a task of a command. If the command is not accepted, the task's reply is the error.
 func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t command.Task, accepted bool) {
 	switch {
 	case cmd == nil:
 		name := resp.Printable(args[0])
-		if strings.EqualFold(name, "cluster") { // clients ask it to find out, and look for the word
+		if strings.EqualFold(name, "cluster") { // Clients probe with CLUSTER, and look for "cluster" in the error.
 			return command.BadArguments("ERR This instance has cluster support disabled"), false
 		}
 		c.server.opts.Gate.Rejections().AddUnknownCommand(name, c.denied == nil)
@@ -210,7 +210,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case c.denied != nil && !cmd.Is(command.BeforeAuth):
 		c.count(rejections.Unauthenticated)
 		return command.BadArguments("NOAUTH Authentication required."), false
-	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open: // the queued commands would run as another tenant
+	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open: // The queued commands would run as another tenant.
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
@@ -218,7 +218,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case cmd.Name == "ping" && c.loading():
 		return command.Replied(postponement(entry.Explain(c.closed, ""))), true
 	case cmd.Name == "select":
-		c.noDatabase = true // until it succeeds
+		c.noDatabase = true // A successful SELECT clears noDatabase.
 	}
 	t = cmd.Parse(c, args)
 	switch usesKeys := len(t.Steps) > 0 || t.Serial != nil; {

@@ -1,17 +1,19 @@
-// Package redis serves Redis clients: RESP2 and RESP3. It
-// translates, and passes everything else to package entry, as the other protocols do.
-// The wire format is in internal/resp, and the table of commands is in internal/command.
-// This package has the connections: sessions, transactions and the execution of commands.
+// Package redis serves Redis clients over RESP2 and RESP3. Like the other protocols, the package only
+// translates requests for package entry. The wire format is in internal/resp, and the commands are in
+// internal/command. This package has the connections, with sessions, MULTI blocks and pipelining.
 //
-// Each command is a pure function of one key's value, or several of these. A command that
-// only reads runs it on the result of a plain read. A plain SET needs no function. All
-// others are conditional operations, so nothing changes the key in between.
+// A command is parsed into a command.Task, whose steps each pair a key with an operation. For example,
+// connection.take parses a plain SET into a command.Put, connection.start passes the Put to
+// Gate.StartWrite, and connection.flush sends the reply. Likewise, GET is a command.Read, and INCR is a
+// command.Update, which is atomic.
 //
-// The commands that a client has sent together form a batch. Those that name different keys
-// run concurrently, those with the same key one after another. The replies are written
-// in order, before more commands are parsed. So a slow client delays only itself.
+// The commands that a client has sent together form a batch, which runs in rounds. Commands on different
+// keys share a round, and commands on the same key run in order. The replies are written in order,
+// before more commands are parsed. So a slow client delays no other client.
 //
-// A MULTI block, and a command that moves data between keys, is a command.MultiKey. It is one
-// conditional operation if it names one key, and otherwise a transaction. Every other command with
-// several keys is an entry.Group: it is validated and admitted as a whole, but runs key by key.
+// A MULTI block, or a command that moves data between keys, runs as one atomic operation on a single key,
+// or else as a transaction. Every other command with several keys is an entry.Group, which is validated and
+// admitted as a whole, but runs key by key.
+//
+// The command "go test ./rpc/redis ./ops/test/protocols" tests this package.
 package redis

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// writeTimeout is how long a client may take to read a reply, or a part of it.
+	// writeTimeout is how long a client may take to accept one write.
 	writeTimeout = 30 * time.Second
-	// readAheadAfter is how long a write may block before reading continues beside it.
+	// readAheadAfter is how long a write may block before a goroutine starts to read ahead.
 	readAheadAfter = 10 * time.Millisecond
 	readAheadChunk = 32 << 10
 	chunkOverhead  = 64
@@ -20,23 +20,23 @@ const (
 
 // duplex is a connection that keeps receiving while a write blocks. Most clients send a whole
 // pipeline before they read a reply, so both sides would wait once the socket buffers are full.
-// Redis buffers the replies. This buffers the commands, which have no effect yet if the
-// connection breaks, as far as memory has room.
+// Redis buffers the replies. A duplex buffers the commands instead, as far as memory has room.
+// Buffered commands have had no effect if the connection breaks.
 //
-// Only one goroutine may call its methods.
+// Only one goroutine may call the methods.
 type duplex struct {
 	conn    net.Conn
 	memory  resp.Memory
-	trusted func() bool // the client may use memory; called by Write
-	timer   *time.Timer // calls readAhead
+	trusted func() bool // trusted reports whether the client may use memory for reading ahead.
+	timer   *time.Timer // timer calls readAhead.
 
 	mu       sync.Mutex
 	arrived  sync.Cond
 	chunks   [][]byte
-	held     int   // bytes of the chunks
-	err      error // of the read after the chunks
+	held     int   // held is the number of bytes that the chunks occupy.
+	err      error // err is the read error that follows the chunks.
 	writing  bool
-	fetching bool // readAhead is running
+	fetching bool // fetching is set while readAhead runs.
 	closed   bool
 }
 
@@ -70,7 +70,7 @@ func (d *duplex) setWriting(writing bool) {
 	}
 }
 
-// readAhead receives until the write has ended. Its last read may outlast the write.
+// readAhead buffers input until the blocked write has ended. The last read may outlast the write.
 func (d *duplex) readAhead() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -84,7 +84,7 @@ func (d *duplex) readAhead() {
 	}()
 	var buffer []byte
 	for d.writing && d.err == nil {
-		// As much memory as the chunks have remains for the replies.
+		// Leave as much memory for the replies as the chunks occupy.
 		if !d.memory.HasRoom(d.held + readAheadChunk) {
 			d.timer.Reset(10 * readAheadAfter)
 			return
@@ -102,7 +102,7 @@ func (d *duplex) readAhead() {
 	}
 }
 
-// Read returns what was read ahead first.
+// Read returns the buffered input first, and then reads from the connection.
 func (d *duplex) Read(b []byte) (int, error) {
 	d.mu.Lock()
 	for d.fetching && len(d.chunks) == 0 {
@@ -125,7 +125,7 @@ func (d *duplex) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// release frees what was read ahead. It does not close the connection.
+// release frees the buffered input, but does not close the connection.
 func (d *duplex) release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,8 +14,8 @@ var (
 	errAfterFlush = fmt.Errorf("%w: FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them", coord.ErrInvalidRequest)
 )
 
-// rejection is the reply to a command that failed. Its first word never makes a client repeat
-// the command: clients then repeat its whole pipeline, whose other commands may have taken effect.
+// rejection returns the reply to a failed command. The error code never makes a client retry, because a client
+// would repeat the whole pipeline, whose other commands may have taken effect.
 func rejection(f *entry.Failure) resp.Reply {
 	switch f.Reason {
 	case "UNAUTHENTICATED":
@@ -26,8 +26,8 @@ func rejection(f *entry.Failure) resp.Reply {
 	return failure("ERR", f)
 }
 
-// postponement is the reply to a command while the coordinator starts or stops. Clients may
-// repeat it, because the rest of its pipeline is rejected, too.
+// postponement returns the reply to a command while the coordinator starts or stops. Clients may
+// safely retry, because the rest of the pipeline is rejected, too.
 func postponement(f *entry.Failure) resp.Reply {
 	if f.Reason == "STARTING" {
 		return failure("LOADING", f)

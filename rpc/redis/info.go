@@ -15,8 +15,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// redisVersion is the release of Redis whose replies clients can expect. From 8 on, some
-// clients expect a cluster.
+// redisVersion is the release of Redis whose replies clients can expect. Some clients expect
+// a cluster if the version is 8 or later.
 const redisVersion = "7.2.0"
 
 // infoSection is a part of the reply to INFO.

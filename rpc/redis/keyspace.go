@@ -23,7 +23,7 @@ const (
 	// cursorShift leaves 53 bits of a ring token, because some clients keep a cursor in a
 	// floating-point number.
 	cursorShift = 64 - command.CursorBits
-	// walkTimeout limits a command that visits all keys, and maxWalkBytes the memory of its reply.
+	// walkTimeout limits the duration of a command that visits all keys. maxWalkBytes limits the size of the reply.
 	walkTimeout  = 2 * time.Minute
 	maxWalkBytes = 64 << 20
 	// flushWidth is how many deletes of a flush are in flight at once.
@@ -32,7 +32,7 @@ const (
 
 var errWalkBytes = fmt.Errorf("%w: the keys take more than %d bytes; use SCAN", coord.ErrInvalidRequest, maxWalkBytes)
 
-// serveCall serves a request of the connection that is not an operation on one key. It returns an error reply, or nil.
+// serveCall passes a request that concerns no single key through the gate. The result is an error reply, or nil.
 func (c *connection) serveCall(call *entry.Call, timeout time.Duration, handle func(context.Context) error) *resp.Reply {
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
@@ -117,7 +117,7 @@ func (c *connection) Flush(db int) resp.Reply {
 	return resp.OK()
 }
 
-// deleteKeys deletes stored keys until one fails. It sets changed if a delete has taken effect, or may.
+// deleteKeys deletes stored keys until a delete fails. It sets changed if any delete may have taken effect.
 func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *atomic.Bool) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(flushWidth)
@@ -135,8 +135,8 @@ func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *ato
 	return group.Wait()
 }
 
-// eachPage passes the keys of a database to visit, until that returns false or an error. The limits of the
-// tenant may reject the first page. They only delay the others.
+// eachPage passes each page of a database's keys to visit, until visit returns false or an error.
+// The tenant's rate limits may reject the first page, but only delay later pages.
 func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit func(*coord.KeysPage) (more bool, err error)) error {
 	var page coord.KeysPage
 	gate := c.server.opts.Gate
@@ -160,7 +160,7 @@ func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit 
 	}
 }
 
-// retryLimited repeats an operation while the limits reject it, until ctx ends.
+// retryLimited repeats an operation while the tenant's limits reject the operation, until ctx ends.
 func retryLimited(ctx context.Context, operation func() error) error {
 	for ctx.Err() == nil {
 		err := operation()

@@ -29,7 +29,7 @@ func (c *connection) Memory() resp.Memory { return c.memory }
 func (c *connection) Block() *scripts.Request {
 	x := &c.transaction
 	switch {
-	case x.open && x.broken: // nothing is queued any more, so nothing would bound it
+	case x.open && x.broken: // A broken block queues nothing, so no limit would bound a shared request.
 		return c.server.scripts.NewRequest(c)
 	case x.open && x.request == nil:
 		x.request = c.server.scripts.NewRequest(c)

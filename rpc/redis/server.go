@@ -22,19 +22,19 @@ import (
 
 // Options configure a Server. A zero field takes the default in brackets.
 type Options struct {
-	Gate    *entry.Gate // required
-	Version string      // of the software, for INFO
-	// Secure adds TLS to an accepted connection. If it is nil, connections are plaintext.
+	Gate    *entry.Gate // Gate is required.
+	Version string      // Version is the software version that INFO reports.
+	// Secure adds TLS to an accepted connection. If Secure is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
 	// MaxConnections is how many connections may be open at once [1000]; see package admission.
 	MaxConnections int
 	// MaxMembers is how many members a hash, a set, a sorted set or a list may have [4096].
 	MaxMembers int
-	// NoScripts turns EVAL and its relatives off.
+	// NoScripts turns off EVAL, EVALSHA and SCRIPT.
 	NoScripts bool
 }
 
-// Server serves Redis clients. Its methods are safe for concurrent use.
+// Server serves Redis clients. The methods are safe for concurrent use.
 type Server struct {
 	opts        Options
 	connections *admission.Pool
@@ -42,8 +42,8 @@ type Server struct {
 	started     time.Time
 	censuses    censuses
 	scripts     *scripts.Runner
-	operations  sync.Pool // of *entry.Operation
-	writers     sync.Pool // of *bufio.Writer
+	operations  sync.Pool // operations holds *entry.Operation values.
+	writers     sync.Pool // writers holds *bufio.Writer values.
 
 	mu      sync.Mutex
 	open    map[*connection]struct{}
@@ -52,7 +52,7 @@ type Server struct {
 	lastID  atomic.Int64
 }
 
-// New returns a server. Serve starts it.
+// New returns a server that does not accept connections until Serve is called.
 func New(opts Options) (*Server, error) {
 	if opts.Gate == nil || opts.MaxConnections < 0 || opts.MaxMembers < 0 {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
@@ -87,7 +87,7 @@ func (s *Server) Serve(l net.Listener) error {
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return nil
-		case err != nil: // the listener reports it; there may be too many open files
+		case err != nil: // The listener reports the error. There may be too many open files.
 			time.Sleep(acceptPause)
 		default:
 			s.accept(s.connections.Add(conn))
@@ -103,7 +103,7 @@ func (s *Server) accept(conn *admission.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stopped {
-		_ = conn.Close() // nothing was written
+		_ = conn.Close() // Nothing was written, so an error does not matter.
 		return
 	}
 	s.open[c] = struct{}{}
@@ -120,12 +120,12 @@ func (s *Server) run(c *connection) {
 		_ = c.conn.Close()
 		s.opts.Gate.CloseStream()
 	}()
-	_ = s.opts.Gate.OpenStream() // if it fails, so does every command, with the reason
+	_ = s.opts.Gate.OpenStream() // A closed gate also rejects every command, with the reason.
 	var cancel context.CancelFunc
 	c.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()
 	if c.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.acquire(c.caller, c.tenant) {
-		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // the pool ends the wait for a silent client
+		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // The pool's timeout ends a blocked write.
 		return
 	}
 	c.serve()
@@ -134,7 +134,7 @@ func (s *Server) run(c *connection) {
 // Protocol implements entry.Source.
 func (*connection) Protocol() rejections.Protocol { return rejections.Redis }
 
-// interrupt makes connections end after replying to the commands that they have received.
+// interrupt makes each connection end after replying to the commands already received.
 func (s *Server) interrupt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,8 +144,8 @@ func (s *Server) interrupt() {
 	}
 }
 
-// Stop waits until the connections have ended, which they do when the gate drains. If ctx
-// ends first, it closes them.
+// Stop waits until the connections have ended, which happens when the gate drains. If ctx
+// ends first, Stop closes the connections.
 func (s *Server) Stop(ctx context.Context) error {
 	ended := make(chan struct{})
 	go func() {

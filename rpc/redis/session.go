@@ -55,7 +55,7 @@ func parseAuth(c *connection, args [][]byte) command.Task {
 	return command.Replied(resp.OK())
 }
 
-// namesOtherTenant reports whether AUTH or HELLO, even a malformed one, asks for another tenant.
+// namesOtherTenant reports whether an AUTH or HELLO command, even if malformed, asks for another tenant.
 func (c *connection) namesOtherTenant(cmd *command.Command, args [][]byte) bool {
 	at := slices.IndexFunc(args, func(argument []byte) bool { return bytes.EqualFold(argument, []byte("auth")) })
 	if at < 0 || cmd.Name == "reset" || len(args) < at+3 {
@@ -89,7 +89,7 @@ func (c *connection) authenticate(user, password string) (rejection string) {
 	return ""
 }
 
-// noToken is what a client has sent before AUTH.
+// noToken is the empty token of a client that has not sent AUTH.
 var noToken = entry.Token{Want: "AUTH with a token as the password"}
 
 func parseHello(c *connection, args [][]byte) command.Task {
@@ -168,7 +168,7 @@ func parseClient(c *connection, args [][]byte) command.Task {
 	case sub == "HELP" && len(args) == 2:
 		return command.Help("CLIENT", "GETNAME", "ID", "INFO", "LIST", "NO-EVICT (ON|OFF)", "NO-TOUCH (ON|OFF)", "SETINFO <option> <value>", "SETNAME <name>")
 	case sub == "MAINT_NOTIFICATIONS":
-		// Many clients try it on each connection. Redis responds likewise, so it is not counted as a rejection.
+		// Many clients try this subcommand on each connection. Redis replies with the same error, so no rejection is counted.
 		return command.Replied(resp.Error("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP."))
 	case sub == "TRACKING" || sub == "CACHING":
 		return command.BadArguments("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")

@@ -10,8 +10,8 @@ import (
 // tooManyClients is the error of Redis for a connection beyond its limit.
 const tooManyClients = "ERR max number of clients reached"
 
-// claim gives the connection a place, and the memory of a tenant. If there is no place, the
-// connection ends.
+// acquire takes a slot in the connection pool for the caller, and charges the connection's memory to the tenant.
+// If no slot is free, the connection ends.
 func (c *connection) acquire(caller *entry.Caller, tenant string) bool {
 	if c.admitted.Acquire(caller.Holder()) != nil {
 		c.ending = true
@@ -21,8 +21,8 @@ func (c *connection) acquire(caller *entry.Caller, tenant string) bool {
 	return true
 }
 
-// deny rejects commands because of err until the client has sent AUTH, for which it has little
-// time and memory. It does nothing if err is nil.
+// deny rejects commands because of err until the client has sent AUTH. An unauthenticated client gets little
+// time and memory. A nil err denies nothing.
 func (c *connection) deny(err error) {
 	if c.denied = err; err != nil {
 		c.admitted.Yield()
@@ -30,15 +30,15 @@ func (c *connection) deny(err error) {
 	}
 }
 
-// memory is the resp.Memory of a connection: the account of its tenant. Without a tenant there is
-// no room. It is safe for concurrent use.
+// memory implements resp.Memory by charging the account of the connection's tenant. Without a tenant,
+// HasRoom is always false. The methods are safe for concurrent use.
 type memory struct {
 	mu      sync.Mutex
-	account limit.Account // zero: none
+	account limit.Account // account is zero if there is no tenant.
 	held    int
 }
 
-// use moves what is held to another account.
+// use moves the held bytes to another account.
 func (m *memory) use(account limit.Account) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
 )
 
-// newTable returns all commands: those of package command, and those that need a connection.
+// newTable returns the table of all commands, including the commands that need a connection.
 func newTable(runner *scripts.Runner) *command.Table {
 	const signIn = command.BeforeAuth | command.Session
 	const tenants = "The user name is the tenant, and the password its token. It is rejected in a `MULTI` block."
@@ -41,7 +41,7 @@ func newTable(runner *scripts.Runner) *command.Table {
 	)...)
 }
 
-// own completes a command whose parser needs the connection. Scripts have none, so they may not call it.
+// own completes a command whose parser needs the connection. Scripts may not call such a command.
 func own(parse func(*connection, [][]byte) command.Task, cmd command.Command) command.Command {
 	cmd.Flags |= command.NoScript
 	cmd.Parser = func(env command.Env, args [][]byte) command.Task {

@@ -17,14 +17,14 @@ import (
 const (
 	// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
 	maxTransactionBytes = 8 << 20
-	// Each small command of a block may decode or copy a large value. These limit the memory and the time of that.
+	// These constants limit the memory and the time of a block, in which each small command may copy a large value.
 	maxBlockReplyBytes = 64 << 20
 	maxBlockWorkBytes  = 1 << 30
 )
 
 var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice, coord.ErrTransactionLimit, maxTransactionBytes)
 
-// pipelineAdvice ends the error of a transaction beyond a limit.
+// pipelineAdvice is appended to the error for a MULTI block that exceeds a limit.
 const pipelineAdvice = "; if it need not be atomic, use a pipeline without MULTI"
 
 // abortion is the reply to EXEC after a command was rejected.
@@ -32,17 +32,17 @@ const abortion = "EXECABORT Transaction discarded because of previous errors."
 
 // transaction holds what a client has sent from WATCH or MULTI to EXEC.
 type transaction struct {
-	open    bool      // after MULTI
-	broken  bool      // a command was rejected
-	flushes bool      // FLUSHDB or FLUSHALL is queued
-	before  selection // at MULTI. A queued SELECT applies at once to the commands that are queued after it.
-	bytes   int       // that count as memory of the client
+	open    bool      // open is set after MULTI.
+	broken  bool      // broken is set if a command was rejected, so that EXEC must fail.
+	flushes bool      // flushes is set if FLUSHDB or FLUSHALL is queued.
+	before  selection // The selection at MULTI is saved, because a queued SELECT applies at once.
+	bytes   int       // bytes is how much counts as the client's memory.
 	tasks   []command.Task
-	request *scripts.Request              // nil until a task is a script, or EXEC finds keys
-	watched map[string]*coord.Observation // by key; nil until the key was read
+	request *scripts.Request              // request is nil until a script is queued, or EXEC finds keys.
+	watched map[string]*coord.Observation // watched maps each key to its state, or to nil until the read.
 }
 
-// grow accounts for more bytes of the transaction. If they do not fit, it breaks the transaction.
+// grow counts more bytes for the transaction. If the bytes exceed a limit, the transaction becomes broken.
 func (c *connection) grow(bytes int) *entry.Failure {
 	x, err := &c.transaction, error(nil)
 	switch {
@@ -60,7 +60,7 @@ func (c *connection) grow(bytes int) *entry.Failure {
 	return c.fail(err, false)
 }
 
-// discard ends the transaction, and returns it.
+// discard ends the current transaction, and returns the ended transaction.
 func (c *connection) discard() transaction {
 	x := c.transaction
 	c.transaction = transaction{}
@@ -71,7 +71,7 @@ func (c *connection) discard() transaction {
 	return x
 }
 
-// queue adds a command of a size in bytes to the transaction. Invalid arguments are reported by EXEC.
+// queue adds a command of size bytes to the transaction. Invalid arguments are reported later, by EXEC.
 func (c *connection) queue(t command.Task, size int) command.Task {
 	if x := &c.transaction; !x.broken {
 		if failure := c.grow(size); failure != nil {
@@ -168,7 +168,7 @@ func (c *connection) blockTask(x *transaction) command.Task {
 	}
 	t.Guard = func() *resp.Reply {
 		for _, seen := range x.watched {
-			if seen == nil { // WATCH has failed
+			if seen == nil { // The read for WATCH has failed.
 				return new(resp.Error(abortion))
 			}
 		}
@@ -200,14 +200,15 @@ func (x *transaction) run(keys *coord.Draft) resp.Reply {
 	return resp.Array(replies...)
 }
 
-// execSerially runs a transaction. If that succeeds, it applies its last SELECT and runs its serial commands.
+// execSerially runs a MULTI block. If the block succeeds, the block's last SELECT takes effect, and the
+// commands with a Task.Serial run.
 func (c *connection) execSerially(t command.Task, tasks []command.Task, after selection) resp.Reply {
 	jobs := []job{newJob(t)}
 	defer c.drop(jobs)
 	c.advance(jobs)
 	replies := jobs[0].Reply.Elements()
 	if len(replies) == 0 {
-		return jobs[0].Reply // nothing has run
+		return jobs[0].Reply // The block has not run.
 	}
 	c.selection = after
 	for i, bytes := 0, 0; i < len(tasks); i++ {

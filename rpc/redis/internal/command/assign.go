@@ -92,7 +92,7 @@ func parseSetNX(env Env, args [][]byte) Task {
 	}})
 }
 
-// settingWith returns the parser of a command like SETEX whose time has a unit.
+// settingWith returns the parser of SETEX or PSETEX. The unit of the time argument is "EX" or "PX".
 func settingWith(name, unit string) Parser {
 	return func(env Env, args [][]byte) Task {
 		life, rejection := parseLifetime(choice{unit, args[2]}, name)
@@ -140,7 +140,7 @@ func parseMSetEX(env Env, args [][]byte) Task {
 	return allOrNone(assignEach(env, args[2:2+2*n], life), conditionOf(env, options[1]))
 }
 
-// assignEach makes a step of each key and the value that follows it.
+// assignEach returns a task with one step for each pair of key and value.
 func assignEach(env Env, pairs [][]byte, life lifetime) Task {
 	t := Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for pair := range slices.Chunk(pairs, 2) {
@@ -149,7 +149,7 @@ func assignEach(env Env, pairs [][]byte, life lifetime) Task {
 	return t
 }
 
-// allOrNone runs the steps of a task at one moment if a condition holds for all their keys. The reply is 1 or 0.
+// allOrNone runs the steps of a task atomically if a condition holds for every key. The reply is 1 if so, or else 0.
 func allOrNone(t Task, only condition) Task {
 	m := new(MultiKey)
 	m.Declare(&t)

@@ -9,30 +9,30 @@ import (
 
 // Command is a row of the Table.
 type Command struct {
-	Name  string // in lower case
-	Arity int    // the number of arguments, including the name; -n means at least n
+	Name  string // Name is in lower case.
+	Arity int    // Arity is the number of arguments, including the name; -n means at least n.
 	Keys  Keys
 	Flags Flags
-	// Parser turns arguments into a task. Only Parse calls it.
+	// Parser turns arguments into a task. Callers use Parse instead.
 	Parser Parser
-	// Differs tells users how the command differs from that of Redis, in whole sentences of Markdown.
+	// Differs tells users how the command differs from Redis, in whole sentences of Markdown.
 	Differs string
 }
 
-// Parser makes a task of arguments whose number is valid. Those that Command.Keys names are stored
-// keys; ClientKey returns their spelling for a reply. The others are valid only during the call.
+// Parser makes a task of arguments whose number is valid. The arguments that Command.Keys names are stored keys;
+// ClientKey returns the client's spelling. All other arguments are valid only during the call.
 type Parser func(env Env, args [][]byte) Task
 
 // Flags are the properties of a command.
 type Flags uint8
 
 const (
-	ReadOnly   Flags = 1 << iota // reads keys, and changes none
-	Write                        // may change keys
-	NoScript                     // scripts may not call it
-	BeforeAuth                   // permitted before AUTH
-	Session                      // changes the connection, so it runs when it is read, after all earlier commands
-	Immediate                    // runs at once within MULTI, instead of being queued
+	ReadOnly   Flags = 1 << iota // The command reads keys, and changes none.
+	Write                        // The command may change keys.
+	NoScript                     // Scripts may not call the command.
+	BeforeAuth                   // The command is permitted before AUTH.
+	Session                      // The command changes the session, so all earlier commands run first.
+	Immediate                    // The command runs at once within MULTI, instead of being queued.
 )
 
 // Is reports whether the command has one of the flags.
@@ -41,7 +41,7 @@ func (c *Command) Is(flags Flags) bool { return c.Flags&flags != 0 }
 // Accepts reports whether n arguments, including the name, are a valid number.
 func (c *Command) Accepts(n int) bool { return n == c.Arity || c.Arity < 0 && n >= -c.Arity }
 
-// Parse makes a task of the command's name and arguments. It replaces the keys in args with stored keys.
+// Parse makes a task of the command's name and arguments. Parse replaces the keys in args with stored keys.
 func (c *Command) Parse(env Env, args [][]byte) Task {
 	if !c.Accepts(len(args)) {
 		return AbortsMulti(ArityError(c.Name))
@@ -56,14 +56,14 @@ func (c *Command) Parse(env Env, args [][]byte) Task {
 type Env interface {
 	// Own returns an argument that stays valid after Parse has returned.
 	Own(argument []byte) []byte
-	// Database returns the selected database, and Select chooses that of the following commands.
+	// Database returns the selected database. Select changes the database for the following commands.
 	Database() int
 	Select(db int)
 	// MaxMembers returns how many members a collection may have.
 	MaxMembers() int
-	// Now returns the time for TIME.
+	// Now returns the time that the command TIME reports.
 	Now() time.Time
-	// Seed returns the seed for the random choices of one command. Each call returns another one.
+	// Seed returns the seed for the random choices of one command. Each call returns a new seed.
 	// A script that runs again for the same request must get the same sequence.
 	Seed() uint64
 }
@@ -86,16 +86,16 @@ func keyOnly(op Op) Parser {
 	return func(_ Env, args [][]byte) Task { return OnKey(args[1], op) }
 }
 
-// Keep is the result of a function that leaves the key as it is.
+// Keep returns the result of a Func that leaves the key unchanged.
 func Keep(reply resp.Reply) (coord.Mutation, resp.Reply) { return coord.Mutation{}, reply }
 
-// store is the result of a function that sets the value, whose type the step determines. It expires in
-// nanoseconds since 1970, or never if that is 0.
+// store returns the result of a Func that sets the value. The Op determines the value's type.
+// The expiry is in nanoseconds since 1970, and 0 means never.
 func store(value []byte, expires int64, reply resp.Reply) (coord.Mutation, resp.Reply) {
 	return coord.Mutation{Kind: coord.MutationSet, Value: value, Expires: expires}, reply
 }
 
-// drop is the result of a function that deletes the key.
+// drop returns the result of a Func that deletes the key.
 func drop(reply resp.Reply) (coord.Mutation, resp.Reply) {
 	return coord.Mutation{Kind: coord.MutationDelete}, reply
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// connectionCommands returns the commands of a connection that scripts may call, too.
+// connectionCommands returns the connection commands that scripts may call, too.
 func connectionCommands() []Command {
 	const noReplicas = "The reply is `OK`, and nothing changes: every coordinator reads and writes."
 	return []Command{

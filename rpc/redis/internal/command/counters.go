@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// counterIn parses the number in a key. That of an absent key is 0.
+// counterIn parses the number that a key holds. An absent key counts as 0.
 func counterIn[N any](found *coord.State, parse func([]byte) (N, bool)) (n N, valid bool) {
 	if !found.Exists {
 		return n, true
@@ -50,7 +50,7 @@ func add(by int64) Func {
 }
 
 func parseIncrByFloat(_ Env, args [][]byte) Task {
-	by, validIncrement := ParseLongDouble(args[2]) // WRONGTYPE takes precedence
+	by, validIncrement := ParseLongDouble(args[2]) // The error is reported later, because WRONGTYPE takes precedence.
 	return OnKey(args[1], &Update{Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		n, valid := counterIn(found, ParseLongDouble)
 		if !valid || !validIncrement {
@@ -65,7 +65,7 @@ func parseIncrByFloat(_ Env, args [][]byte) Task {
 	}})
 }
 
-// boundedIncrement is the arithmetic of INCREX. It returns the next value, or nil if the key stays as it is.
+// boundedIncrement is the arithmetic of INCREX. The result next is the new value, or nil if the key is unchanged.
 type boundedIncrement func(found *coord.State) (next []byte, reply resp.Reply)
 
 const (
@@ -109,8 +109,8 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 	}})
 }
 
-// parseOperands replaces the defaults of the increment and the bounds of INCREX with those that are given.
-// It returns the name of the first one that is invalid.
+// parseOperands parses the increment and the bounds of INCREX. An omitted operand keeps the default in into.
+// The result is the name of the first invalid operand, or empty.
 func parseOperands[N any](operands [3]choice, parse func([]byte) (N, bool), into ...*N) (invalid string) {
 	for i, name := range []string{"Increment", "LBOUND", "UBOUND"} {
 		if operands[i].name == "" {

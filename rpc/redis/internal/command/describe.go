@@ -24,7 +24,7 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 		return Replied(resp.Integer(int64(len(t.byName))))
 	case sub == "HELP" && len(args) == 2:
 		return Help("COMMAND", "COUNT", "DOCS", "GETKEYS <command> [<arg> ...]", "INFO [<command-name> ...]", "LIST")
-	case sub == "DOCS": // redis-cli then uses its own, which have the arguments
+	case sub == "DOCS": // An empty reply makes redis-cli use its built-in documentation.
 		return Replied(resp.Map())
 	case sub == "GETKEYS" && len(args) > 2:
 		return t.keysOf(env, args[2:])
@@ -46,15 +46,15 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 	return Replied(resp.Array(found...))
 }
 
-// maxDescribed limits the arguments of COMMAND INFO, whose reply is much larger than they are.
+// maxDescribed limits the number of arguments of COMMAND INFO, because each argument adds much to the reply.
 const maxDescribed = 1024
 
-// SubcommandError is the error reply to an unknown subcommand, or to one with wrong arguments.
+// SubcommandError returns the error reply for an unknown subcommand, or a subcommand with wrong arguments.
 func SubcommandError(command string, sub []byte) string {
 	return "ERR unknown subcommand or wrong number of arguments for '" + resp.Printable(sub) + "'. Try " + command + " HELP."
 }
 
-// Help is the reply to the subcommand HELP. It lists the other subcommands with their arguments.
+// Help returns the task of the subcommand HELP, which lists the other subcommands.
 func Help(command string, subcommands ...string) Task {
 	lines := []resp.Reply{resp.Status(command + " <subcommand> [<arg> ...]. Subcommands are:")}
 	for _, s := range subcommands {

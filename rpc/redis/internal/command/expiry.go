@@ -23,7 +23,7 @@ func expiryCommands() []Command {
 	}
 }
 
-// expiring returns the parser of a command like EXPIRE whose time has a unit.
+// expiring returns the parser of a command like EXPIRE. The unit of the time argument is EX, PX, EXAT or PXAT.
 func expiring(name, unit string) Parser {
 	return func(_ Env, args [][]byte) Task {
 		life, rejection := parseTimeIn(unit, args[2], name)
@@ -61,7 +61,7 @@ func expiring(name, unit string) Parser {
 	}
 }
 
-// storeUntil is store, except that it deletes the key if the value would have expired already.
+// storeUntil is like store, but deletes the key if the expiry has already passed.
 func storeUntil(value []byte, expires int64, now time.Time, reply resp.Reply) (coord.Mutation, resp.Reply) {
 	if expires != 0 && expires <= now.UnixNano() {
 		return drop(reply)
@@ -76,8 +76,8 @@ func persist(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 	return store(found.Value, 0, resp.Integer(1))
 }
 
-// reportExpiry returns the function of a command like TTL. Its reply is -1 for a value that does not expire,
-// and -2 if there is none.
+// reportExpiry returns the Func of a command like TTL. The reply is -1 for a value that does not expire,
+// and -2 for an absent key.
 func reportExpiry(kind lifetimeKind, unit time.Duration) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		until := time.Duration(found.Expires)

@@ -6,8 +6,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Glob is a pattern of Redis, which matches bytes. It has one element for each byte of a
-// key, and one for each run of stars.
+// Glob is a compiled Redis glob pattern, which matches bytes. Each element matches either one byte of a
+// key, or stands for consecutive stars.
 type Glob []element
 
 // element is a set of bytes, or a star.
@@ -82,15 +82,15 @@ func compileClass(pattern []byte) (e element, rest []byte) {
 	return e, pattern[min(1, len(pattern)):]
 }
 
-// Matches reports whether the whole key matches. After a mismatch it returns only to the last
-// star, so its time is at most quadratic in the length of the key (Cox, "Glob Matching Can Be
+// Matches reports whether the whole key matches. A mismatch backtracks only to the last
+// star, so the time is at most quadratic in the length of the key (Cox, "Glob Matching Can Be
 // Simple And Fast Too", 2017).
 func (g Glob) Matches(key string) bool {
 	return g.MatchesWithin(key, new(math.MaxInt))
 }
 
-// MatchesWithin is Matches for text that may be longer than a key. It subtracts its comparisons
-// from steps, and gives up if they become negative.
+// MatchesWithin is like Matches, for text that may be longer than a key. Each comparison decrements *steps,
+// and the match fails when *steps becomes negative.
 func (g Glob) MatchesWithin(key string, steps *int) bool {
 	star, resume := -1, 0
 	for e, k := 0, 0; e < len(g) || k < len(key); {

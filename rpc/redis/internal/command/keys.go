@@ -23,7 +23,7 @@ func keyCommands() []Command {
 	}
 }
 
-// inspecting is the parser of a command that reads its one argument, a key of any type.
+// inspecting returns the parser of a command that reads a single key of any type.
 func inspecting(run Func) Parser {
 	return keyOnly(&Read{Run: run, Other: PreserveOther})
 }
@@ -72,7 +72,7 @@ func typeOf(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 	return Keep(resp.Status(found.Type.String()))
 }
 
-// copyKey gives a key the value, the type and the expiry of another one.
+// copyKey copies the value, the type and the expiry from one key to another key.
 func copyKey(keys *coord.Draft, from, to string) {
 	source := keys.Get(from)
 	keys.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires})

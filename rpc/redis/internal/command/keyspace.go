@@ -10,12 +10,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// Keyspace is all keys of a tenant. Its pages have stored keys, among them all whose original begins
-// with the prefix. Failed is an error reply.
+// Keyspace lists and deletes a tenant's keys. A listing has stored keys. A listing includes every key whose
+// client spelling begins with prefix, and may include more. The result failed is an error reply, or nil.
 type Keyspace interface {
 	// Page returns up to limit keys of a database, and the cursor of the next page. Cursor 0 is both the start and the end.
 	Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply)
-	// Walk passes each key of a database to visit once. It fails if that takes too long, or if the bytes that visit has kept are too many.
+	// Walk passes each key of a database to visit once. Walk fails after a timeout, or if visit keeps too many bytes.
 	Walk(db int, prefix string, visit func(key string) (kept int, more bool)) (failed *resp.Reply)
 	// Flush deletes the keys of a database, or of coord.AllDatabases.
 	Flush(db int) resp.Reply
@@ -39,14 +39,13 @@ func keyspaceCommands() []Command {
 	}
 }
 
-// scanPage is how many keys SCAN examines if the client does not say, and maxScanPage how many
-// at most.
+// SCAN examines scanPage keys by default, and at most maxScanPage keys.
 const (
 	scanPage    = 10
 	maxScanPage = 1000
 )
 
-// CursorBits is the size of a cursor of SCAN.
+// CursorBits is the number of bits in a cursor of SCAN.
 const CursorBits = 53
 
 func parseScan(env Env, args [][]byte) Task {
@@ -82,7 +81,7 @@ func parseScan(env Env, args [][]byte) Task {
 		return Replied(resp.Array(resp.String("0"), resp.Array()))
 	}
 	return Task{Serial: func(space Keyspace) resp.Reply {
-		// One key more makes progress, because the last one is also the first of the next page.
+		// Ask for one extra key, because the last key of a page is also the first key of the next page.
 		page, next, failed := space.Page(db, string(prefix), cursor, int(min(count, maxScanPage-1))+1)
 		if failed != nil {
 			return *failed
@@ -129,7 +128,7 @@ func parseDBSize(env Env, _ [][]byte) Task {
 	}}
 }
 
-// parseRandomKey takes a key behind a random cursor, or else the first one.
+// parseRandomKey is the parser of RANDOMKEY, which picks a key after a random cursor, or else the first key.
 func parseRandomKey(env Env, _ [][]byte) Task {
 	db := env.Database()
 	return Task{Serial: func(space Keyspace) (reply resp.Reply) {

@@ -10,13 +10,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// maxLCSCells limits the product of the lengths of two strings, to which the time of LCS is proportional.
+// maxLCSCells limits the product of the two strings' lengths, because the time of LCS is proportional to the product.
 const maxLCSCells = 1 << 22
 
 // lcsOptions select the reply of LCS.
 type lcsOptions struct {
 	length, indexes, withLengths bool
-	shortest                     int64 // of the matches in the reply
+	shortest                     int64 // shortest is the minimum length of a match in the reply.
 }
 
 func parseLCS(_ Env, args [][]byte) Task {
@@ -91,11 +91,11 @@ func (o lcsOptions) reply(a []byte, runs []commonRun) resp.Reply {
 	return resp.Map(resp.String("matches"), resp.Array(matches...), resp.String("len"), resp.Integer(int64(len(common))))
 }
 
-// commonRun is consecutive bytes of a common subsequence, and where they begin in each string.
+// commonRun is a contiguous part of a common subsequence. The fields a and b are the offsets in the two strings.
 type commonRun struct{ a, b, length int }
 
-// commonRuns returns a longest common subsequence, from its end (Wagner and Fischer, 1974). Of the
-// table of lengths it keeps one row, and for each cell the bit that the way back needs.
+// commonRuns returns a longest common subsequence, last run first (Wagner and Fischer, 1974). To save memory,
+// the function keeps only one row of the table of lengths, and one bit per cell for backtracking.
 func commonRuns(a, b []byte) (runs []commonRun) {
 	if len(a) == 0 || len(b) == 0 {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// lifetime is how long a value that is written lasts. The zero lifetime is for ever.
+// lifetime says when a written value expires. The zero lifetime never expires.
 type lifetime struct {
 	kind         lifetimeKind
 	milliseconds int64
@@ -19,9 +19,9 @@ type lifetimeKind uint8
 
 const (
 	forever  lifetimeKind = iota
-	kept                  // as long as the value that was found
-	relative              // to the time of the write
-	absolute              // counted from 1970
+	kept                  // The new value keeps the expiry of the old value.
+	relative              // The milliseconds count from the time of the write.
+	absolute              // The milliseconds count from 1970.
 )
 
 // latestMilliseconds is the latest expiry that can be stored, in the year 2262.
@@ -42,7 +42,7 @@ func (l lifetime) end(found *coord.State, now time.Time) int64 {
 	if l.milliseconds >= latestMilliseconds-from/int64(time.Millisecond) {
 		return latestMilliseconds * int64(time.Millisecond)
 	}
-	return max(from+max(l.milliseconds, -latestMilliseconds)*int64(time.Millisecond), 1) // 0 would mean never
+	return max(from+max(l.milliseconds, -latestMilliseconds)*int64(time.Millisecond), 1) // 0 would mean no expiry.
 }
 
 // isPlain reports whether a write without consensus can express the lifetime.
@@ -50,7 +50,7 @@ func (l lifetime) isPlain() bool {
 	return l.kind == forever || l.kind == relative && l.milliseconds <= entry.MaxTTL.Milliseconds()
 }
 
-// parseTimeIn parses a time in a unit: EX, PX, EXAT or PXAT. It may be in the past.
+// parseTimeIn parses a time in a unit: EX, PX, EXAT or PXAT. The time may be in the past.
 func parseTimeIn(unit string, text []byte, command string) (l lifetime, rejection string) {
 	n, valid := entry.ParseNumber(text)
 	if !valid {
@@ -71,7 +71,7 @@ func parseTimeIn(unit string, text []byte, command string) (l lifetime, rejectio
 	return lifetime{relative, n}, ""
 }
 
-// parseLifetime parses the option of a command that writes a string.
+// parseLifetime parses the expiry option of a command like SET.
 func parseLifetime(option choice, command string) (l lifetime, rejection string) {
 	switch option.name {
 	case "", "PERSIST":

@@ -9,18 +9,18 @@ import (
 )
 
 // LongDouble is a number of the 80-bit format in which Redis on amd64 computes INCRBYFLOAT and
-// HINCRBYFLOAT. It is immutable, and never NaN. The zero value is 0.
+// HINCRBYFLOAT. A LongDouble is immutable, and never NaN. The zero value is 0.
 type LongDouble struct{ f big.Float }
 
 const (
 	mantissaBits = 64
-	// A number other than 0 is m × 2^e with 0.5 ≤ |m| < 1, and e between these.
+	// A nonzero number is m × 2^e with 0.5 ≤ |m| < 1 and minExponent ≤ e ≤ maxExponent.
 	minExponent, maxExponent = -16444, 16384
 	// maxLongDoubleBytes is the size of the longest text that Redis parses.
 	maxLongDoubleBytes = 5<<10 - 1
 )
 
-// ParseLongDouble parses a number, which may be infinite. It reports false for other text, and for a
+// ParseLongDouble parses a number, which may be infinite. The result valid is false for other text, and for a
 // number that is too large or too small.
 func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
 	if len(text) > maxLongDoubleBytes {
@@ -30,13 +30,13 @@ func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
 	switch lower {
 	case "inf", "+inf", "-inf", "infinity", "+infinity", "-infinity":
 		n.f.SetInf(lower[0] == '-')
-		return n, len(lower) == len(text) // ToLower also maps a letter outside ASCII to i
+		return n, len(lower) == len(text) // ToLower also maps a letter outside ASCII to i.
 	}
 	mantissa, scale, valid := splitNumber(lower)
 	switch {
 	case !valid || strings.Trim(mantissa, "0.") == "":
 		return n, valid
-	case scale > int64(maxExponent+len(text)) || scale < int64(minExponent-len(text)): // the exact fraction would be huge
+	case scale > int64(maxExponent+len(text)) || scale < int64(minExponent-len(text)): // The exact fraction would be huge.
 		return n, false
 	}
 	exact, valid := new(big.Rat).SetString(lower)
@@ -47,7 +47,7 @@ func ParseLongDouble(text []byte) (n LongDouble, valid bool) {
 	return n, minExponent <= exponent && exponent <= maxExponent
 }
 
-// splitNumber returns the digits and the exponent of a decimal or hexadecimal number of C in lower case.
+// splitNumber returns the digits and the exponent of a decimal or hexadecimal number in C syntax and lower case.
 func splitNumber(text string) (mantissa string, exponent int64, valid bool) {
 	if text != "" && (text[0] == '+' || text[0] == '-') {
 		text = text[1:]
@@ -57,7 +57,7 @@ func splitNumber(text string) (mantissa string, exponent int64, valid bool) {
 		text, digits, mark = rest, digits+"abcdef", "p"
 	}
 	mantissa, scale, scaled := strings.Cut(text, mark)
-	exponent, err := strconv.ParseInt(scale, 10, 64) // an exponent that is out of range becomes the nearest one
+	exponent, err := strconv.ParseInt(scale, 10, 64) // ParseInt clamps an exponent that is out of range.
 	if scaled && errors.Is(err, strconv.ErrSyntax) {
 		return "", 0, false
 	}
@@ -68,7 +68,7 @@ func splitNumber(text string) (mantissa string, exponent int64, valid bool) {
 // IsInf reports whether the number is infinite.
 func (n LongDouble) IsInf() bool { return n.f.IsInf() }
 
-// Add returns the rounded sum. It reports false if that is not finite.
+// Add returns the rounded sum, and whether the sum is finite.
 func (n LongDouble) Add(m LongDouble) (sum LongDouble, finite bool) {
 	if n.IsInf() || m.IsInf() {
 		return sum, false
@@ -79,7 +79,7 @@ func (n LongDouble) Add(m LongDouble) (sum LongDouble, finite bool) {
 
 // Text returns a finite number with up to 17 decimals and no exponent.
 func (n LongDouble) Text() []byte {
-	if n.f.MantExp(nil) < -mantissaBits { // the conversion would compute thousands of decimals
+	if n.f.MantExp(nil) < -mantissaBits { // The conversion would compute thousands of decimals.
 		return []byte("0")
 	}
 	text := bytes.TrimSuffix(bytes.TrimRight(n.f.Append(nil, 'f', 17), "0"), []byte("."))

@@ -5,14 +5,14 @@ import (
 	"strings"
 )
 
-// choice is which of several options that exclude each other a client has given.
+// choice is the option that a client has picked from a set of mutually exclusive options.
 type choice struct {
-	name     string // in upper case; empty: none
-	argument []byte // valid only during Parse
+	name     string // name is in upper case, or empty if no option was given.
+	argument []byte // argument is valid only during Parse.
 }
 
-// parseChoices parses options in any order and case. Each element of syntax lists the alternatives of the element of
-// chosen with the same index. If an option is repeated, the last one counts.
+// parseChoices parses options in any order and case. syntax[i] lists mutually exclusive options, and chosen[i]
+// receives the client's choice. If an option is repeated, the last occurrence counts.
 func parseChoices(args [][]byte, chosen []choice, syntax ...[]string) (repeated, valid bool) {
 	for ; len(args) > 0; args = args[1:] {
 		var next choice

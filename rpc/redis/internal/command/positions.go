@@ -11,13 +11,13 @@ import (
 
 // Keys says which arguments of a command are keys. The name of the command has position 0.
 type Keys struct {
-	First, Last int  // positions of a range of keys; 0: none. Last is -1 for the last argument.
-	Count       int  // position of an argument that says how many keys follow it; 0: none
-	Paired      bool // a value follows each key
-	Names       bool // they need not be keys, so the parser gets them unchecked and unchanged
+	First, Last int  // First and Last delimit a range of keys. 0 means no range, and -1 the last argument.
+	Count       int  // Count is the position of an argument that says how many keys follow, or 0.
+	Paired      bool // Paired is set if a value follows each key.
+	Names       bool // Names is set if the arguments need not be keys. The parser gets such names unchanged.
 }
 
-// The positions that most commands have.
+// These functions return the key positions that most commands have.
 func oneKey() Keys  { return Keys{First: 1, Last: 1} }
 func twoKeys() Keys { return Keys{First: 1, Last: 2} }
 func allKeys() Keys { return Keys{First: 1, Last: -1} }
@@ -29,7 +29,7 @@ func (k Keys) step() int {
 	return 1
 }
 
-// each visits the positions of the keys. It reports false if their count is invalid, which the parser must reject.
+// each visits the positions of the keys. The result is false for an invalid key count, which the parser must reject.
 func (k Keys) each(args [][]byte, visit func(position int)) bool {
 	last := k.Last
 	if last < 0 {
@@ -51,7 +51,7 @@ func (k Keys) each(args [][]byte, visit func(position int)) bool {
 	return true
 }
 
-// store replaces the keys in args with the stored keys of a database. It returns an error reply if one is too long.
+// store replaces the keys in args with the stored keys of a database. If a key is too long, refusal is the error reply.
 func (k Keys) store(db int, args [][]byte) (refusal string) {
 	if k.Names {
 		return ""
@@ -67,7 +67,7 @@ func (k Keys) store(db int, args [][]byte) (refusal string) {
 	return refusal
 }
 
-// ClientKey returns a stored key as the client has spelled it.
+// ClientKey returns the client's spelling of a stored key.
 func ClientKey(stored string) string {
 	_, key, _ := keyname.Parse(stored)
 	return key

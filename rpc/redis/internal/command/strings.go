@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// keyByKey is the difference of the commands that have one step for each key.
+// keyByKey is the Command.Differs text of the commands that have one step for each key.
 const keyByKey = "Outside `MULTI` and scripts, it runs key by key, and is not atomic."
 
 func stringCommands() []Command {
@@ -150,7 +150,7 @@ func parseGetRange(_ Env, args [][]byte) Task {
 		if from > to || first < 0 && first > last {
 			return Keep(resp.Bulk(nil))
 		}
-		return Keep(resp.Bulk(bytes.Clone(found.Value[from : to+1]))) // a slice would keep the whole value in memory
+		return Keep(resp.Bulk(bytes.Clone(found.Value[from : to+1]))) // A subslice would keep the whole value in memory.
 	}})
 }
 
@@ -184,7 +184,7 @@ func parseSetRange(env Env, args [][]byte) Task {
 	return t
 }
 
-// overwrite stores a copy of a string with a part at an offset. Zeros fill a gap.
+// overwrite stores a copy of the found string, with part written at offset. Zero bytes fill any gap.
 func overwrite(found *coord.State, offset int64, part []byte) (coord.Mutation, resp.Reply) {
 	if offset > int64(coord.MaxValueBytes-len(part)) {
 		return Keep(resp.Error("ERR string exceeds maximum allowed size (" + strconv.Itoa(coord.MaxValueBytes) + " bytes)"))

@@ -6,20 +6,20 @@ import (
 	"strings"
 )
 
-// Family is commands that belong together. Its name is that of their group in Redis, such as "sorted-set".
+// Family is a group of related commands. Name is the group's name in Redis, such as "sorted-set".
 type Family struct {
 	Name     string
 	Commands []Command
 }
 
-// Table is all commands. It determines how they are parsed, who may call them, what COMMAND
-// reports and what the documentation says. It is safe for concurrent use.
+// Table holds all commands. The table determines parsing, permissions, the reply to COMMAND
+// and the generated documentation. The methods are safe for concurrent use.
 type Table struct {
 	byName   map[string]*Command
 	families []Family
 }
 
-// NewTable returns the commands of this package together with others. Families of the same name are merged.
+// NewTable returns a table of this package's commands and further families. Families of the same name are merged.
 func NewTable(others ...Family) *Table {
 	t := &Table{byName: map[string]*Command{}}
 	for _, f := range append([]Family{
@@ -43,10 +43,10 @@ func NewTable(others ...Family) *Table {
 	return t
 }
 
-// maxNameBytes is more than the name of any command has.
+// maxNameBytes exceeds the length of every command's name.
 const maxNameBytes = 32
 
-// Lookup returns the command of a name in any case, or nil.
+// Lookup returns the command with the given name, ignoring case, or nil.
 func (t *Table) Lookup(name []byte) *Command {
 	var buffer [maxNameBytes]byte
 	lower := buffer[:copy(buffer[:], name)]
@@ -58,10 +58,10 @@ func (t *Table) Lookup(name []byte) *Command {
 	return t.byName[string(lower)]
 }
 
-// Families returns the commands by family. The caller must not change them.
+// Families returns the commands by family. The caller must not change the result.
 func (t *Table) Families() []Family { return t.families }
 
-// All returns the commands in the order of their names.
+// All returns the commands, sorted by name.
 func (t *Table) All() []*Command {
 	return slices.SortedFunc(maps.Values(t.byName), func(a, b *Command) int { return strings.Compare(a.Name, b.Name) })
 }

@@ -1,3 +1,3 @@
-// Package resp is the Redis wire format: it parses commands, and encodes replies in RESP2 or
+// Package resp is the Redis wire format. The package parses commands, and encodes replies in RESP2 or
 // RESP3. See https://redis.io/docs/latest/develop/reference/protocol-spec/.
 package resp

@@ -7,7 +7,7 @@ import (
 )
 
 // AppendDouble appends a number as Redis 7.2 and later print a score: an integer up to 2^62 in full, and
-// any other number with the shortest digits that identify it. An exponent is not padded.
+// any other number with the fewest digits that parse to the same value. An exponent is not padded.
 func AppendDouble(b []byte, f float64) []byte {
 	switch {
 	case math.IsNaN(f):

@@ -7,7 +7,7 @@ import (
 )
 
 // ErrForeign means that the client speaks HTTP or TLS. A web page can send such a request to
-// any port, and the lines of its body must not run as commands.
+// any port, and the lines of the request's body must not run as commands.
 var ErrForeign = errors.New("this port expects the Redis protocol, not HTTP or a TLS handshake")
 
 var errQuotes = errors.New("unbalanced quotes in request")
@@ -15,7 +15,7 @@ var errQuotes = errors.New("unbalanced quotes in request")
 // tlsHandshake is the first byte of a TLS connection.
 const tlsHandshake = 0x16
 
-// inline splits a command in plain text into its arguments, as Redis does.
+// inline splits a command in plain text into arguments, as Redis does.
 func inline(line []byte) (args [][]byte, err error) {
 	if isHTTP(line) {
 		return nil, ErrForeign
@@ -35,7 +35,7 @@ func inline(line []byte) (args [][]byte, err error) {
 	}
 }
 
-// isHTTP recognises a request line, and the header that every browser sends after it.
+// isHTTP recognises an HTTP request line, and the Host header that every browser sends.
 func isHTTP(line []byte) bool {
 	first, rest, _ := bytes.Cut(line, []byte(" "))
 	target, version, _ := bytes.Cut(rest, []byte(" "))
@@ -45,7 +45,7 @@ func isHTTP(line []byte) bool {
 
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
-// firstWord returns the argument at the start of a line. A quote may begin anywhere in it, and ends it.
+// firstWord returns the argument at the start of a line. A quote may open anywhere; the closing quote ends the argument.
 func firstWord(line []byte) (word, rest []byte, err error) {
 	word = []byte{}
 	for ; len(line) > 0 && !isSpace(line[0]); line = line[1:] {
@@ -74,7 +74,7 @@ func appendQuoted(word, text []byte, quote byte) (_, rest []byte, err error) {
 	return nil, nil, errQuotes
 }
 
-// unescape returns the byte that an escape of at least two bytes stands for, and its size.
+// unescape decodes the escape sequence at the start of text, which has at least two bytes. Size is the sequence's length.
 func unescape(text []byte) (c byte, size int) {
 	var decoded [1]byte
 	if len(text) >= 4 && text[1] == 'x' {

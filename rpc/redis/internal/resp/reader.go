@@ -9,16 +9,16 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Limits of one command.
+// These limits apply to one command.
 const (
 	maxArguments    = 1 << 16
 	maxCommandBytes = 2*coord.MaxValueBytes + 1<<20
-	maxLineBytes    = 64 << 10 // of a command in plain text
+	maxLineBytes    = 64 << 10 // maxLineBytes limits an inline command, which is plain text.
 )
 
 const (
-	idleBuffer  = 1 << 10  // for a connection that waits for commands
-	largeBuffer = 32 << 10 // from this size on, buffers count as memory; a token fits into a smaller one
+	idleBuffer  = 1 << 10  // An idle connection keeps a buffer of this size.
+	largeBuffer = 32 << 10 // Buffers of at least this size count as memory. An AUTH token fits into less.
 )
 
 // Memory limits the bytes that all clients together may occupy.
@@ -28,19 +28,19 @@ type Memory interface {
 }
 
 // Reader splits what a client sends into commands: arrays of bulk strings, or lines of
-// words. Its buffer grows with the bytes received, never with a length that a client declares.
-// It is not safe for concurrent use.
+// words. The buffer grows with the bytes received, never with a length that a client declares.
+// A Reader is not safe for concurrent use.
 type Reader struct {
 	from   io.Reader
 	memory Memory
 
 	buf      []byte
-	start    int    // of the command that is being parsed
-	at       int    // what comes before is parsed
-	missing  int    // arguments of the command that are not complete; 0 between commands
-	spans    []span // of the complete ones
+	start    int    // start is the offset in buf of the command that is being parsed.
+	at       int    // The bytes buf[:at] are parsed.
+	missing  int    // missing counts the command's incomplete arguments, and is 0 between commands.
+	spans    []span // spans locates the complete arguments.
 	args     [][]byte
-	detached bool // an argument from Own refers to buf
+	detached bool // detached is set if a result of Own refers to buf.
 }
 
 // span is where an argument is, counted from the start of the command.
@@ -54,11 +54,11 @@ var ErrNoMemory = errors.New("too many bytes of commands are in memory")
 // NewReader returns a Reader whose large buffers count against memory until Close.
 func NewReader(from io.Reader, memory Memory) *Reader { return &Reader{from: from, memory: memory} }
 
-// Pending reports whether a part of the next command has arrived, or the buffer had no room for it.
+// Pending reports whether a part of the next command has arrived, or may be waiting because the buffer is full.
 func (r *Reader) Pending() bool { return r.start < len(r.buf) || len(r.buf) == cap(r.buf) }
 
-// Next returns the next command. More is true if it is not complete: Fill must be called
-// first. The arguments are valid until then.
+// Next returns the next command. If more is true, the command is incomplete, and the caller must call Fill.
+// The arguments are valid until the next Fill.
 func (r *Reader) Next() (args [][]byte, more bool, err error) {
 	if r.missing == 0 {
 		if r.at < len(r.buf) && r.buf[r.at] == tlsHandshake {
@@ -73,7 +73,7 @@ func (r *Reader) Next() (args [][]byte, more bool, err error) {
 			args, err = inline(line)
 			return args, false, err
 		}
-		if bytes.HasPrefix(line, []byte("*-")) { // an empty array
+		if bytes.HasPrefix(line, []byte("*-")) { // A negative length counts as an empty array.
 			line = []byte("*0")
 		}
 		if r.missing, err = size(line[1:], maxArguments); err != nil {
@@ -113,7 +113,7 @@ func (r *Reader) Next() (args [][]byte, more bool, err error) {
 	return r.args, false, nil
 }
 
-// line returns the next line without its end. Ok is false if it is not complete.
+// line returns the next line without the line break. The result ok is false if the line is incomplete.
 func (r *Reader) line() (line []byte, ok bool, err error) {
 	n := bytes.IndexByte(r.buf[r.at:], '\n')
 	if n < 0 {
@@ -144,12 +144,12 @@ func size(text []byte, most int) (n int, err error) {
 	return n, nil
 }
 
-// Fill waits for more bytes. It returns ErrNoMemory or the error of the underlying reader.
+// Fill waits for more bytes. An error is ErrNoMemory or comes from the underlying reader.
 func (r *Reader) Fill() error {
 	rest := len(r.buf) - r.start
 	switch {
 	case r.detached, rest == 0 && cap(r.buf) >= largeBuffer, cap(r.buf) == 0:
-		// What is left is at most a part of the next command.
+		// The remaining bytes are at most a part of the next command.
 		if err := r.move(max(idleBuffer, 2*rest)); err != nil {
 			return err
 		}
@@ -170,17 +170,17 @@ func (r *Reader) Fill() error {
 	return err
 }
 
-// move continues with another buffer.
+// move copies the unfinished command to a new buffer of the given size.
 func (r *Reader) move(size int) error {
-	r.hold(-cap(r.buf)) // the new buffer replaces it
+	r.hold(-cap(r.buf)) // The new buffer replaces the old buffer.
 	if size >= largeBuffer && !r.memory.HasRoom(size) {
 		r.hold(cap(r.buf))
 		return ErrNoMemory
 	}
-	r.hold(size) // first, because others go on while a large buffer is allocated
+	r.hold(size) // Count first, because other connections go on during a large allocation.
 	next := make([]byte, len(r.buf)-r.start, size)
 	copy(next, r.buf[r.start:])
-	r.args = nil // they refer to the old buffer
+	r.args = nil // The arguments refer to the old buffer.
 	if r.missing == 0 {
 		r.spans = nil
 	}
@@ -194,14 +194,14 @@ func (r *Reader) hold(bytes int) {
 	}
 }
 
-// Close releases the buffer. It does not close the underlying reader.
+// Close releases the buffer, but does not close the underlying reader.
 func (r *Reader) Close() {
 	r.hold(-cap(r.buf))
 	r.buf = nil
 }
 
-// Own returns an argument that stays valid after Fill. It copies a small one. For a large one,
-// the Reader gives up its buffer instead.
+// Own returns an argument that stays valid after Fill. A small argument is copied. For a large argument,
+// the Reader gives up the buffer instead.
 func (r *Reader) Own(argument []byte) []byte {
 	if len(argument) >= largeBuffer && len(argument) > cap(r.buf)/2 {
 		r.detached = true

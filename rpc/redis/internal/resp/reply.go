@@ -9,8 +9,8 @@ import (
 // Reply is the reply to a command. The zero Reply is Null.
 type Reply struct {
 	kind  Kind
-	text  string // of a status or an error
-	data  []byte // of a bulk string, a verbatim one or a double
+	text  string // text is the content of a status or an error.
+	data  []byte // data is the content of a bulk string, a verbatim string, a double or a big number.
 	n     int64
 	items []Reply
 }
@@ -39,7 +39,7 @@ const (
 // Null returns the reply for a missing value.
 func Null() Reply { return Reply{} }
 
-// NullArray returns the reply for a missing array. Only RESP2 distinguishes it from Null.
+// NullArray returns the reply for a missing array. Only RESP2 distinguishes NullArray from Null.
 func NullArray() Reply { return Reply{kind: KindNullArray} }
 
 // OK returns the status "OK".
@@ -48,7 +48,7 @@ func OK() Reply { return Status("OK") }
 // Status returns a simple string. The text must not contain a line break.
 func Status(text string) Reply { return Reply{kind: KindStatus, text: text} }
 
-// Error returns an error, whose first word is its code. Line breaks are sent as spaces.
+// Error returns an error reply. The first word of text is the error code. Line breaks are sent as spaces.
 func Error(text string) Reply { return Reply{kind: KindError, text: text} }
 
 // Integer returns an integer.
@@ -62,40 +62,40 @@ func Boolean(condition bool) Reply {
 	return Integer(0)
 }
 
-// Truth returns a boolean of RESP3. RESP2 sends it like Boolean.
+// Truth returns a boolean of RESP3. RESP2 sends the integer 1 or 0.
 func Truth(condition bool) Reply { return Reply{kind: KindTruth, n: Boolean(condition).n} }
 
-// BigNumber returns an integer of any size, without line breaks. RESP2 sends it as a bulk string.
+// BigNumber returns an integer of any size. The digits must not contain a line break. RESP2 sends a bulk string.
 func BigNumber(digits string) Reply { return Reply{kind: KindBigNumber, data: []byte(digits)} }
 
-// Bulk returns a bulk string. It does not copy data.
+// Bulk returns a bulk string, without copying data.
 func Bulk(data []byte) Reply { return Reply{kind: KindBulk, data: data} }
 
 // String returns a bulk string.
 func String(s string) Reply { return Bulk([]byte(s)) }
 
-// Verbatim returns text for people. RESP2 sends it as a bulk string.
+// Verbatim returns text for people. RESP2 sends a bulk string.
 func Verbatim(data []byte) Reply { return Reply{kind: KindVerbatim, data: data} }
 
-// Array returns an array. It does not copy items.
+// Array returns an array, without copying items.
 func Array(items ...Reply) Reply { return Reply{kind: KindArray, items: items} }
 
 // Elements returns the items of an array, a map, a set or pairs, and nil for other replies.
 func (r Reply) Elements() []Reply { return r.items }
 
-// Map returns a map of alternating keys and values. RESP2 sends it as an array.
+// Map returns a map of alternating keys and values. RESP2 sends an array.
 func Map(items ...Reply) Reply { return Reply{kind: KindMap, items: items} }
 
-// Set returns a set. RESP2 sends it as an array.
+// Set returns a set. RESP2 sends an array.
 func Set(items ...Reply) Reply { return Reply{kind: KindSet, items: items} }
 
-// Pairs returns an array of pairs, whose items alternate. RESP2 sends it as one flat array.
+// Pairs returns an array of pairs, each made of two consecutive items. RESP2 sends one flat array.
 func Pairs(items ...Reply) Reply { return Reply{kind: KindPairs, items: items} }
 
-// Double returns a floating-point number. RESP2 sends it as a bulk string.
+// Double returns a floating-point number. RESP2 sends a bulk string.
 func Double(f float64) Reply { return Reply{kind: KindDouble, data: AppendDouble(nil, f)} }
 
-// Decimal is Double for a number that is text already. It does not copy the text.
+// Decimal is like Double for a number that is already formatted. The text is not copied.
 func Decimal(text []byte) Reply { return Reply{kind: KindDouble, data: text} }
 
 // Kind returns the type of the reply.
@@ -193,7 +193,7 @@ func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
 
 // Printable shortens and sanitizes the name of an unknown command or option for an error reply.
-// Do not pass it other arguments, because they may be passwords.
+// Do not pass other arguments, which may be passwords.
 func Printable(name []byte) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {

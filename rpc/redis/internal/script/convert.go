@@ -64,7 +64,7 @@ func toValue(m *lua.Machine, r *resp.Reply, resp3 bool) lua.Value {
 	return t
 }
 
-// replier converts the result of a script. It ignores metatables, so no code of the script runs.
+// replier converts the result of a script to a reply. Metatables are ignored, so no code of the script runs.
 type replier struct {
 	*lua.Machine
 	bytes int
@@ -73,12 +73,12 @@ type replier struct {
 // itemBytes is about what a reply occupies in an array.
 const itemBytes = 80
 
-// count adds bytes to the size of the reply, and pays for them.
+// count adds bytes to the size of the reply, and charges the budget.
 func (r *replier) count(bytes int) {
 	if r.bytes += itemBytes + bytes; r.bytes > MaxReplyBytes {
 		lua.Abort(&lua.BoundError{Limit: MaxReplyBytes, Unit: "bytes in its reply"})
 	}
-	r.Allocate(3*itemBytes + bytes) // arrays grow by copying
+	r.Allocate(3*itemBytes + bytes) // Arrays grow by copying.
 }
 
 func (r *replier) reply(v lua.Value, depth int) resp.Reply {
@@ -104,7 +104,7 @@ func (r *replier) reply(v lua.Value, depth int) resp.Reply {
 	return resp.Null()
 }
 
-// line returns a field of a table as one line, if it is a string.
+// line returns a string field of a table as a single line, and whether the field is a string.
 func (r *replier) line(t *lua.Table, tag lua.Value) (string, bool) {
 	text, found := r.Get(t, tag).(string)
 	if found {

@@ -8,13 +8,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// session is what the table redis keeps during a run.
+// session is the state of the Lua table redis during one run.
 type session struct {
 	host  Host
-	resp3 bool // the script wants the replies of its commands as in RESP3
+	resp3 bool // resp3 is set if the script wants the replies of commands as in RESP3.
 }
 
-// The highest log level, and all targets of replication.
+// logWarning is the value of redis.LOG_WARNING, and replicateAll the value of redis.REPL_ALL.
 const (
 	logWarning   = 3
 	replicateAll = 3
@@ -45,13 +45,13 @@ func require(c lua.Call, condition bool, text string) {
 	}
 }
 
-// What a command costs apart from its arguments and its values.
+// These prices are charged for each command and each argument, regardless of size.
 const (
 	commandSteps  = 150
 	argumentSteps = 20
 )
 
-// execute runs the command that the arguments are.
+// execute runs the Redis command that the call's arguments spell out.
 func execute(c lua.Call) resp.Reply {
 	if len(c.Args) == 0 {
 		return resp.Error("ERR Please specify at least one argument for this redis lib call")
@@ -79,7 +79,7 @@ func execute(c lua.Call) resp.Reply {
 
 func numberArgument(f float64) []byte {
 	switch {
-	case f == 0: // also with a sign
+	case f == 0: // This case includes -0.
 		return []byte("0")
 	case math.IsNaN(f):
 		return []byte(lua.FormatNumber(f, 1))
@@ -103,7 +103,7 @@ func protectedCall(c lua.Call) []lua.Value {
 
 const wrongArguments = "ERR wrong number or type of arguments"
 
-// errorReply takes the first word for the code of the error, unless it is the only one.
+// errorReply implements redis.error_reply. The first of several words becomes the error code.
 func errorReply(c lua.Call) []lua.Value {
 	text, ok := c.Arg(1).(string)
 	if !ok || len(c.Args) != 1 {
@@ -132,7 +132,7 @@ func sha1Hex(c lua.Call) []lua.Value {
 	return c.Return(SHA([]byte(text)))
 }
 
-// log discards its message: a script may run several times, and the log is the operator's.
+// log implements redis.log, but discards the message: a script may run several times, and the log is the operator's.
 func log(c lua.Call) []lua.Value {
 	require(c, len(c.Args) >= 2, "ERR redis.log() requires two arguments or more.")
 	level, valid := c.ToNumber(c.Args[0])
@@ -149,7 +149,7 @@ func setProtocol(c lua.Call) []lua.Value {
 	return nil
 }
 
-// setReplication has no effect, because every change is replicated.
+// setReplication implements redis.set_repl, which has no effect because every change is replicated.
 func setReplication(c lua.Call) []lua.Value {
 	require(c, len(c.Args) == 1, "ERR redis.set_repl() requires one argument.")
 	targets, _ := c.ToNumber(c.Args[0])
@@ -157,7 +157,7 @@ func setReplication(c lua.Call) []lua.Value {
 	return nil
 }
 
-// mayCall is true for every command, because a token permits all of its tenant.
+// mayCall implements redis.acl_check_cmd. Every command is allowed, because a token grants access to a whole tenant.
 func mayCall(c lua.Call) []lua.Value {
 	require(c, len(c.Args) > 0, "ERR Please specify at least one argument for this redis lib call")
 	name, _ := c.ToString(c.Args[0])

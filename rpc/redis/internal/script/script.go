@@ -1,6 +1,6 @@
-// Package script runs Lua scripts as Redis does. It adds the table redis to the language in package lua
-// and the libraries in package library, and converts between values and replies. It knows nothing about
-// keys: the commands of a script go to a Host.
+// Package script runs Lua scripts as Redis does. The package adds the table redis to the language in package lua
+// and the libraries in package library, and converts between Lua values and replies. The package knows nothing
+// about keys: the commands of a script go to a Host.
 package script
 
 import (
@@ -23,29 +23,29 @@ const (
 	MaxReplyDepth  = 200
 )
 
-// Script is a compiled script. Any number of runs may use it at once.
+// Script is a compiled script. Concurrent runs may share a Script.
 type Script struct {
 	SHA      string
-	HasFlags bool // it begins with #!lua
-	NoWrites bool // one of its flags is no-writes
-	Size     int  // about how many bytes it occupies
+	HasFlags bool // HasFlags is set if the source begins with #!lua.
+	NoWrites bool // NoWrites is set if the script has the flag no-writes.
+	Size     int  // Size is about how many bytes the compiled script occupies.
 
 	main *lua.Function
 }
 
-// environment is immutable, so all runs share it.
+// environment returns the libraries, which are immutable and shared by all runs.
 var environment = sync.OnceValue(func() *lua.Environment {
 	api := redisTable()
 	return library.Environment(map[string]lua.Value{"redis": api, "server": api})
 })
 
-// SHA returns the name of a script: the SHA-1 hash of its source, in lower case.
+// SHA returns the name of a script: the SHA-1 hash of the source, in lower-case hexadecimal.
 func SHA(source []byte) string {
 	sum := sha1.Sum(source)
 	return hex.EncodeToString(sum[:])
 }
 
-// Compile compiles a script within a budget. The error is a *lua.BoundError, or has the words of Redis.
+// Compile compiles a script within a budget. The error is a *lua.BoundError, or has the same text as in Redis.
 func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	if len(source) > MaxSourceBytes {
 		return nil, &lua.BoundError{Limit: MaxSourceBytes, Unit: "bytes of source"}
@@ -62,16 +62,16 @@ func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	s.Size = account.Used.Bytes / 6 // the rest was for the parser
+	s.Size = account.Used.Bytes / 6 // The other bytes were the parser's garbage.
 	return s, nil
 }
 
-// rejection is an error with the words of Redis.
+// rejection is an error with the same text as in Redis.
 type rejection string
 
 func (r rejection) Error() string { return string(r) }
 
-// readFlags reads a first line such as "#!lua flags=no-writes". The rest keeps its line numbers.
+// readFlags parses a first line such as "#!lua flags=no-writes". The line numbers in rest are unchanged.
 func (s *Script) readFlags(source string) (rest string, err error) {
 	if s.HasFlags = strings.HasPrefix(source, "#!"); !s.HasFlags {
 		return source, nil
@@ -102,7 +102,7 @@ func (s *Script) readFlags(source string) (rest string, err error) {
 	return source[len(line):], nil
 }
 
-// Meter is the budget of a run. Its methods do not return if the budget is used up.
+// Meter is the budget of a run. The methods abort the run, and do not return, if the budget is used up.
 type Meter interface {
 	Spend(steps int)
 	Allocate(bytes int)
@@ -110,20 +110,20 @@ type Meter interface {
 
 // Host executes the commands of a script.
 type Host interface {
-	// Call executes a command, and pays for it. It may keep and change args. An error ends the run.
+	// Call executes a command, and charges meter. Call may keep and change args. An error ends the run.
 	Call(meter Meter, args [][]byte) (resp.Reply, error)
 	// Knows reports whether a command exists.
 	Knows(name []byte) bool
 }
 
-// Input is what a script is called with. Runs with the same input and the same replies do the same.
+// Input is what a script is called with. A run is deterministic, given the input and the replies of the commands.
 type Input struct {
 	Keys, Args []string
-	Seed       uint64 // of math.random
+	Seed       uint64 // Seed seeds math.random.
 }
 
-// Run runs the script, and returns its reply. An error of the script is a reply.
-// Err is set if the run was cut short: it is a *lua.BoundError, one of the host, or wraps lua.ErrDefect.
+// Run runs the script, and returns the reply. A Lua error becomes an error reply.
+// If the run was cut short, err is a *lua.BoundError, an error of the host, or wraps lua.ErrDefect.
 func (s *Script) Run(in *Input, host Host, account *lua.Account) (reply resp.Reply, err error) {
 	err = lua.Run(environment(), account, func(m *lua.Machine) {
 		lua.Private[session](m).host = host

@@ -10,18 +10,18 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 )
 
-// call is a command while it is parsed. Its methods take the positions of arguments. It remembers the
-// first invalid argument, so a parser reads them in the order in which Redis checks them, and goes on.
+// call is a command that is being parsed. The methods take the positions of arguments. A call remembers only the
+// first invalid argument, so a parser must read the arguments in the order in which Redis checks, and need not stop.
 // The functions of the task must not refer to the call.
 type call struct {
 	env       command.Env
 	args      [][]byte
 	valueType coord.ValueType
 	rejection string
-	sent      []byte // the copies of the arguments
+	sent      []byte // sent is the buffer with the arguments that the method own has copied.
 }
 
-// parsersOf returns the function that adapts the parsers of a type to the table.
+// parsersOf returns a function that turns the parsers for one type of collection into command.Parser values.
 func parsersOf(t coord.ValueType) func(func(*call) command.Task) command.Parser {
 	return func(parse func(*call) command.Task) command.Parser {
 		return func(env command.Env, args [][]byte) command.Task {
@@ -35,7 +35,7 @@ func parsersOf(t coord.ValueType) func(func(*call) command.Task) command.Parser 
 	}
 }
 
-// require rejects the command with an error reply unless a condition holds. It returns the condition.
+// require rejects the command with an error reply unless condition holds, and returns condition.
 func (c *call) require(condition bool, rejection string) bool {
 	if !condition && c.rejection == "" {
 		c.rejection = rejection
@@ -47,7 +47,7 @@ func (c *call) requireArity(condition bool) bool {
 	return condition || c.require(false, command.ArityError(c.name()))
 }
 
-// postpone withdraws the rejection and returns it, for a command that checks its keys before its arguments.
+// postpone clears and returns the rejection, for a command that checks the keys before the arguments.
 func (c *call) postpone() (rejection string) {
 	rejection, c.rejection = c.rejection, ""
 	return rejection
@@ -58,13 +58,13 @@ func (c *call) name() string { return strings.ToLower(string(c.args[0])) }
 // has reports whether there is an argument at a position.
 func (c *call) has(i int) bool { return i < len(c.args) }
 
-// is reports whether an argument exists and is a word in any case. Equal lengths exclude the letters
-// outside ASCII that fold to it.
+// is reports whether argument i exists and equals word, ignoring case. Comparing the lengths excludes
+// non-ASCII letters that fold to ASCII.
 func (c *call) is(i int, word string) bool {
 	return c.has(i) && len(c.args[i]) == len(word) && bytes.EqualFold(c.args[i], []byte(word))
 }
 
-// either returns true for the first word, and false for the second.
+// either reports whether argument i is the word first. Any word but first or second is a syntax error.
 func (c *call) either(i int, first, second string) bool {
 	c.require(c.is(i, first) || c.is(i, second), command.SyntaxError)
 	return c.is(i, first)
@@ -85,7 +85,7 @@ func (c *call) signedCount(i int) int64 {
 	return n
 }
 
-// optionalCount returns how many members to pop, which is 1 if it is not given.
+// optionalCount returns how many members to pop. The default is 1.
 func (c *call) optionalCount(i int) (count int64, given bool) {
 	if !c.has(i) {
 		return 1, false
@@ -102,8 +102,8 @@ func (c *call) keys(from, to int) []string {
 	return keys
 }
 
-// own returns copies of the arguments from a position on. They share one buffer, whose size the limits
-// of the tenant count. A parser calls it at most once.
+// own copies the arguments from a position on. The copies share the buffer c.sent, whose size counts
+// against the tenant's limits. A parser may call own only once.
 func (c *call) own(from int) [][]byte {
 	c.sent = bytes.Join(c.args[from:], nil)
 	owned, rest := make([][]byte, len(c.args)-from), c.sent

@@ -23,18 +23,18 @@ const (
 type combination struct {
 	operator  operator
 	keys      []string
-	weights   []float64 // nil: 1 for each key
+	weights   []float64 // weights is nil if every key has the weight 1.
 	aggregate aggregate
 }
 
-// aggregate is how the scores of one member in several inputs become one.
+// aggregate says how a member's scores from several inputs are combined.
 type aggregate uint8
 
 const (
 	sum aggregate = iota
 	least
 	greatest
-	occurrences // the sum of the weights
+	occurrences // The score is the sum of the weights.
 )
 
 type input struct {
@@ -42,12 +42,12 @@ type input struct {
 	weight float64
 }
 
-// score returns what a member contributes to the result. It is NaN for infinity with a weight of 0.
+// score returns what a member contributes to the result. Infinity with a weight of 0 gives NaN.
 func (in input) score(m *member, a aggregate) float64 {
 	if in.valueType == coord.TypeSet || a == occurrences {
 		return in.weight
 	}
-	return float64(in.weight * m.Score) // the conversion keeps the product from being fused with a sum
+	return float64(in.weight * m.Score) // The conversion keeps the compiler from fusing the product with a sum.
 }
 
 func (a aggregate) of(total, score float64) float64 {
@@ -82,7 +82,7 @@ func (c *combination) inputs(vs *values) []input {
 	return inputs
 }
 
-// members returns the result in the order of its type. It visits each member of each input once.
+// members returns the combined members, sorted as the type requires. Each member of each input is visited once.
 func (c *combination) members(vs *values) []member {
 	inputs := c.inputs(vs)
 	if c.operator == intersection || c.operator == union && vs.valueType == coord.TypeSortedSet {
@@ -90,7 +90,7 @@ func (c *combination) members(vs *values) []member {
 		slices.SortStableFunc(inputs, func(a, b input) int { return cmp.Compare(len(a.members), len(b.members)) })
 	}
 	result := value{valueType: vs.valueType}
-	var repeats []int // for each member of the result: how many later inputs have it
+	var repeats []int // repeats[i] counts the later inputs that also have member i of the result.
 	for n, in := range inputs {
 		for i := range in.members {
 			m, at := &in.members[i], -1
@@ -134,7 +134,7 @@ func (o operator) parseSetsStore(c *call) command.Task {
 
 const negativeLimitError = "ERR LIMIT can't be negative"
 
-// countUpTo returns the reply of SINTERCARD and ZINTERCARD. A limit of 0 is none.
+// countUpTo returns the reply of SINTERCARD and ZINTERCARD. A limit of 0 means no limit.
 func countUpTo(members []member, limit int64) resp.Reply {
 	return resp.Integer(min(int64(len(members)), cmp.Or(limit, math.MaxInt64)))
 }
@@ -151,7 +151,7 @@ func parseSInterCard(c *call) command.Task {
 	return c.multiKey(sets.keys, nil, func(vs *values) resp.Reply { return countUpTo(sets.members(vs), limit) })
 }
 
-// output is what a command of sorted sets does with its result.
+// output says whether a sorted-set command lists, stores or counts the result.
 type output uint8
 
 const (
@@ -178,7 +178,7 @@ func combineSorted(o operator, out output) func(*call) command.Task {
 		return c.multiKey(sets.keys, to, func(vs *values) resp.Reply {
 			switch {
 			case rejection != "":
-				sets.inputs(vs) // a wrong type is reported first
+				sets.inputs(vs) // A wrong type is reported before a wrong argument.
 				return resp.Error(rejection)
 			case out == stored:
 				return vs.overwrite(to[0], sets.members(vs))

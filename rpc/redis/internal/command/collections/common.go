@@ -18,7 +18,7 @@ func lookUp(p part) func(*call) command.Task {
 	}
 }
 
-// lookUpEach returns the parser of a command that replies with a part of each member that it names.
+// lookUpEach returns the parser of a command like HMGET, which replies with a part of each named member.
 func lookUpEach(p part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		wanted := c.own(2)

@@ -1,7 +1,7 @@
 // Package collections implements the Redis commands of hashes, sets, sorted sets and lists.
 //
-// A collection is one value (see package collection). A command decodes it, works on its members in
-// memory, and stores all of them again, so its cost grows with the size of the collection.
+// A collection is one value (see package collection). A command decodes the value, works on the members in
+// memory, and stores all members again. So the cost of a command grows with the size of the collection.
 // A command that replies with an error changes nothing.
 package collections
 
@@ -17,7 +17,7 @@ func Families() []command.Family {
 	}
 }
 
-// The flags of the commands.
+// These constants abbreviate the flags in the tables of commands.
 const (
 	reads  = command.ReadOnly
 	writes = command.Write

@@ -87,7 +87,7 @@ func parseHGetDel(c *call) command.Task {
 	})
 }
 
-// number returns the value of a field, which is 0 if it is missing.
+// number returns the value of a field, or "0" if the field is missing.
 func (v *value) number(field []byte) []byte {
 	if m := v.find(field); m != nil {
 		return m.Value

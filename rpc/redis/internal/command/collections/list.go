@@ -48,10 +48,10 @@ func (v *value) push(to end, items ...[]byte) {
 	v.replace(slices.Insert(v.members, at, added...))
 }
 
-// pushing is LPUSH or one of its relatives.
+// pushing describes LPUSH, RPUSH, LPUSHX or RPUSHX.
 type pushing struct {
 	to      end
-	creates bool // a missing key
+	creates bool // creates is set if the command creates a missing key.
 }
 
 func (p pushing) parse(c *call) command.Task {
@@ -81,7 +81,7 @@ func parseLInsert(c *call) command.Task {
 	})
 }
 
-// item returns the item at an index, which counts from the end if it is negative, or nil.
+// item returns the item at an index, or nil. A negative index counts from the end.
 func (v *value) item(index int64) *member {
 	if index < 0 {
 		index += int64(len(v.members))

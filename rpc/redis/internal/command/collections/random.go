@@ -9,12 +9,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// maxRepeats limits a negative count, which asks for that many members whatever the collection has.
+// maxRepeats limits a negative count, which asks for that many random members regardless of the collection's size.
 const maxRepeats = 100_000
 
 const randomDiffers = "A negative count is at least -100,000."
 
-// choose returns the positions of count different members out of n, or of all if there are no more.
+// choose returns the positions of count distinct members out of n, or all positions if count is at least n.
 // A negative count permits repeats. The same arguments give the same result.
 func choose(seed uint64, n int, count int64) []int {
 	random := rand.New(rand.NewPCG(seed, 0))
@@ -44,8 +44,8 @@ func (v *value) at(positions []int) []member {
 	return members
 }
 
-// sample returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. The option, if there is
-// one, asks for a second part of each member.
+// sample returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. If the client gives the option,
+// such as WITHSCORES, the reply also has the part second of each member.
 func sample(option string, second part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		seed := c.env.Seed()

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// measure is what the ends of a range in a sorted set refer to.
+// measure says whether a range in a sorted set is given by rank, by score or by name.
 type measure uint8
 
 const (
@@ -38,7 +38,7 @@ func ranks(start, stop int64, n int) (from, to int) {
 
 // bound is an end of a range of scores or names.
 type bound struct {
-	compare   func(m *member) int // the member with the bound
+	compare   func(m *member) int // compare orders a member relative to the bound.
 	exclusive bool
 }
 
@@ -83,7 +83,7 @@ func (c *call) span(i int, by measure, reverse bool) span {
 	}
 	start, stop := read(i), read(i+1)
 	return func(members []member) (from, to int) {
-		// Names are in order only if all scores are equal. Otherwise the result is that of Redis for a small set.
+		// Names are sorted only if all scores are equal. Otherwise the result matches what Redis returns for a small set.
 		n := len(members)
 		if n == 0 || !start.admits(&members[n-1], onward) || !stop.admits(&members[0], -onward) {
 			return 0, 0
@@ -119,13 +119,13 @@ func (by measure) parseRemove(c *call) command.Task {
 	})
 }
 
-// query is the arguments of ZRANGE and its relatives.
+// query holds the arguments of ZRANGE and similar commands.
 type query struct {
-	general       bool // options may choose the measure and the direction
+	general       bool // general is set if options may choose the measure and the direction.
 	by            measure
 	reverse       bool
 	withScores    bool
-	offset, limit int64 // a negative limit is none
+	offset, limit int64 // A negative limit means no limit.
 	find          span
 }
 
@@ -154,7 +154,7 @@ func (q *query) read(c *call, at int, out output) {
 	}
 }
 
-// pick returns the members in the range. It may reverse its argument.
+// pick returns the members in the range, and may reverse the slice members in place.
 func (q *query) pick(members []member) []member {
 	if q.reverse {
 		slices.Reverse(members)
@@ -170,7 +170,7 @@ func (q *query) pick(members []member) []member {
 	return members
 }
 
-// parse is the parser of a command that implies the fields of q.
+// parse is the parser of a command whose name implies the options in q, such as ZREVRANGEBYSCORE.
 func (q query) parse(c *call) command.Task {
 	q.read(c, 2, listed)
 	return c.read(func(v *value) resp.Reply { return listing(q.pick(v.members), q.withScores, scoreOf) })

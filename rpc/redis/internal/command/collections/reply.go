@@ -2,7 +2,7 @@ package collections
 
 import "github.com/pairdb/coordinator/rpc/redis/internal/resp"
 
-// part returns a part of a member as a reply, or null for a nil member.
+// part returns a member's name, value or score as a reply, or null for a nil member.
 type part func(m *member) resp.Reply
 
 func nameOf(m *member) resp.Reply {

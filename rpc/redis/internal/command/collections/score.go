@@ -13,7 +13,7 @@ func parseFloat(argument []byte) (f float64, valid, inRange bool) {
 	text, exponent := strings.ToLower(string(argument)), "e"
 	if strings.Contains(text, "x") {
 		if exponent = "p"; !strings.Contains(text, exponent) {
-			text += "p0" // Go requires it
+			text += "p0" // Go requires an exponent in a hexadecimal number.
 		}
 	}
 	f, err := strconv.ParseFloat(text, 64)
@@ -31,7 +31,7 @@ func (c *call) score(i int, rejection string) float64 {
 	return f
 }
 
-// scoreLimit reads an end of a range, for which Redis is more lenient than for a score.
+// scoreLimit parses one end of a score range. Redis is more lenient here than for a score.
 func scoreLimit(text []byte) (f float64, valid bool) {
 	if text, _, _ = bytes.Cut(text, []byte{0}); len(text) == 0 {
 		return 0, true

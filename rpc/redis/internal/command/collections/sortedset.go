@@ -101,7 +101,7 @@ func addScores(implied addition) func(*call) command.Task {
 }
 
 func (a *addition) apply(v *value, members []member) resp.Reply {
-	changes, last := 0, (*member)(nil) // the last member that the options have permitted
+	changes, last := 0, (*member)(nil) // last is the latest member that the options have permitted.
 	for _, m := range members {
 		old := v.find(m.Name)
 		if old != nil && a.increment {

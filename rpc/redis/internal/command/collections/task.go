@@ -9,14 +9,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// maxWorkBytes limits the reply of a command, and the collections that it combines. Both can be much
-// larger than what is stored, because a client may name a member or a key many times.
+// maxWorkBytes limits the size of a command's reply, and of the collections that a command combines. Both can be
+// much larger than the stored data, because a client may name a member or a key many times.
 const (
 	maxWorkBytes = 64 << 20
-	memberBytes  = 64 // about what a member occupies, without its name and value
+	memberBytes  = 64 // memberBytes is about what a member occupies, without name and value.
 )
 
-// operation is what a command does to the collection of its first argument. It must be pure.
+// operation is what a command does to the collection at the command's key. An operation must be pure.
 type operation func(v *value) resp.Reply
 
 // read returns the task of an operation that changes nothing.
@@ -57,17 +57,17 @@ func (c *call) onValue(op operation) command.Func {
 	}
 }
 
-// values is the collections of a command on several keys, during one run. It remembers the first
-// failure, which replaces the reply and all changes.
+// values holds the collections of a multi-key command during one run. The first failure
+// replaces the reply, and cancels all changes.
 type values struct {
 	keys      *coord.Draft
 	valueType coord.ValueType
 	byKey     map[string]*value
-	work      int // bytes
+	work      int // work counts the bytes opened so far, up to maxWorkBytes.
 	failure   string
 }
 
-// multiKey returns the task of a pure function that works on several keys at one moment.
+// multiKey returns the task of a pure function that works on several keys atomically.
 func (c *call) multiKey(reads, writes []string, run func(*values) resp.Reply) command.Task {
 	t, maxMembers := c.valueType, c.env.MaxMembers()
 	m := command.MultiKey{Reads: reads, Writes: writes, Bytes: len(c.sent), Run: func(keys *coord.Draft) resp.Reply {
@@ -84,7 +84,7 @@ func (c *call) multiKey(reads, writes []string, run func(*values) resp.Reply) co
 	return m.Task()
 }
 
-// open returns the collection of a key, and the same one if it is called again. After a failure, all are empty.
+// open returns a key's collection, and the same pointer on later calls. After a failure, every collection is empty.
 func (vs *values) open(key string) *value { return vs.openAs(vs.valueType, key) }
 
 func (vs *values) openAs(t coord.ValueType, key string) *value {
@@ -106,7 +106,7 @@ func (vs *values) openAs(t coord.ValueType, key string) *value {
 	return &value{valueType: t}
 }
 
-// overwrite replaces a key of any type and its expiry, and returns the reply of the STORE commands.
+// overwrite replaces a value of any type with members, removes the expiry, and returns the reply of a STORE command.
 func (vs *values) overwrite(key string, members []member) resp.Reply {
 	vs.byKey[key] = &value{valueType: vs.valueType, members: members, changed: len(members) > 0 || vs.keys.Get(key).Exists}
 	return count(len(members))

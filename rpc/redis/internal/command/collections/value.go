@@ -13,20 +13,20 @@ import (
 
 type member = collection.Member
 
-// value is a collection while one run of a command works on it. A missing key has no members.
+// value is a decoded collection during one run of a command. A missing key has no members.
 // The bytes of names and values are shared, and must not be changed.
 type value struct {
 	valueType coord.ValueType
 	members   []member
 	expires   int64
-	found     int  // how many members the key had
-	changed   bool // the members must be stored
+	found     int  // found is how many members the key had before the command.
+	changed   bool // changed is set if the members must be stored.
 
 	searches  int
-	positions map[string]int // by name; nil until find has been called often
+	positions map[string]int // positions indexes members by name, once find has been called often.
 }
 
-// open decodes what was found as a value of a type, or returns an error reply.
+// open decodes a key's state as a collection of type t, or returns an error reply.
 func open(t coord.ValueType, found *coord.State) (v *value, failure string) {
 	v = &value{valueType: t}
 	if !found.Exists {
@@ -40,8 +40,8 @@ func open(t coord.ValueType, found *coord.State) (v *value, failure string) {
 	return v, ""
 }
 
-// mutation returns what has to be stored, or an error reply. A collection that is above
-// the limit already, because the limit was lowered, may change as long as it does not grow.
+// mutation returns the change to store, or an error reply. A collection that already exceeds
+// maxMembers, because the limit was lowered, may change but not grow.
 func (v *value) mutation(maxMembers int) (change coord.Mutation, failure string) {
 	switch n := len(v.members); {
 	case !v.changed:
@@ -55,7 +55,7 @@ func (v *value) mutation(maxMembers int) (change coord.Mutation, failure string)
 	return coord.Mutation{Kind: coord.MutationSet, Value: collection.Encode(v.valueType, v.members), Type: v.valueType, Expires: v.expires}, ""
 }
 
-// sort restores the order of the type after members were added or their scores changed.
+// sort restores the order that the type requires, after members were added or scores have changed.
 func (v *value) sort() {
 	v.positions = nil
 	switch v.valueType {
@@ -68,7 +68,7 @@ func (v *value) sort() {
 	}
 }
 
-// reorder sorts members of which usually at most one is out of place, and then takes linear time.
+// reorder sorts members. The time is linear in the usual case that at most one member is out of place.
 func reorder(members []member, compare func(a, b member) int) {
 	if !slices.IsSortedFunc(members, compare) {
 		slices.SortStableFunc(members, compare)
@@ -116,7 +116,7 @@ func (v *value) add(m member) {
 	v.members, v.changed = append(v.members, m), true
 }
 
-// put replaces the member of the same name, or adds it. It reports whether the name is new.
+// put adds m, or replaces the member of the same name. The result says whether the name is new.
 func (v *value) put(m member) bool {
 	if old := v.find(m.Name); old != nil {
 		*old, v.changed = m, true
@@ -129,8 +129,8 @@ func (v *value) put(m member) bool {
 // replace sets all members.
 func (v *value) replace(members []member) { v.members, v.positions, v.changed = members, nil, true }
 
-// remove removes the members at some positions, which may repeat, and returns how many they were.
-// It sorts positions.
+// remove removes the members at the given positions, which may repeat, and returns the number removed.
+// The slice positions is sorted in place.
 func (v *value) remove(positions ...int) int {
 	if len(positions) == 0 {
 		return 0
@@ -149,11 +149,11 @@ func (v *value) remove(positions ...int) int {
 type end bool
 
 const (
-	front end = true // the left, or the lowest score
+	front end = true // front is the left end of a list, or the lowest score.
 	back  end = false
 )
 
-// countFrom converts between the index of a member and its distance from an end.
+// countFrom converts between a member's index and the member's distance from an end.
 func (v *value) countFrom(from end, i int) int {
 	if from == front {
 		return i
@@ -161,7 +161,7 @@ func (v *value) countFrom(from end, i int) int {
 	return len(v.members) - 1 - i
 }
 
-// pop removes up to count members from one end, and returns them in the order of their removal.
+// pop removes up to count members from one end, and returns the members in the order of removal.
 func (v *value) pop(count int64, from end) []member {
 	n, all := int(min(count, int64(len(v.members)))), v.members
 	switch {
@@ -183,12 +183,12 @@ func isInteger(name []byte) bool {
 	return valid
 }
 
-// compareIntegers orders members for which isInteger holds, without parsing them.
+// compareIntegers numerically orders members for which isInteger holds, without parsing the names.
 func compareIntegers(a, b member) int {
 	order := cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), bytes.Compare(a.Name, b.Name))
 	switch negative := a.Name[0] == '-'; {
 	case negative != (b.Name[0] == '-'):
-		return cmp.Compare(a.Name[0], b.Name[0]) // the sign precedes the digits
+		return cmp.Compare(a.Name[0], b.Name[0]) // The minus sign sorts before the digits.
 	case negative:
 		return -order
 	}

@@ -7,26 +7,26 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script"
 )
 
-// Sizes of the cache.
+// These constants limit the cache for one tenant, and for all tenants together.
 const (
 	tenantCacheBytes = 32 << 20
 	cacheBytes       = 128 << 20
 )
 
-// cache holds compiled scripts by tenant and name. A tenant beyond its limit loses the script that it has
-// not used for the longest time. If all together are beyond theirs, the tenant that has most does.
+// cache holds compiled scripts by tenant and SHA. A tenant above tenantLimit loses the least recently used script.
+// If the whole cache is above limit, the tenant with the most bytes loses a script.
 type cache struct {
 	tenantLimit, limit int
 
 	mu      sync.Mutex
-	tenants map[string]*tenantCache // none is empty
+	tenants map[string]*tenantCache // tenants has no empty caches.
 	bytes   int
 }
 
 type tenantCache struct {
 	name   string
 	byName map[string]*list.Element
-	recent list.List // of *script.Script, the last used one first
+	recent list.List // recent holds *script.Script values, most recently used first.
 	bytes  int
 }
 

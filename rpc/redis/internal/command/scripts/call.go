@@ -13,20 +13,20 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// call is a script with its input, and with what it inherits from its connection.
+// call is one invocation of a script: the input, and the settings inherited from the connection.
 type call struct {
 	script     *script.Script
 	input      script.Input
-	bytes      int // of the input
+	bytes      int // bytes is the size of the input.
 	readOnly   bool
 	commands   *command.Table
 	db         int
 	maxMembers int
-	listings   *listings     // nil in a MULTI block
-	outcome    atomic.Uint32 // of the last run, which may outlive an operation that has failed
+	listings   *listings     // listings is nil in a MULTI block.
+	outcome    atomic.Uint32 // outcome is the last run's Outcome. A run may outlive a failed operation.
 }
 
-// newCall copies the arguments, of which the first ones are KEYS.
+// newCall copies args. The first keys arguments become KEYS, and the rest ARGV.
 func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly bool) *call {
 	c := &call{script: s, readOnly: readOnly, commands: client.Commands(), db: client.Database(), maxMembers: client.MaxMembers()}
 	all := make([]string, len(args))
@@ -39,25 +39,25 @@ func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly 
 
 func (c *call) hasSameScript(other *call) bool { return c.script == other.script }
 
-// errFirstKey ends a run without data.
+// errFirstKey ends a probe, which has no data, at the first command with a key.
 var errFirstKey = errors.New("the script has reached a key")
 
-// probe runs the script without data. If the error is errFirstKey, it returns the keys of that command.
+// probe runs the script without data. If err is errFirstKey, first has the keys of the command that was reached.
 func (c *call) probe(now time.Time, budget lua.Budget) (first command.MultiKey, err error) {
 	h := c.newHost(now)
 	_, err = c.script.Run(&c.input, h, &lua.Account{Limit: budget})
 	return h.touched, err
 }
 
-// host executes the commands of one run. It implements script.Host and command.Env.
+// host executes the commands of one run, and implements script.Host and command.Env.
 type host struct {
 	*call
-	keys    *coord.Draft     // nil: the run ends at its first key
-	touched command.MultiKey // by the current command
+	keys    *coord.Draft     // keys is nil in a probe, which ends at the first key.
+	touched command.MultiKey // touched has the keys of the current command.
 	now     time.Time
 	db      int
 	random  rand.PCG
-	listed  bool // the run has called KEYS or SCAN
+	listed  bool // listed is set if the run has called KEYS or SCAN.
 }
 
 func (c *call) newHost(now time.Time) *host {
@@ -90,7 +90,7 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	}
 	task := cmd.Parse(h, args)
 	switch {
-	case task.Fault == command.LongKeyFault: // its reply says not_applied, which must be true of the whole script
+	case task.Fault == command.LongKeyFault: // The reply says not_applied, which must be true of the whole script.
 		return resp.Reply{}, &lua.BoundError{Limit: coord.MaxKeyBytes, Unit: "bytes in a key"}
 	case task.Serial != nil:
 		return h.list(meter, args)
@@ -109,14 +109,14 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	return reply, nil
 }
 
-// Prices of the keys of a command, before it runs and again afterwards.
+// These prices are charged for each key of a command, before the command runs and again afterwards.
 const (
 	keySteps = 20
 	// A command may decode and encode each member of a collection, but it only copies a string.
 	collectionBytesPerStep = 16
 )
 
-// payForValues pays for the values of the current command, and returns their size.
+// payForValues charges the budget for the values of the current command, and returns the total size of the values.
 func (h *host) payForValues(meter script.Meter) (bytes int) {
 	for _, keys := range [][]string{h.touched.Reads, h.touched.Writes} {
 		for _, key := range keys {

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// Client is what scripts need from the connection that sends them.
+// Client is what a script needs from the client's connection.
 type Client interface {
 	command.Env
 	command.Keyspace
@@ -30,13 +30,13 @@ type Outcome uint8
 
 const (
 	notRun    Outcome = iota
-	Succeeded         // the reply is no error
-	Failed            // the reply is an error of the script, or of its operation
-	Exceeded          // a bound has ended it
-	Unknown           // the reply is NOSCRIPT
+	Succeeded         // The reply is not an error.
+	Failed            // The script or the engine's operation has failed.
+	Exceeded          // The script has exceeded a bound.
+	Unknown           // The reply is NOSCRIPT.
 )
 
-// Runner holds the scripts of all tenants of a coordinator. It is safe for concurrent use.
+// Runner holds the scripts of all tenants of a coordinator. The methods are safe for concurrent use.
 type Runner struct {
 	off      bool
 	cache    *cache
@@ -44,7 +44,7 @@ type Runner struct {
 	outcomes [Unknown + 1]atomic.Uint64
 }
 
-// NewRunner returns a runner. If it is off, it refuses all commands.
+// NewRunner returns a runner. If off is set, the runner refuses all scripting commands.
 func NewRunner(off bool) *Runner {
 	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes), slots: newSlots(max(runtime.GOMAXPROCS(0)/2, 2))}
 }
@@ -52,7 +52,7 @@ func NewRunner(off bool) *Runner {
 // Count returns how many calls have had an outcome.
 func (r *Runner) Count(o Outcome) uint64 { return r.outcomes[o].Load() }
 
-// Family returns the commands.
+// Family returns the scripting commands.
 func (r *Runner) Family() command.Family {
 	const unknown = "Each coordinator has its own cache of scripts, so expect `NOSCRIPT` at any time."
 	eval := func(name string, flags command.Flags, differs string) command.Command {
@@ -116,7 +116,7 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 		t = command.OnKey("", request.add(call, c.Now()))
 	}
 	if slices.IndexFunc(request.calls, call.hasSameScript) == len(request.calls)-1 {
-		t.Retains = s.Size // even if the cache drops it
+		t.Retains = s.Size // The task keeps the script in memory even after eviction from the cache.
 	}
 	return t
 }
@@ -126,10 +126,10 @@ func (r *Runner) noScript() command.Task {
 	return command.Replied(resp.Error("NOSCRIPT No matching script. Please use EVAL."))
 }
 
-// shortSource is the size up to which a script is compiled without a slot.
+// shortSource is the size in bytes up to which a script is compiled without taking one of Runner.slots.
 const shortSource = 4 << 10
 
-// find returns the script with a name or a source. It returns nil for an unknown name.
+// find looks up a script by SHA, or else compiles the source text. The result is nil for an unknown SHA.
 func (r *Runner) find(tenant string, text []byte, bySHA bool) (*script.Script, error) {
 	if bySHA {
 		return r.cache.get(tenant, strings.ToLower(string(text))), nil
@@ -177,7 +177,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 	case sub == "exists" && len(args) > 2:
 		known := make([]resp.Reply, len(args)-2)
 		for i, name := range args[2:] {
-			s, _ := r.find(c.Tenant(), name, true) // only a compilation fails
+			s, _ := r.find(c.Tenant(), name, true) // Only a compilation can fail.
 			known[i] = resp.Boolean(s != nil)
 		}
 		return command.Replied(resp.Array(known...))

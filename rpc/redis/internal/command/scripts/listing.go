@@ -17,43 +17,43 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// Bounds of all listings of a script.
+// These bounds apply to all KEYS and SCAN commands of a script together.
 const (
 	maxListings    = 32
 	maxListedBytes = 64 << 20
 	maxListingTime = 2 * time.Minute
 )
 
-// scanMatches is how many keys SCAN gathers for a script, unless the keys end before. Each page costs
+// scanMatches is how many keys one SCAN of a script gathers, if there are enough. Each page costs
 // another run, and a transaction must have room for the keys of a page.
 const scanMatches = coord.MaxTransactionKeys / 4
 
 var (
 	// errUnlisted ends a run that needs another listing.
 	errUnlisted = errors.New("the script has reached a listing")
-	// Two scripts that count keys and then add one would not see each other.
+	// errListAndCreate exists because two scripts that count keys and then add a key would not see each other.
 	errListAndCreate = errors.New("a script that calls KEYS or SCAN cannot create keys, because listings are not atomic (not_applied)")
 )
 
 // listings are the replies to the KEYS and SCAN commands of a script. A transaction cannot list keys,
-// so a run ends without effect at a listing that is not here. The connection fetches it, and starts
-// another transaction.
+// so a run ends without effect at a listing that has not been fetched. The connection then fetches the listing,
+// and starts another transaction.
 type listings struct {
 	space    command.Keyspace
-	deadline time.Time // of all fetches
+	deadline time.Time // deadline applies to all fetches together.
 	fetched  []listing
-	wanted   listing // by the last run
-	err      error   // of the last fetch; it ends the script
+	wanted   listing // wanted is the listing that the last run lacked.
+	err      error   // err is the error of the last fetch, and ends the script.
 }
 
 type listing struct {
 	db     int
 	args   []string
 	keys   []resp.Reply
-	cursor string // of the next page; empty for KEYS
+	cursor string // cursor leads to the next page of SCAN, and is empty for KEYS.
 }
 
-// list replies to KEYS or SCAN. It omits the keys that the run has deleted.
+// list replies to KEYS or SCAN. The reply omits the keys that the run has deleted.
 func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	l, wanted := h.listings, listing{db: h.db}
 	if l == nil {
@@ -92,7 +92,7 @@ func creates(changes map[string]coord.Mutation, before *coord.Draft) bool {
 	return false
 }
 
-// fetchListing fetches the listing that the script of a request wants. Its keys count like those in KEYS.
+// fetchListing fetches the listing that the request's script wants. The listed keys are treated like names in KEYS.
 func (r *Request) fetchListing() error {
 	c := r.calls[0]
 	l, next := c.listings, c.listings.wanted
@@ -123,7 +123,7 @@ func (r *Request) fetchListing() error {
 	return nil
 }
 
-// fetch runs the command of a listing, which is valid.
+// fetch runs the listing's KEYS or SCAN command, whose arguments have already been validated.
 func (l *listing) fetch(c *call, deadline time.Time) error {
 	h, scans := c.newHost(time.Now()), strings.EqualFold(l.args[0], "scan")
 	h.db = l.db

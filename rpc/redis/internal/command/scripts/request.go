@@ -13,13 +13,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// smallBudget is that of a run on a goroutine that others need. Like the full one, it is for all scripts
-// of a request together. Its steps end a run long before its time does, unless the machine is overloaded.
+// smallBudget limits a run on a shared goroutine of the engine. A budget covers all scripts of a request together.
+// The steps run out long before the time does, unless the machine is overloaded.
 func smallBudget() lua.Budget {
 	return lua.Budget{Steps: 30_000, Bytes: 1 << 20, Time: 50 * time.Millisecond}
 }
 
-// fullBudget is limited because those who have waited a second for a key abort its transaction.
+// fullBudget limits a run in a transaction. Other requests abort a transaction after waiting a second for a key.
 func fullBudget() lua.Budget {
 	return lua.Budget{Steps: fullSteps, Bytes: 128 << 20, Time: time.Second}
 }
@@ -32,26 +32,26 @@ const (
 	smallBlockBytes = 2 << 20
 )
 
-// Request is one atomic operation whose cost is known only when it runs: a script, or a MULTI block with
-// any number of scripts. Its runs follow each other, so it needs no lock.
+// Request is one atomic operation whose cost is known only at run time: a script, or a MULTI block with
+// any number of scripts. A request may run several times, but never concurrently, so no lock is needed.
 type Request struct {
 	runner *Runner
 	tenant string
 	memory resp.Memory
-	now    time.Time // for runs without keys
+	now    time.Time // now is the time for runs that touch no key.
 	calls  []*call
 	names  names
 
-	block *command.MultiKey // all commands, and the keys that they are known to touch
-	// alone is set if the request must not run beside other commands of its connection: it touches
-	// keys that they cannot expect, or takes long.
+	block *command.MultiKey // block runs all commands, and lists the keys known so far.
+	// alone is set if the request touches keys that are not in KEYS. No other command of the connection
+	// may then run at the same time.
 	alone  bool
-	long   bool // the small budget is not enough
-	spent  int  // steps, in all runs
-	held   int  // bytes of a large reply
-	listed int  // bytes of listings
+	long   bool // long is set if the small budget is not enough.
+	spent  int  // spent counts the steps of all runs.
+	held   int  // held is the size of the reply that counts as the client's memory.
+	listed int  // listed is the size of the listings that count as the client's memory.
 
-	run *run // the current one
+	run *run // run is the current or last run.
 }
 
 // NewRequest returns a request without scripts.
@@ -59,7 +59,7 @@ func (r *Runner) NewRequest(client Client) *Request {
 	return &Request{runner: r, tenant: client.Tenant(), memory: client.Memory()}
 }
 
-// add adds a script. The result runs it, and has its first keys.
+// add adds a script to the request. The result runs the script, and has the keys of the script's first command.
 func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	r.calls, r.now = append(r.calls, c), now
 	r.names.add(c.db, c.input.Keys)
@@ -70,7 +70,7 @@ func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	return &first
 }
 
-// Task returns the cheapest atomic task for commands among which are the scripts of the request.
+// Task returns the cheapest atomic task for m, whose commands include the scripts of the request.
 func (r *Request) Task(m *command.MultiKey) command.Task {
 	r.block = m
 	keys := m.Keys()
@@ -87,8 +87,8 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	return command.Task{Steps: []command.Step{r.transaction()}}
 }
 
-// Affords reports whether the current run may go on after the commands of its block have handled so many
-// bytes. If not, the run does not count, and another one with the full budget follows.
+// Affords reports whether the current run may go on after the block's commands have handled so many
+// bytes. If not, the run is discarded, and a run with the full budget follows.
 func (r *Request) Affords(bytes int) bool {
 	if r.run.small && bytes > smallBlockBytes {
 		r.run.cutShort = true
@@ -97,12 +97,12 @@ func (r *Request) Affords(bytes int) bool {
 	return true
 }
 
-// unfinished is the reply of an operation that has given up. No real status has a line break.
+// unfinished is the status reply of a stage that needs a further stage. No real status has a line break.
 const unfinished = "\n"
 
 func isUnfinished(reply resp.Reply) bool { return reply.IsStatus() && reply.Text() == unfinished }
 
-// onKey returns the step that runs the request as an operation on one key.
+// onKey returns the stage that runs the request as an operation on one key.
 func (r *Request) onKey(key string) *command.Script {
 	op := r.block.SingleKey(len(r.block.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
@@ -129,7 +129,7 @@ func (r *Request) readOnly() bool {
 	return !slices.ContainsFunc(r.calls, func(c *call) bool { return !c.readOnly })
 }
 
-// attempt runs the request with the small budget, and reports whether that and the keys were enough.
+// attempt runs the request with the small budget, and reports whether the budget and the available keys sufficed.
 func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, resp.Reply, bool) {
 	changes, reply := r.execute(get, now, smallBudget())
 	r.long = r.run.cutShort && len(r.run.missing) == 0
@@ -147,8 +147,8 @@ func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, b
 	return r.run.changes, reply
 }
 
-// transaction returns the step that runs the request as a transaction. It declares the keys that an
-// unfinished run has asked for.
+// transaction returns the stage that runs the request as a transaction. The transaction declares the keys that
+// an unfinished run has asked for.
 func (r *Request) transaction() command.Step {
 	t := &command.Transaction{Bytes: r.block.Bytes}
 	t.Reads, t.Writes, t.Run = r.block.Reads, r.block.Writes, r.transact
@@ -171,7 +171,7 @@ func (r *Request) transaction() command.Step {
 				r.end(failed)
 				return nil
 			}
-			if alone { // else earlier commands may still be waiting, and the listing would miss their keys
+			if alone { // Otherwise earlier commands may still be waiting, and the listing would miss their keys.
 				r.calls[0].listings.err = r.fetchListing()
 			}
 			r.alone = true
@@ -207,7 +207,7 @@ func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) 
 	return changes, reply, r.hold(reply.Size())
 }
 
-// hold counts a reply as memory of the client until its transaction has ended.
+// hold counts the bytes of a reply as the client's memory until the transaction has ended.
 func (r *Request) hold(bytes int) error {
 	r.memory.Hold(-r.held)
 	if r.held = 0; !r.hasRoom(bytes) {
@@ -220,7 +220,7 @@ func (r *Request) hold(bytes int) error {
 
 func (r *Request) hasRoom(bytes int) bool { return bytes <= limit.Large || r.memory.HasRoom(bytes) }
 
-// end counts the outcomes. Failed is set if the operation has failed.
+// end releases the request's memory, and counts the outcome of each script. If failed is set, all scripts have failed.
 func (r *Request) end(failed bool) {
 	if r.held > 0 {
 		r.memory.Hold(-r.held)

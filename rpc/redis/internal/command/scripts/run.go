@@ -10,10 +10,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// names are the names in the KEYS of a request, as stored keys.
+// names is the set of names in the KEYS arrays of a request, as stored keys.
 type names struct {
 	stored []string
-	set    map[string]struct{} // nil while they are few
+	set    map[string]struct{} // set indexes stored, and is nil while there are few names.
 }
 
 func (n *names) add(db int, keys []string) {
@@ -42,7 +42,7 @@ func (n *names) lacks(key string) bool {
 	return !found
 }
 
-// besides returns the names, or nil if a key is the only one.
+// besides returns all names, or nil if key is the only name.
 func (n *names) besides(key string) []string {
 	if len(n.stored) == 1 && n.stored[0] == key {
 		return nil
@@ -55,19 +55,19 @@ type run struct {
 	names   *names
 	get     func(string) (coord.State, bool)
 	account lua.Account
-	small   bool // it has the small budget
+	small   bool // small is set if the run has the small budget.
 
-	asked    int      // for how many keys
-	missing  []string // keys that get did not have; if there are any, the run does not count
-	cutShort bool     // a script or the block was
+	asked    int      // asked counts the keys that the run has asked for.
+	missing  []string // missing lists the keys that get did not have. Any missing key voids the run.
+	cutShort bool     // cutShort is set if a script or the block did not run to the end.
 	changes  map[string]coord.Mutation
 }
 
-// maxGuessedKeys keeps keys that a script may never touch from filling its transaction.
+// maxGuessedKeys limits speculative reads, so that keys which a script may never touch do not fill the transaction.
 const maxGuessedKeys = coord.MaxTransactionKeys - 2*coord.MaxUndeclaredKeys
 
-// fetch returns a key. If that is missing, the run goes on as if it were absent, so that a loop over KEYS
-// finds them all in one run. Other names may be made of values that are wrong by then, and are ignored.
+// fetch returns a key's state. After a key that get does not have, the run goes on as if the key were absent, so that
+// one run discovers all keys of a loop over KEYS. Later keys outside KEYS may stem from wrong values, and are ignored.
 func (r *run) fetch(key string) (coord.State, bool) {
 	if len(r.missing) > 0 && (r.names.lacks(key) || r.asked >= maxGuessedKeys && len(r.missing) >= coord.MaxUndeclaredKeys/2) {
 		return coord.State{}, false
@@ -80,8 +80,8 @@ func (r *run) fetch(key string) (coord.State, bool) {
 	return found, ok
 }
 
-// guess asks for further names in KEYS if the run has failed in a loop over them, as one that adds their
-// values does at the first that seems absent. The number of keys grows fourfold with each run.
+// guess prefetches further names in KEYS if the run seems to have failed in a loop over KEYS. For example, a loop
+// that adds up values fails at the first key that seems absent. The number of keys grows fourfold with each run.
 func (r *run) guess() {
 	const loop = 4
 	if len(r.missing) != 1 || r.asked < loop {
@@ -95,7 +95,7 @@ func (r *run) guess() {
 	}
 }
 
-// script runs a script on keys. They get its changes unless it is cut short.
+// script runs a script, and applies the script's changes to keys unless the script is cut short.
 func (r *run) script(c *call, keys *coord.Draft) resp.Reply {
 	h := c.newHost(keys.Now)
 	h.keys = coord.NewDraft(func(key string) (coord.State, bool) { return keys.Get(key), true }, keys.Now)

@@ -13,8 +13,8 @@ const slotWait = 3 * time.Second
 
 var errNoSlot = fmt.Errorf("%w: too many long scripts are running", coord.ErrOverloaded)
 
-// slots limits how many runs and compilations with the full budget happen at once. A tenant gets half of
-// them. Tenants are told apart by a hash, so that their number does not matter.
+// slots limits how many runs and compilations with the full budget happen at once. One tenant may take half of
+// the slots. Tenants are hashed into a fixed number of buckets, so memory does not grow with the tenants.
 type slots struct {
 	all     chan struct{}
 	seed    maphash.Seed

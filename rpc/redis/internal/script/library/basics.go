@@ -45,7 +45,7 @@ func raise(c lua.Call) []lua.Value {
 	return nil
 }
 
-// raiseAt raises an error. A text gets the position of a call in front.
+// raiseAt raises an error. A string is prefixed with the position of the call at the given level.
 func raiseAt(c lua.Call, v lua.Value, level int) {
 	if text, ok := c.ToString(v); ok {
 		where := c.Where(level)
@@ -55,7 +55,7 @@ func raiseAt(c lua.Call, v lua.Value, level int) {
 	c.Raise(v)
 }
 
-// pcall differs from that of plain Lua: of a table with the field err, it returns that field.
+// pcall differs from plain Lua, as in Redis: if the error is a table with the field err, pcall returns that field.
 func pcall(c lua.Call) []lua.Value {
 	var values []lua.Value
 	f := c.Any(1)
@@ -78,7 +78,7 @@ func xpcall(c lua.Call) []lua.Value {
 	if raised == nil {
 		return prepend(c, true, values)
 	}
-	// An error of the handler goes to the handler.
+	// If the handler itself raises an error, the handler is called again with the new error.
 	const attempts = 20
 	for range attempts {
 		v := raised.Value
@@ -160,7 +160,7 @@ func toNumber(c lua.Call) []lua.Value {
 	return c.Return(float64(n))
 }
 
-// addresses numbers the objects that a run has printed.
+// addresses assigns the fake addresses that tostring prints for tables and functions.
 type addresses struct{ known map[lua.Value]int }
 
 func toString(c lua.Call) []lua.Value {

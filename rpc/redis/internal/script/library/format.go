@@ -9,11 +9,11 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// directive is a conversion of printf in C. Package fmt differs from it in many corners.
+// directive is a conversion of printf in C, such as %5.2f. Package fmt differs from printf in many corner cases.
 type directive struct {
 	flags     string
 	width     int
-	precision int // -1: none
+	precision int // precision is -1 if none is given.
 	verb      byte
 }
 
@@ -82,7 +82,7 @@ func (d *directive) write(c lua.Call, out *lua.Buffer, n int) {
 		quote(out, c.String(n))
 	case 's':
 		s := c.String(n)
-		if d.precision >= 0 || len(s) < 100 { // otherwise the C implementation does not call printf
+		if d.precision >= 0 || len(s) < 100 { // Otherwise the C implementation does not call printf.
 			if d.precision >= 0 {
 				s = s[:min(len(s), d.precision)]
 			}
@@ -168,7 +168,7 @@ func (d *directive) float(f float64) string {
 	return d.inCase(d.pad(sign, strconv.FormatFloat(magnitude, verb, precision, 64), true))
 }
 
-// inCase returns a text in the case of the verb.
+// inCase converts text to upper case if the verb is an upper-case letter.
 func (d *directive) inCase(text string) string {
 	if d.verb < 'a' {
 		return strings.ToUpper(text)

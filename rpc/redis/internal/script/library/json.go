@@ -10,10 +10,10 @@ import (
 
 // jsonSettings configure one instance of cjson. Unlike in Redis, a change ends with the run.
 type jsonSettings struct {
-	ready bool // the others have their initial values
+	ready bool // ready is set once the other fields have been initialized.
 
 	sparseRatio, sparseSafe, precision, encodeDepth, decodeDepth int
-	// Switches are true, false, or in one case "null".
+	// These switches hold true or false. The switch encodeInvalid may also hold "null".
 	convertSparse, encodeInvalid, decodeInvalid, markArrays, keepBuffer lua.Value
 }
 
@@ -72,7 +72,7 @@ func newJSONLibrary(c lua.Call) []lua.Value {
 	return c.Return(instance)
 }
 
-// setNumber changes a setting if its argument is present, and returns it.
+// setNumber changes a setting if argument n is present, and returns the setting's value.
 func setNumber(c lua.Call, n int, setting *int, lowest, highest int) lua.Value {
 	v := c.IntOr(n, *setting)
 	if v < lowest || v > highest {
@@ -154,7 +154,7 @@ func (e *jsonEncoder) number(f float64) {
 	e.out.Add(lua.FormatNumber(f, e.precision))
 }
 
-// jsonEscapes are the bytes with a short escape, and jsonEscapeLetters their letters.
+// jsonEscapes are the bytes that have a short escape. jsonEscapeLetters has the escape's letter at the same index.
 const (
 	jsonEscapes       = "\"\\/\b\f\n\r\t"
 	jsonEscapeLetters = `"\/bfnrt`
@@ -182,7 +182,7 @@ func (e *jsonEncoder) text(s string) {
 	e.out.AddByte('"')
 }
 
-// arrayLength reports whether a table is an array, and its length.
+// arrayLength returns the length of a table, and whether the table is encoded as an array.
 func (e *jsonEncoder) arrayLength(t *lua.Table) (int, bool) {
 	if lua.IsTrue(e.Metafield(t, arrayMark)) {
 		return e.Len(t), true

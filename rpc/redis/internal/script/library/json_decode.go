@@ -24,14 +24,14 @@ const (
 	tokenEnd       = "T_END"
 )
 
-// jsonDecoder differs from encoding/json: it keeps invalid UTF-8, accepts the numbers of C, and pays.
+// jsonDecoder differs from encoding/json by keeping invalid UTF-8, accepting C's numbers, and charging the budget.
 type jsonDecoder struct {
 	lua.Call
 	*jsonSettings
 	data string
 	at   int
 
-	// The current token.
+	// These fields describe the current token.
 	kind  string
 	start int
 	token lua.Value
@@ -143,7 +143,7 @@ func (d *jsonDecoder) number(rest string) {
 	}
 }
 
-// text reads a string after its first quote.
+// text reads a string whose opening quote has been consumed.
 func (d *jsonDecoder) text() {
 	var unescaped *lua.Buffer
 	for {

@@ -1,7 +1,9 @@
 // Package library has the Lua libraries that Redis offers to scripts: the basic functions, string, table,
-// math, coroutine, bit, struct, cjson and cmsgpack. Nothing in it reaches files, clocks or other runs.
+// math, coroutine, bit, struct, cjson and cmsgpack. No function reaches files, clocks or other runs.
 //
-// Every function follows the rule of package lua: it pays for work and memory before it uses them.
+// Every function follows the rule of package lua: work and memory are paid for in advance.
+//
+// The command "go test ./rpc/redis/internal/script ./ops/test/protocols" tests this package.
 package library
 
 import (
@@ -43,7 +45,7 @@ func Environment(more map[string]lua.Value) *lua.Environment {
 	return &lua.Environment{Globals: lua.Frozen(globals), StringMetatable: lua.Frozen(fields{"__index": text})}
 }
 
-// results collects a number of results that is not known in advance.
+// results collects a function's results when the number of results is not known in advance.
 type results struct {
 	lua.Call
 	values []lua.Value
@@ -55,7 +57,7 @@ func (r *results) add(v lua.Value, tooMany string) {
 	r.values = append(r.values, v)
 }
 
-// prepend returns a value followed by others.
+// prepend returns first followed by rest.
 func prepend(c lua.Call, first lua.Value, rest []lua.Value) []lua.Value {
 	c.Spend(4 + len(rest))
 	return append([]lua.Value{first}, rest...)

@@ -35,13 +35,13 @@ func mathLibrary() fields {
 
 func binary(f func(a, b float64) float64) func(lua.Call) []lua.Value {
 	return func(c lua.Call) []lua.Value {
-		second := c.Number(2) // the C implementation complains about it first
+		second := c.Number(2) // The C implementation checks the second argument first.
 		c.Spend(8)
 		return c.Return(f(c.Number(1), second))
 	}
 }
 
-// log10 is exact for powers of 10, from which scripts count digits.
+// log10 is exact for powers of 10, because scripts use the function to count digits.
 func log10(x float64) float64 {
 	y := math.Log10(x)
 	if whole := math.Round(y); math.Abs(whole) < 300 && math.Pow10(int(whole)) == x {
@@ -54,7 +54,7 @@ func fmod(c lua.Call) []lua.Value {
 	b, a := c.Number(2), c.Number(1)
 	_, high := math.Frexp(a)
 	_, low := math.Frexp(b)
-	c.Spend(2 * max(high-low, 0)) // a long division takes a round for each bit
+	c.Spend(2 * max(high-low, 0)) // A long division takes a round for each bit.
 	return c.Return(math.Mod(a, b))
 }
 

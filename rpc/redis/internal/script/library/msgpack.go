@@ -16,7 +16,7 @@ func msgpackLibrary() fields {
 	}.with(fields{"_NAME": "cmsgpack", "_VERSION": "lua-cmsgpack 0.4.0"})
 }
 
-// First bytes of MessagePack. Each of the last five is followed by those for twice its width.
+// These are the type bytes of MessagePack. In the second group, adding 1 gives the type of twice the width.
 const (
 	packFixMap    = 0x80
 	packFixArray  = 0x90
@@ -79,8 +79,8 @@ func (p *packer) fixed(first byte, width int, bits uint64) {
 	}
 }
 
-// header writes a number that is not negative: within the short byte if it is below a limit, and otherwise
-// after the first long byte whose width is enough.
+// header writes a number that is not negative. A number below limit is packed into the type byte short. A larger
+// number follows the type byte long, or the next type byte that is wide enough.
 func (p *packer) header(n int, short byte, limit int, long byte, width int) {
 	if n < limit {
 		p.out.AddByte(short | byte(n))
@@ -131,7 +131,7 @@ func (p *packer) table(t *lua.Table, depth int) {
 	}
 }
 
-// shape counts the keys of a table. It reports whether all are positive integers, and the highest of them.
+// shape returns the number of a table's keys, the highest key, and whether all keys are positive integers.
 func shape(m *lua.Machine, t *lua.Table) (count, highest int, isList bool) {
 	isList = true
 	for key := range m.Pairs(t) {
@@ -144,7 +144,7 @@ func shape(m *lua.Machine, t *lua.Table) (count, highest int, isList bool) {
 
 type unpacker struct {
 	lua.Call
-	data string // that is left
+	data string // data is the input that has not been read yet.
 }
 
 // unpackMessages decodes at most limit values from an offset. Unless both are 0, the first result is the

@@ -6,7 +6,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// matcher matches a pattern by backtracking (Lua 5.1 Reference Manual, section 5.4.1). That can take
+// matcher matches a pattern by backtracking (Lua 5.1 Reference Manual, section 5.4.1). Backtracking can take
 // exponential time, so every comparison costs a step.
 type matcher struct {
 	c                lua.Call
@@ -14,7 +14,7 @@ type matcher struct {
 	captures         []span
 }
 
-// span is a capture. Its end may be unfinished or positional.
+// span is a capture of a pattern. The field end may hold the special value unfinished or positional.
 type span struct{ start, end int }
 
 const (
@@ -30,7 +30,7 @@ func newMatcher(c lua.Call, subject, pattern string) *matcher {
 	return &matcher{c: c, subject: subject, pattern: lua.BeforeNUL(pattern)}
 }
 
-// cutAnchor removes a ^ from the start of the pattern, and reports whether there was one.
+// cutAnchor removes a ^ from the start of the pattern, and reports whether the pattern was anchored.
 func (m *matcher) cutAnchor() (anchored bool) {
 	m.pattern, anchored = strings.CutPrefix(m.pattern, "^")
 	return anchored
@@ -47,7 +47,7 @@ func (m *matcher) search(from int, anchored bool) (start, end int) {
 	return noMatch, noMatch
 }
 
-// try is match, with payment for the recursion.
+// try calls match, and charges the budget for the recursion.
 func (m *matcher) try(s, p int) int {
 	m.c.Descend(1)
 	end := m.match(s, p)
@@ -55,7 +55,7 @@ func (m *matcher) try(s, p int) int {
 	return end
 }
 
-// match matches the pattern from p against the subject from s. It returns the end of the match, or noMatch.
+// match matches pattern[p:] against subject[s:], and returns the end of the match, or noMatch.
 func (m *matcher) match(s, p int) int {
 	for m.c.Spend(1); p < len(m.pattern) && s != noMatch; m.c.Spend(1) {
 		switch first, second := m.pattern[p], byteAt(m.pattern, p+1); {
@@ -189,7 +189,7 @@ func (m *matcher) balanced(s, p int) int {
 	return noMatch
 }
 
-// frontier matches %f with the set at p. It also returns the place after the set.
+// frontier matches %f with the set at p. The result next is the position in the pattern after the set.
 func (m *matcher) frontier(s, p int) (end, next int) {
 	if byteAt(m.pattern, p) != '[' {
 		m.c.Fail("missing '[' after '%%f' in pattern")
@@ -204,7 +204,7 @@ func (m *matcher) frontier(s, p int) (end, next int) {
 	return s, p + len(set)
 }
 
-// capture returns a capture of the match from start to end. Without captures, the first is the match.
+// capture returns capture i of the match from start to end. Without captures, capture 0 is the whole match.
 func (m *matcher) capture(i, start, end int) lua.Value {
 	switch {
 	case i == 0 && len(m.captures) == 0:

@@ -43,7 +43,7 @@ func (m *matcher) has(s int, class string) bool {
 	return m.subject[s] == class[0]
 }
 
-// inSet reports whether a byte is in a set, which includes its brackets.
+// inSet reports whether a byte is in a set such as "[a-z]". The string includes the brackets.
 func inSet(b byte, set string) bool {
 	items, negated := strings.CutPrefix(set[1:], "^")
 	for len(items) > 1 {

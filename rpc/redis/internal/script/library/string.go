@@ -30,7 +30,7 @@ func rewriting(change func([]byte)) func(lua.Call) []lua.Value {
 	}
 }
 
-// changeCase changes the case of the 26 letters from the first one.
+// changeCase flips the case of the 26 letters that begin at first, which is 'a' or 'A'.
 func changeCase(b []byte, first byte) {
 	for i := range b {
 		if b[i]-first < 26 {
@@ -39,7 +39,7 @@ func changeCase(b []byte, first byte) {
 	}
 }
 
-// absolute converts a position from 1 that counts from the end if it is negative. It is at least 0.
+// absolute resolves a 1-based position in s. A negative position counts from the end. The result is at least 0.
 func absolute(position int, s string) int {
 	if position < 0 {
 		position += len(s) + 1
@@ -104,7 +104,7 @@ func find(c lua.Call) []lua.Value {
 	return m.appendCaptures(c.Return(float64(start+1), float64(end)))
 }
 
-// findPlain is strings.Index. It pays as it goes, so that a loop over a long string pays for it once.
+// findPlain is strings.Index, but pays only for the bytes searched, so that a loop over a long string pays once.
 func findPlain(c lua.Call, s, part string) int {
 	for from, window := 0, 256+len(part); from <= len(s); from += window {
 		c.Spend(window / 8)
@@ -209,7 +209,7 @@ func (m *matcher) expand(out *lua.Buffer, template string, start, end int) {
 	}
 }
 
-// byteAt returns a byte of s, and 0 beyond its end.
+// byteAt returns s[i], or 0 if i is beyond the end.
 func byteAt(s string, i int) byte {
 	if i < len(s) {
 		return s[i]

@@ -15,12 +15,12 @@ func structLibrary() functions {
 // layout reads the format of a struct.
 type layout struct {
 	c         lua.Call
-	format    string // what is left of it
+	format    string // format is the part of the format that has not been read yet.
 	bigEndian bool
 	alignment int
 
-	option byte // the current one
-	size   int  // of its data; 0 if it has none, or if that varies
+	option byte // option is the current letter of the format.
+	size   int  // size is the option's size in bytes, or 0 if there is no data or the size varies.
 }
 
 const integerOptions = "bBhHlLTiI"
@@ -31,7 +31,7 @@ func newLayout(c lua.Call) *layout {
 	return &layout{c: c, format: lua.BeforeNUL(format), alignment: 1}
 }
 
-// next advances to the next option, and applies it if it is a setting.
+// next advances to the next option. An option that sets the byte order or the alignment takes effect at once.
 func (l *layout) next() bool {
 	if l.format == "" {
 		return false
@@ -89,7 +89,7 @@ func (l *layout) padding(offset int) int {
 	return (size - offset&(size-1)) & (size - 1)
 }
 
-// shift returns how many bits of a number lie below its byte at an offset.
+// shift returns the bit position, within the current number, of the byte at an offset.
 func (l *layout) shift(offset int) int {
 	if l.bigEndian {
 		offset = l.size - 1 - offset
@@ -112,7 +112,7 @@ func (l *layout) get(data string) (bits uint64) {
 
 func packStruct(c lua.Call) []lua.Value {
 	l, out, n := newLayout(c), c.NewBuffer(), 1
-	c.Args = append(c.Args, nil) // error messages call the first missing argument nil
+	c.Args = append(c.Args, nil) // Error messages call the first missing argument nil.
 	for l.next() {
 		for range l.padding(out.Len()) {
 			out.AddByte(0)
@@ -178,7 +178,7 @@ func unpackStruct(c lua.Call) []lua.Value {
 	return append(found.values, float64(at+1))
 }
 
-// takeSize removes the last result, which is the size of the string that follows it.
+// takeSize removes and returns the last result, which is the size of the next string.
 func takeSize(r *results) int {
 	if last := len(r.values) - 1; last >= 0 {
 		if size, ok := r.ToNumber(r.values[last]); ok {

@@ -91,11 +91,11 @@ func forEachInList(c lua.Call) []lua.Value {
 }
 
 // sorter is a quicksort with the median of three as its pivot (Sedgewick, Algorithms). The C
-// implementation uses the same, so equal items end in the same order.
+// implementation uses the same algorithm, so equal items end up in the same order.
 type sorter struct {
 	lua.Call
 	list  *lua.Table
-	order *lua.Function // nil: the operator <
+	order *lua.Function // order is nil for the operator <.
 }
 
 func sortList(c lua.Call) []lua.Value {
@@ -120,7 +120,7 @@ func (s *sorter) swap(i, j int) {
 	s.SetAt(s.list, j, a)
 }
 
-// arrange swaps two items if they are out of order, and reports that.
+// arrange swaps two items that are out of order, and reports whether a swap was needed.
 func (s *sorter) arrange(i, j int) bool {
 	wrong := s.before(s.At(s.list, j), s.At(s.list, i))
 	if wrong {
@@ -129,7 +129,7 @@ func (s *sorter) arrange(i, j int) bool {
 	return wrong
 }
 
-// sort recurses only into the smaller part, so its depth is logarithmic.
+// sort recurses only into the smaller part, so the depth of the recursion is logarithmic.
 func (s *sorter) sort(low, high int) {
 	s.Descend(1)
 	defer s.Descend(-1)

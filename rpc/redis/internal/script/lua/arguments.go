@@ -1,17 +1,17 @@
 package lua
 
-// Call is a call of a function in Go. Its methods count arguments from 1, and raise an error if an
-// argument has the wrong type.
+// Call is a call from Lua to a function written in Go. The methods count arguments from 1, and raise an error
+// if an argument has the wrong type.
 type Call struct {
 	*Machine
 	Args []Value
 }
 
-// Return returns results without an allocation, if they are few.
+// Return returns the results of the function. Up to four results need no allocation.
 func (c Call) Return(results ...Value) []Value { return append(c.returned[:0], results...) }
 
-// Results returns space for a number of results. It raises an error with the message if the C
-// implementation has none.
+// Results returns space for n results. If n exceeds the stack limit of Lua's C implementation,
+// Results raises an error with the message.
 func (c Call) Results(n int, message string) []Value {
 	if c.CheckResults(n, message); n <= len(c.returned) {
 		return c.returned[:n]
@@ -21,7 +21,7 @@ func (c Call) Results(n int, message string) []Value {
 	return make([]Value, n)
 }
 
-// CheckResults raises the error of Results.
+// CheckResults raises an error with the message if n results exceed the stack limit of Lua's C implementation.
 func (c Call) CheckResults(n int, message string) {
 	const maxValues = 8000
 	if n < 0 || n > maxValues-len(c.Args) {
@@ -29,7 +29,7 @@ func (c Call) CheckResults(n int, message string) {
 	}
 }
 
-// Arg returns an argument, or nil if it is missing.
+// Arg returns argument n, or nil if the argument is missing.
 func (c Call) Arg(n int) Value { return nth(c.Args, n-1) }
 
 // Check raises an error about an argument unless a condition holds.
@@ -95,14 +95,14 @@ func (c Call) StringOr(n int, fallback string) string {
 	return c.String(n)
 }
 
-// Number returns an argument that is a number, or a string that contains one.
+// Number returns an argument that is a number or a numeric string.
 func (c Call) Number(n int) float64 {
 	f, ok := c.ToNumber(c.Arg(n))
 	c.checkType(ok, n, "number")
 	return f
 }
 
-// Long returns a number without its fraction.
+// Long returns a numeric argument, truncated to an integer.
 func (c Call) Long(n int) int { return int(Truncate(c.Number(n))) }
 
 // LongOr is Long for an optional argument.

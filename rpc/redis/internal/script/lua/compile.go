@@ -10,14 +10,14 @@ import (
 	"github.com/yuin/gopher-lua/parse"
 )
 
-// Limits of the C implementation for one function.
+// These limits for one function are the same as in Lua's C implementation.
 const (
 	maxLocals   = 200
 	maxUpvalues = 60
 )
 
 // Compile returns the function of a chunk, which any number of runs with the same environment may share.
-// Name is its source in error messages. A syntax error is raised.
+// Error messages call the chunk by name. A syntax error is raised as a Lua error.
 func (m *Machine) Compile(name, source string) *Function {
 	m.payForParser(source)
 	chunk, err := parse.Parse(strings.NewReader(source), name)
@@ -35,7 +35,7 @@ func (m *Machine) Compile(name, source string) *Function {
 	return &Function{code: c.code}
 }
 
-// payForParser pays by the token, because the parser cannot be interrupted, and its stack has no limit.
+// payForParser charges for each token in advance, because the parser cannot be interrupted and has no stack limit.
 func (m *Machine) payForParser(source string) {
 	const bufferBytes = 16 << 10
 	m.Allocate(bufferBytes + 12*len(source))
@@ -43,7 +43,7 @@ func (m *Machine) payForParser(source string) {
 	scanner, lexer := parse.NewScanner(strings.NewReader(source), ""), new(parse.Lexer)
 	for {
 		if token, err := scanner.Scan(lexer); err != nil || token.Type == parse.EOF {
-			return // the parser reports the error
+			return // The parser reports the error.
 		}
 		m.Allocate(tokenBytes)
 		m.Spend(tokenSteps)
@@ -52,28 +52,28 @@ func (m *Machine) payForParser(source string) {
 
 // compiler compiles one function.
 type compiler struct {
-	m        *Machine // which pays for the compilation; compiled code must not refer to it
+	m        *Machine // m pays for the compilation. Compiled code must not refer to m.
 	outer    *compiler
 	code     *code
-	locals   []*local // in scope, by slot
+	locals   []*local // locals are the variables in scope, indexed by slot.
 	upvalues []upvalue
-	loops    int // around the current statement
-	level    int // of the current node in the function
-	above    int // levels around the function
-	steps    int // of the nodes since they were last collected by priced
+	loops    int // loops counts the loops around the current statement.
+	level    int // level is the depth of the current node within the function.
+	above    int // The function itself lies this deep in the whole syntax tree.
+	steps    int // steps counts the nodes compiled during the current call of priced.
 }
 
 // local is a local variable.
 type local struct {
 	name   string
 	slot   int
-	shared bool // an inner function uses it, so its slot holds a *cell; final only after the compilation
+	shared bool // shared is set if a closure captures the variable, so the slot holds a *cell. Read shared only at run time.
 }
 
-// upvalue is a variable of an outer function, and where the next outer function has it.
+// upvalue is a local variable of an outer function that a closure captures.
 type upvalue struct {
 	*local
-	from int // among the upvalues of that function; -1: it is its local variable
+	from int // The enclosing function has the variable at this index of its upvalues, or as a local if -1.
 }
 
 func (l *local) declare(m *Machine, v Value) {
@@ -104,7 +104,7 @@ func (c *compiler) reject(line int, format string, args ...any) {
 	c.m.Raise(fmt.Sprintf("%s:%d: %s", c.code.source, line, fmt.Sprintf(format, args...)))
 }
 
-// enter begins a node. Leave ends it.
+// enter counts a node of the syntax tree, and checks the nesting. The caller must call leave afterwards.
 func (c *compiler) enter() {
 	c.steps++
 	if c.level++; c.above+c.level > MaxNesting {
@@ -115,7 +115,7 @@ func (c *compiler) enter() {
 
 func (c *compiler) leave() { c.level-- }
 
-// priced returns the steps of the nodes that f compiles. They do not count for the enclosing statement.
+// priced returns the steps of the nodes that f compiles. The enclosing statement does not pay for these steps.
 func (c *compiler) priced(f func()) int {
 	before := c.steps
 	c.steps = 0
@@ -139,8 +139,8 @@ func (c *compiler) declare(line int, names ...string) []*local {
 	return slices.Clone(c.locals[first:])
 }
 
-// resolve returns the variable with a name, or nil if it is global. The index is its place among the
-// upvalues, or -1 if it belongs to this function.
+// resolve returns the local variable with a name, or nil for a global. The index is the variable's position
+// among the upvalues, or -1 if the variable belongs to this function.
 func (c *compiler) resolve(name *ast.IdentExpr) (variable *local, index int) {
 	c.m.Spend(1 + len(c.locals)/2)
 	for _, l := range slices.Backward(c.locals) {

@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// Coroutine is a Lua thread. It has a goroutine from its first resumption until it or the run ends.
+// Coroutine is a Lua thread. A goroutine runs the thread from the first resume until the thread or the run ends.
 type Coroutine struct {
 	status   string
 	function *Function
-	values   []Value // that it receives, yields or returns
-	cause    any     // of the panic that has ended it
+	values   []Value // values are passed in by Resume, and out by Yield or return.
+	cause    any     // cause is the value of the panic that has ended the coroutine, if any.
 	next     func() (struct{}, bool)
 	yield    func(struct{}) bool
 	stop     func()
@@ -43,7 +43,7 @@ func (cs *Coroutines) New(f *Function) *Coroutine {
 // Running returns the current coroutine, or nil in the main program.
 func (cs *Coroutines) Running() *Coroutine { return cs.m.coroutine }
 
-// Resume continues a coroutine. It returns the values that it yields or returns, or its error.
+// Resume continues a coroutine, and returns the values that the coroutine yields or returns, or the raised error.
 func (cs *Coroutines) Resume(c *Coroutine, args []Value) ([]Value, *Error) {
 	if c.status != "suspended" {
 		return nil, &Error{Value: "cannot resume " + c.status + " coroutine"}
@@ -78,8 +78,8 @@ func (c *Coroutine) become(status string) {
 	}
 }
 
-// Yield suspends the current coroutine, and returns the values with which it is resumed. Only Lua
-// functions may lie between it and the start of the coroutine.
+// Yield suspends the current coroutine, and returns the arguments of the next Resume. Only Lua
+// functions may be on the coroutine's call stack.
 func (cs *Coroutines) Yield(values []Value) []Value {
 	m, own := cs.m, cs.m.thread
 	c := own.coroutine

@@ -4,7 +4,7 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// expression returns one value.
+// expression is a compiled expression with one value.
 type expression func(m *Machine) Value
 
 func constant(v Value) expression { return func(*Machine) Value { return v } }
@@ -133,8 +133,8 @@ func (c *compiler) describe(e ast.Expr) site {
 	return site{}
 }
 
-// operands are the two sides of an operator. The C implementation reads a local variable only when it
-// applies the operator, so `n + f()` sees what f has assigned to n.
+// operands are the two sides of an operator. Lua's C implementation reads a local variable only when
+// the operator is applied, so `n + f()` sees what f has assigned to n.
 type operands struct {
 	left, right expression
 	leftIsLocal bool
@@ -186,7 +186,7 @@ func (c *compiler) comparison(e *ast.RelationalOpExpr) expression {
 	}
 }
 
-// concatenation compiles a whole chain, so that its result is copied once.
+// concatenation compiles a whole chain of .. operators, so that the result is copied only once.
 func (c *compiler) concatenation(e *ast.StringConcatOpExpr) expression {
 	var parts []expression
 	var sites []site
@@ -228,7 +228,7 @@ func (c *compiler) length(e *ast.UnaryLenOpExpr) expression {
 
 func (c *compiler) constructor(e *ast.TableExpr) expression {
 	type field struct {
-		key, value expression // an item of the list has no key
+		key, value expression // key is nil for a list item.
 		line       int
 	}
 	var fields []field

@@ -10,26 +10,26 @@ type Function struct {
 // cell holds a local variable that functions share.
 type cell struct{ value Value }
 
-// code is a compiled function. Nothing changes it after the compilation.
+// code is a compiled function, which is immutable after the compilation.
 type code struct {
 	source     string
 	parameters []*local
 	variadic   bool
-	slots      int // for local variables
-	levels     int // of its syntax tree
+	slots      int // slots is the number of stack slots for local variables.
+	levels     int // levels is the depth of the function's syntax tree.
 	body       statement
 }
 
-// Native returns a function that is written in Go. It may return a part of its arguments.
+// Native wraps a Go function as a Lua function. The function f may return a subslice of Call.Args.
 func Native(f func(c Call) []Value) *Function { return &Function{native: f} }
 
-// NewNative is Native during a run, for a function that holds a few words of state.
+// NewNative is like Native, but charges the run for a closure that holds a few words of state.
 func (m *Machine) NewNative(f func(c Call) []Value) *Function {
 	m.Allocate(4 * objectBytes)
 	return Native(f)
 }
 
-// nativeLevels is how many levels of the Go stack a function in Go needs, unless it calls Descend.
+// nativeLevels is how many levels of the Go stack a native function may use without calling Descend.
 const nativeLevels = 3
 
 // Call calls a value. The results are valid until the machine is used again.
@@ -40,7 +40,7 @@ func (m *Machine) Call(f Value, args ...Value) []Value {
 	return m.call(at, nil)
 }
 
-// CallOne calls a value, and returns its first result.
+// CallOne calls a value, and returns the first result.
 func (m *Machine) CallOne(f Value, args ...Value) Value { return nth(m.Call(f, args...), 0) }
 
 func nth(values []Value, i int) Value {
@@ -62,7 +62,7 @@ func (m *Machine) pushAll(values []Value) {
 	m.stack = append(grow(&m.meter, m.stack, len(values), valueBytes), values...)
 }
 
-// callable returns the function that runs if the value at a place of the stack is called.
+// callable returns the function that runs when m.stack[at] is called, which may be a __call metamethod.
 func (m *Machine) callable(at int, s *site) *Function {
 	if f, ok := m.stack[at].(*Function); ok {
 		return f
@@ -78,7 +78,7 @@ func (m *Machine) callable(at int, s *site) *Function {
 	return f
 }
 
-// call calls the value at a place of the stack with the values above it, and removes them all.
+// call calls m.stack[at] with the values above as arguments, and pops the function and the arguments.
 func (m *Machine) call(at int, s *site) (results []Value) {
 	f := m.callable(at, s)
 	if m.depth == MaxCallDepth {
@@ -98,7 +98,7 @@ func (m *Machine) call(at int, s *site) (results []Value) {
 	return results
 }
 
-// Descend pays for levels of the Go stack. A recursive function in Go calls it with 1 and then with -1.
+// Descend pays for levels of the Go stack. A recursive Go function calls Descend(1) on entry and Descend(-1) on exit.
 func (m *Machine) Descend(levels int) {
 	if m.levels += levels; m.levels > m.deepest {
 		m.Allocate((m.levels - m.deepest) * levelBytes)
@@ -106,7 +106,7 @@ func (m *Machine) Descend(levels int) {
 	}
 }
 
-// execute runs the Lua function of the current frame, and then those that it calls in tail position.
+// execute runs the Lua function of the current frame, and then any tail calls.
 func (m *Machine) execute(at int) []Value {
 	for {
 		code, given := m.function.code, len(m.stack)-at-1

@@ -2,10 +2,10 @@ package lua
 
 import "github.com/yuin/gopher-lua/ast"
 
-// multiple returns any number of values. They are valid until the machine is used again.
+// multiple is a compiled expression with any number of values, which are valid until the machine is used again.
 type multiple func(m *Machine) []Value
 
-// isOpen reports whether an expression gives all its values if it is the last of a list.
+// isOpen reports whether an expression expands to several values at the end of a list, as a call or `...` does.
 func isOpen(e ast.Expr) bool {
 	switch e := e.(type) {
 	case *ast.FuncCallExpr:
@@ -31,7 +31,7 @@ func (c *compiler) multiple(e ast.Expr) multiple {
 // list is a list of expressions.
 type list struct {
 	fixed []expression
-	rest  multiple // nil unless the last one is open
+	rest  multiple // rest is the last expression if isOpen holds, or else nil.
 }
 
 func (c *compiler) list(expressions []ast.Expr) *list {
@@ -56,7 +56,7 @@ func (l *list) push(m *Machine) {
 	}
 }
 
-// evaluate is the list as a multiple.
+// evaluate returns the values of the list, and has the signature of a multiple.
 func (l *list) evaluate(m *Machine) []Value {
 	at := len(m.stack)
 	l.push(m)
@@ -69,8 +69,8 @@ func (l *list) evaluate(m *Machine) []Value {
 type callSite struct {
 	site
 	line     int
-	callee   expression // or the receiver of a method
-	method   Value      // nil if it is no method
+	callee   expression // callee gives the function, or the receiver in a method call.
+	method   Value      // method is the name in a method call, or else nil.
 	receiver site
 	args     *list
 }
@@ -87,7 +87,7 @@ func (c *compiler) call(e *ast.FuncCallExpr) *callSite {
 	}
 }
 
-// prepare pushes the function and its arguments, and returns the place of the function.
+// prepare pushes the function and the arguments, and returns the stack index of the function.
 func (s *callSite) prepare(m *Machine) (at int) {
 	callee := s.callee(m)
 	at = len(m.stack)

@@ -2,14 +2,14 @@ package lua
 
 import "github.com/yuin/gopher-lua/ast"
 
-// loopBody compiles the statements of a loop, and leaves their scope open.
+// loopBody compiles the statements of a loop. The caller closes the scope.
 func (c *compiler) loopBody(statements []ast.Stmt) statement {
 	c.loops++
 	defer func() { c.loops-- }()
 	return c.sequence(statements)
 }
 
-// afterLoop returns how the function goes on when the body of a loop has ended it.
+// afterLoop returns where execution continues after a loop whose body has ended with break or return.
 func afterLoop(next flow) flow {
 	if next == breaks {
 		return continues

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// Environment is what all runs share. Its tables are frozen.
+// Environment holds the frozen tables that all runs share.
 type Environment struct {
 	Globals         *Table
 	StringMetatable *Table
 }
 
-// Machine is the state of one run. It is not safe for concurrent use.
+// Machine is the state of one run of a script. A Machine is not safe for concurrent use.
 type Machine struct {
 	meter
 	thread
@@ -22,35 +22,35 @@ type Machine struct {
 	Globals    Globals
 	Coroutines Coroutines
 	private    []any
-	results    []Value // of the statement return
+	results    []Value // results holds the values of the last return statement.
 	returned   [4]Value
 }
 
-// thread is the calls in progress of the main program or of a coroutine.
+// thread is the call stack of the main program or of a coroutine.
 type thread struct {
 	frame
 	callers   []frame
-	stack     []Value // local variables, arguments and intermediate values
-	deepest   int     // levels of the Go stack that are paid for
+	stack     []Value // stack holds local variables, arguments and intermediate values.
+	deepest   int     // deepest is how many levels of the Go stack have been paid for.
 	coroutine *Coroutine
 }
 
 // frame is a call in progress.
 type frame struct {
 	function *Function
-	site     *site // of the call; nil if Go has made it
-	base     int   // of its local variables in the stack
-	varargs  int   // how many values below base are its variable arguments
+	site     *site // site describes the call for error messages, and is nil for a call from Go.
+	base     int   // base is the stack index of the first local variable.
+	varargs  int   // varargs is the number of variable arguments, which lie below base.
 	line     int
-	depth    int  // of calls
-	levels   int  // of the Go stack, at most
-	tail     bool // it has replaced its caller
+	depth    int  // depth is the number of nested calls.
+	levels   int  // levels is an upper bound for the depth of the Go stack.
+	tail     bool // tail is set if a tail call has replaced the caller's frame.
 }
 
 // Error is an error that a script has raised, and could have caught.
 type Error struct {
 	Value  Value
-	Source string // of the innermost Lua function
+	Source string // Source and Line locate the innermost Lua function.
 	Line   int
 }
 
@@ -64,8 +64,8 @@ type abortion struct{ err error }
 // Abort ends the current run with an error that no script can catch.
 func Abort(err error) { panic(abortion{err}) }
 
-// Run calls f with a new machine, and adds what it uses to the account. The error is an *Error, a
-// *BoundError, one that was passed to Abort, or wraps ErrDefect.
+// Run calls f with a new machine, and charges the account for the run. The error is an *Error, a
+// *BoundError, an error passed to Abort, or wraps ErrDefect.
 func Run(env *Environment, account *Account, f func(m *Machine)) (err error) {
 	m := &Machine{env: env, meter: meter{Account: *account, began: time.Now()}}
 	m.stack, m.callers = make([]Value, 0, 24), make([]frame, 0, 3)
@@ -93,7 +93,7 @@ func try(f func()) (cause any) {
 	return nil
 }
 
-// Protect calls f, and returns the error that a script has raised in it, or nil.
+// Protect calls f, and returns the error that a script has raised during the call, or nil.
 func (m *Machine) Protect(f func()) *Error {
 	frame, callers, top := m.frame, len(m.callers), len(m.stack)
 	cause := try(f)
@@ -109,7 +109,7 @@ func (m *Machine) Protect(f func()) *Error {
 	return raised
 }
 
-// Raise raises an error.
+// Raise raises a Lua error with the value v, and does not return.
 func (m *Machine) Raise(v Value) {
 	f := &m.frame
 	for i := len(m.callers) - 1; i >= 0 && !f.isLua(); i-- {
@@ -124,8 +124,8 @@ func (m *Machine) Raise(v Value) {
 
 func (f *frame) isLua() bool { return f.function != nil && f.function.code != nil }
 
-// Where returns the position of a call as the prefix of a message. Level 0 is the running function, and
-// level 1 its caller. A function in Go has no position.
+// Where returns the source position of a call, as the prefix for a message. Level 0 is the running function,
+// and level 1 is the caller. A function written in Go has no position.
 func (m *Machine) Where(level int) string {
 	m.Spend(min(max(level, 0), m.depth))
 	f := &m.frame
@@ -144,10 +144,10 @@ func (m *Machine) Where(level int) string {
 	return f.function.code.source + ":" + strconv.Itoa(f.line) + ": "
 }
 
-// Fail raises an error of a function in Go, with the position of its caller.
+// Fail raises an error from a function written in Go. The message begins with the caller's position.
 func (m *Machine) Fail(format string, args ...any) { m.fail(1, format, args) }
 
-// failHere raises an error of an operation of the language.
+// failHere raises an error from a Lua operator or statement. The message begins with the current position.
 func (m *Machine) failHere(format string, args ...any) { m.fail(0, format, args) }
 
 func (m *Machine) fail(level int, format string, args []any) {
@@ -160,8 +160,8 @@ func (m *Machine) fail(level int, format string, args []any) {
 	m.Raise(m.Where(level) + fmt.Sprintf(format, args...))
 }
 
-// Private returns the state that a library keeps during one run. It is identified by its type, and is
-// zero at first.
+// Private returns the state that a library keeps during one run. There is one value for each type T,
+// which starts as the zero value.
 func Private[T any](m *Machine) *T {
 	for _, state := range m.private {
 		if state, ok := state.(*T); ok {

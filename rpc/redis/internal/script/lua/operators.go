@@ -82,7 +82,7 @@ func arithmeticOf(operator string) arithmetic {
 		return arithmetic{"__mul", 1, func(a, b float64) float64 { return a * b }}
 	case "/":
 		return arithmetic{"__div", 1, func(a, b float64) float64 { return a / b }}
-	case "%": // the conversion keeps the compiler from fusing the multiplication with the subtraction
+	case "%": // The conversion keeps the compiler from fusing the multiplication with the subtraction.
 		return arithmetic{"__mod", 1, func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }}
 	case "^":
 		return arithmetic{"__pow", 8, Pow}
@@ -90,7 +90,7 @@ func arithmeticOf(operator string) arithmetic {
 	return arithmetic{"__unm", 1, func(a, _ float64) float64 { return -a }}
 }
 
-// Pow is the operator ^. Unlike math.Pow, it rounds the powers of 10 correctly.
+// Pow is the operator ^. Unlike math.Pow, Pow rounds the powers of 10 correctly.
 func Pow(a, b float64) float64 {
 	if a == 10 && b == math.Trunc(b) && math.Abs(b) < 32 {
 		return math.Pow10(int(b))
@@ -108,7 +108,7 @@ func (m *Machine) calculate(op *arithmetic, a, b Value, sites *[2]site) Value {
 	return m.delegate(op.event, "perform arithmetic on", a, b, firstValid, &sites[0], &sites[1])
 }
 
-// delegate calls the metamethod of a binary operator. Without one, it blames the first invalid operand.
+// delegate calls the metamethod of a binary operator. Without a metamethod, the error names the first invalid operand.
 func (m *Machine) delegate(event Value, action string, a, b Value, firstValid bool, first, second *site) Value {
 	handler := m.Metafield(a, event)
 	if handler == nil {
@@ -132,7 +132,7 @@ func isText(v Value) bool {
 	return false
 }
 
-// concatenate joins the values from a place of the stack, from right to left, and removes them.
+// concatenate joins the values of m.stack[at:] from right to left, and pops the values.
 func (m *Machine) concatenate(at int, sites []site) Value {
 	for end := len(m.stack); end-at > 1; end = len(m.stack) {
 		from, size := end, 0
@@ -185,7 +185,7 @@ func (m *Machine) equal(a, b Value) bool {
 	return result
 }
 
-// askBoth calls the metamethod of a comparison, if both operands have the same one.
+// askBoth calls the metamethod of a comparison, if both operands have the same metamethod.
 func (m *Machine) askBoth(event, a, b Value) (result, found bool) {
 	handler := m.Metafield(a, event)
 	if handler == nil || !m.Same(handler, m.Metafield(b, event)) {

@@ -6,7 +6,7 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// statement runs, and says how the function goes on.
+// statement is a compiled statement. The result says where execution continues.
 type statement func(m *Machine) flow
 
 type flow uint8
@@ -14,11 +14,11 @@ type flow uint8
 const (
 	continues flow = iota
 	breaks
-	returns   // the values in Machine.results
-	callsTail // the Lua function in Machine.results, with the values after it
+	returns   // The function returns the values in Machine.results.
+	callsTail // The function calls Machine.results[0], a Lua function, with the other results as arguments.
 )
 
-// block compiles statements with a scope of their own.
+// block compiles statements in a new scope.
 func (c *compiler) block(statements []ast.Stmt) statement {
 	defer c.closeScope(len(c.locals))
 	return c.sequence(statements)
@@ -26,7 +26,7 @@ func (c *compiler) block(statements []ast.Stmt) statement {
 
 func (c *compiler) closeScope(locals int) { c.locals = c.locals[:locals] }
 
-// sequence compiles statements. Each pays for its expressions before it runs.
+// sequence compiles statements. At run time, each statement first pays the steps of all its expressions.
 func (c *compiler) sequence(statements []ast.Stmt) statement {
 	c.enter()
 	defer c.leave()

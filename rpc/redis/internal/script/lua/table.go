@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// Table is a Lua table. The methods of Machine read and change it.
+// Table is a Lua table. Access goes through the methods of Machine, which charge the budget.
 type Table struct {
-	list    []Value       // the keys from 1; the next integer is never among the entries
-	entries []entry       // other keys; a removed one stays with the value nil, so that Next can go on
-	index   map[Value]int // of entries; nil while they are few
+	list    []Value       // list holds the keys from 1. The key len(list)+1 is never in entries.
+	entries []entry       // entries holds the other keys. A removed key stays with a nil value, for Next.
+	index   map[Value]int // index maps keys to positions in entries, and is nil while there are few.
 	meta    *Table
 	frozen  bool
 }
@@ -20,7 +20,7 @@ type entry struct{ key, value Value }
 // fewEntries is how many entries are searched faster without an index.
 const fewEntries = 8
 
-// Frozen returns a table that no script can change, so that all runs can share it. So must its values be.
+// Frozen returns a table that no script can change, so that all runs can share the table. The values must be immutable.
 func Frozen(fields map[string]Value) *Table {
 	t := &Table{frozen: true, index: map[Value]int{}}
 	for i, name := range slices.Sorted(maps.Keys(fields)) {
@@ -36,7 +36,7 @@ func (m *Machine) NewTable(list ...Value) *Table {
 	return &Table{list: slices.Clone(list)}
 }
 
-// position returns where a key is in the list, if that is long enough. Otherwise it returns -1.
+// position returns the index that a key would have in Table.list, or -1 if the key is no positive integer.
 func position(key Value) int {
 	if f, ok := key.(float64); ok && f >= 1 && f <= math.MaxInt32 && f == float64(int(f)) {
 		return int(f) - 1
@@ -138,7 +138,7 @@ func (m *Machine) Set(t *Table, key, v Value) {
 	}
 }
 
-// extend appends a value to the list, and then the entries that follow it.
+// extend appends v to t.list, and then moves the entries with the following integer keys to the list.
 func (m *Machine) extend(t *Table, v Value) {
 	for v != nil {
 		t.list = append(grow(&m.meter, t.list, 1, valueBytes), v)
@@ -167,7 +167,7 @@ func (m *Machine) Len(t *Table) int {
 	return low
 }
 
-// Next returns the key that follows another one, and its value. Nil is before the first and after the last.
+// Next returns the key after the given key, with the value. A nil key starts the iteration, and a nil result ends it.
 func (m *Machine) Next(t *Table, key Value) (next, v Value) {
 	at := position(key) + 1
 	if key != nil && (at == 0 || at > len(t.list)) {
@@ -181,7 +181,7 @@ func (m *Machine) Next(t *Table, key Value) (next, v Value) {
 	return next, v
 }
 
-// from returns the first key at or after a place in the order of Next, and the place after it.
+// from returns the first key at or after position at, in the order of Next, and the following position.
 func (m *Machine) from(t *Table, at int) (key, v Value, next int) {
 	for ; at < len(t.list); at++ {
 		if m.Spend(1); t.list[at] != nil {
@@ -217,7 +217,7 @@ func (m *Machine) Metatable(v Value) *Table {
 	return nil
 }
 
-// SetMetatable replaces the metatable of a table. Nil removes it.
+// SetMetatable replaces the metatable of a table. A nil meta removes the metatable.
 func (m *Machine) SetMetatable(t, meta *Table) {
 	m.checkWritable(t)
 	t.meta = meta
@@ -239,7 +239,7 @@ func (m *Machine) checkWritable(t *Table) {
 	}
 }
 
-// fill sets the keys from 1 of a new table. Nils stay a part of its list, so that #{1, nil, 3} is 3.
+// fill stores items under the keys from 1 of a new table. Nils stay in the list, so that #{1, nil, 3} is 3.
 func (m *Machine) fill(t *Table, items []Value) {
 	if len(items) <= len(t.list) {
 		copy(t.list, items)

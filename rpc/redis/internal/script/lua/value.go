@@ -9,10 +9,10 @@ import (
 // Value is nil, a bool, a float64, a string, a *Table, a *Function, a *Coroutine or Null.
 type Value = any
 
-// Null is the only userdata. It stands for the null of JSON.
+// Null stands for the null of JSON, and is the only userdata.
 type Null struct{}
 
-// TypeName returns what the function type returns.
+// TypeName returns the result of Lua's function type for a value.
 func TypeName(v Value) string {
 	switch v.(type) {
 	case nil:
@@ -39,7 +39,7 @@ func IsTrue(v Value) bool {
 	return b || !isBool && v != nil
 }
 
-// ToNumber converts a number, or a string that contains one.
+// ToNumber converts a number or a numeric string.
 func (m *Machine) ToNumber(v Value) (float64, bool) {
 	switch v := v.(type) {
 	case float64:
@@ -69,13 +69,13 @@ func (m *Machine) ToString(v Value) (string, bool) {
 // Spaces are the bytes that count as white space.
 const Spaces = " \t\n\v\f\r"
 
-// BeforeNUL returns as much of a string as a function of C sees.
+// BeforeNUL returns s up to the first NUL byte, which is all that a C function would see.
 func BeforeNUL(s string) string {
 	s, _, _ = strings.Cut(s, "\x00")
 	return s
 }
 
-// Truncate converts a number like C on amd64: what does not fit becomes the lowest integer.
+// Truncate converts a number to an integer like C on amd64: a number out of range becomes the lowest integer.
 func Truncate(f float64) int64 {
 	if f >= -(1<<63) && f < 1<<63 {
 		return int64(f)
@@ -100,9 +100,9 @@ func FormatNumber(f float64, digits int) string {
 	return strconv.FormatFloat(f, 'g', digits, 64)
 }
 
-// ScanNumber reads the number at the start of s like strtod in C. It returns its length, or 0.
+// ScanNumber reads the number at the start of s like strtod in C. The length is 0 if there is no number.
 func (m *Machine) ScanNumber(s string) (f float64, length int) {
-	const extremeSteps = 1500 // exact rounding is slow with large exponents
+	const extremeSteps = 1500 // Exact rounding is slow with large exponents.
 	f, length = scanNumber(s)
 	m.Spend(6 + length)
 	if size := math.Abs(f); size > 1e30 || size < 1e-30 && strings.ContainsAny(s[:length], "123456789") {
@@ -159,6 +159,6 @@ func scanNumber(s string) (f float64, length int) {
 			end, missing = at, ""
 		}
 	}
-	f, _ = strconv.ParseFloat(s[:end]+missing, 64) // the syntax is valid, and an overflow gives infinity
+	f, _ = strconv.ParseFloat(s[:end]+missing, 64) // The syntax is valid, and an overflow gives infinity.
 	return f, end
 }
