@@ -7,8 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Coordinators record themselves in the metadata store. The record of one that has
-// died ends after announcementTTL.
+// Coordinators record themselves in the metadata store. A dead coordinator's record expires after announcementTTL.
 const (
 	announcementTTL      = 15 * time.Second
 	announcementInterval = 5 * time.Second
@@ -22,7 +21,7 @@ func (c *Cluster) Coordinators(ctx context.Context) ([]coord.RunningCoordinator,
 	return c.catalog.Coordinators(ctx)
 }
 
-// announce keeps the record of this coordinator until ctx ends, and then removes it.
+// announce renews this coordinator's record in the metadata store until ctx ends, and then removes the record.
 func (k *Identity) announce(ctx context.Context) {
 	tick := time.NewTicker(announcementInterval)
 	defer tick.Stop()
@@ -44,7 +43,7 @@ func (k *Identity) record(ctx context.Context, ttl time.Duration) error {
 	return k.catalog.Announce(bounded, k.Self(), ttl)
 }
 
-// Self returns the record of this coordinator.
+// Self returns the record that this coordinator announces in the metadata store.
 func (k *Identity) Self() coord.RunningCoordinator {
 	return coord.RunningCoordinator{
 		Writer: k.Writer(), Version: k.options.Version, Supports: k.options.Supports, StartedAt: k.startedAt,

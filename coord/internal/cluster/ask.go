@@ -14,9 +14,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// AskEach asks nodes the same thing at the same time, except those that are known
-// to be unavailable. The results are in the order of the peers. It waits for silent nodes, so
-// work that can do without some of them uses AskEnough.
+// AskEach calls ask concurrently for all peers that are not known to be unavailable. The results are in the order
+// of peers. AskEach waits for every call. Work that can do without some responses uses AskEnough.
 func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (responses []T, errs []error) {
 	responses, errs = make([]T, len(peers)), make([]error, len(peers))
 	var all sync.WaitGroup
@@ -32,18 +31,17 @@ func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (responses []T, e
 // Enough reports whether the nodes that have responded suffice.
 type Enough func(responded []*Peer) bool
 
-// AtLeast is satisfied by any n nodes.
+// AtLeast returns an Enough that is satisfied by the responses of any n nodes.
 func AtLeast(n int) Enough { return func(responded []*Peer) bool { return len(responded) >= n } }
 
 // ErrSilent is the error of a node that AskEnough has stopped waiting for.
 var ErrSilent = fmt.Errorf("%w: no response in time", coord.ErrReplicaUnavailable)
 
-// AskEnough is like AskEach, but cancels the calls of silent nodes once it has enough responses
-// or has met a newer ring. Nodes are silent if nobody has responded for patience. Those that were
-// recently silent for so long get only as much time again as the others took, so that work with
-// many steps does not wait in each of them. While it lacks enough responses and waits for silent
-// nodes, it asks the unavailable ones again, so ask must be idempotent.
-func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patience time.Duration, ask func(context.Context, *Peer) (T, error)) (responses []T, errs []error) {
+// AskEnough is like AskEach, but cancels the calls to silent nodes once enough nodes have responded or a node has
+// reported a newer ring. The remaining nodes count as silent when no response has arrived for silentAfter. Nodes that
+// were recently silent get only as much time again as has already passed, so that work with many steps does not wait
+// in each step. While responses are lacking, AskEnough retries unavailable nodes, so ask must be idempotent.
+func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, silentAfter time.Duration, ask func(context.Context, *Peer) (T, error)) (responses []T, errs []error) {
 	responses, errs = make([]T, len(peers)), make([]error, len(peers))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -62,12 +60,12 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patienc
 		start(i, p)
 	}
 	began, stale, cancelled := time.Now(), false, false
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(silentAfter)
 	defer timer.Stop()
 	for len(pending) > 0 {
-		wait := patience
-		if !slices.ContainsFunc(pending, func(p *Peer) bool { return p.questions.Waited() < patience }) {
-			wait = min(max(time.Since(began), hedgeMin), patience)
+		wait := silentAfter
+		if !slices.ContainsFunc(pending, func(p *Peer) bool { return p.queries.Waited() < silentAfter }) {
+			wait = min(max(time.Since(began), hedgeMin), silentAfter)
 		}
 		timer.Reset(wait)
 		var i int
@@ -79,8 +77,8 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patienc
 				cancel()
 			}
 			for _, p := range pending {
-				if wait == patience {
-					p.questions.Note(patience)
+				if wait == silentAfter {
+					p.queries.Note(silentAfter)
 				}
 			}
 			if !cancelled && ctx.Err() == nil {
@@ -97,7 +95,7 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patienc
 		switch {
 		case errs[i] == nil:
 			responded = append(responded, peers[i])
-			peers[i].questions.Clear()
+			peers[i].queries.Clear()
 		case errors.As(errs[i], new(*coord.StaleRingError)):
 			stale = true
 		case cancelled:
@@ -107,22 +105,22 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, patienc
 	return responses, errs
 }
 
-// Lag remembers that a node has kept somebody waiting in vain. It forgets that after a while,
-// so that a node which is only slow is not left out for good. It is safe for concurrent use.
-type Lag struct{ last atomic.Pointer[vainWait] }
+// Lag remembers that a wait for a node has timed out. The memory expires, so that a node which is only slow is
+// not left out forever. Lag is safe for concurrent use.
+type Lag struct{ last atomic.Pointer[timedOutWait] }
 
-type vainWait struct {
+type timedOutWait struct {
 	waited    time.Duration
 	forgotten time.Time
 }
 
-// lagMemory is how many times its own length a wait is remembered.
+// A wait that timed out is remembered for lagMemory times the length of the wait.
 const lagMemory = 10
 
-// Note records a wait, unless one as long is remembered.
+// Note records a wait that timed out, unless an equal or longer wait is remembered.
 func (l *Lag) Note(waited time.Duration) {
 	if l.Waited() < waited {
-		l.last.Store(&vainWait{waited, time.Now().Add(lagMemory * waited)})
+		l.last.Store(&timedOutWait{waited, time.Now().Add(lagMemory * waited)})
 	}
 }
 
@@ -141,5 +139,5 @@ func (l *Lag) Clear() {
 	}
 }
 
-// Lagging reports whether maintenance has recently waited for the node in vain.
-func (p *Peer) Lagging() bool { return p.questions.Waited() >= protocol.MaintenanceStragglerWait }
+// Lagging reports whether background work has recently timed out waiting for the node.
+func (p *Peer) Lagging() bool { return p.queries.Waited() >= protocol.MaintenanceStragglerWait }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Repeat runs a task at an interval until ctx ends, and reports its errors.
+// Repeat runs a task at an interval until ctx ends, and passes the task's errors to Report.
 func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, task func(context.Context) error) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()

@@ -26,7 +26,7 @@ func (g *CallGroup) Start(r coord.KeyServer, call *coord.Call) {
 	r.Do(call)
 }
 
-// Wait waits for all started calls. No call can be started after it.
+// Wait waits for all started calls. Start must not be called afterwards.
 func (g *CallGroup) Wait() {
 	g.finish()
 	<-g.done

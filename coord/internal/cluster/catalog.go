@@ -8,12 +8,11 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 )
 
-// Catalog returns the metadata store, checked against the storage nodes. Nothing may read or
-// change tenants or the topology without it.
+// Catalog returns the metadata store, checked against the storage nodes. All reads and changes of tenants and of
+// the topology must go through the catalog.
 func (c *Cluster) Catalog() *catalog.Catalog { return c.catalog }
 
-// callCatalog calls a node through its peer, or through a connection of its own if the view
-// has none at that address.
+// callCatalog sends a catalog request to a node. If the view lacks the node, a temporary connection is used.
 func (c *Cluster) callCatalog(ctx context.Context, n coord.StorageNode, req coord.CatalogRequest) (coord.CatalogResponse, error) {
 	if p := c.view.Load().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
 		return p.Replica.Catalog(ctx, req)
@@ -26,7 +25,7 @@ func (c *Cluster) callCatalog(ctx context.Context, n coord.StorageNode, req coor
 	return replica.Catalog(ctx, req)
 }
 
-// catalogRestored discards what may have been read from a store that had gone back.
+// catalogRestored reloads the tenants and the topology, which may have come from an outdated metadata store.
 func (c *Cluster) catalogRestored(r coord.Recovery) {
 	c.Tenants.invalidateAll()
 	select {

@@ -11,9 +11,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Checksums yields the index of each range, and its checksums from every replica that responds.
-// With many tenants they do not fit into one response, so they are fetched in parts.
-// Replicas that fail are added to silent, unless it is nil.
+// Checksums yields the index of each range, and the range's checksums from every replica that responds.
+// The checksums of many tenants do not fit into one response, so Checksums fetches a few ranges at a time.
+// Replicas that fail are added to silent, which may be nil.
 func (v *View) Checksums(ctx context.Context, replicaRanges []ReplicaRange, keyspace string, silent map[*Peer]bool) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
 	return func(yield func(int, map[*Peer]coord.SpanChecksums) bool) {
 		failed := map[*Peer]bool{}
@@ -33,9 +33,9 @@ func (v *View) Checksums(ctx context.Context, replicaRanges []ReplicaRange, keys
 	}
 }
 
-// firstChecksums fetches checksums with one request to each replica. It returns those of the first
-// ranges, at least one, up to where the shortest response ends: checksums from different
-// times would differ. It leaves out failed replicas, and adds those that fail.
+// firstChecksums sends one request to each replica, and returns the checksums of the first ranges, at least one.
+// The result ends where the shortest response ends, because checksums from different times would differ.
+// Replicas in failed are skipped, and replicas that fail now are added to failed.
 func (v *View) firstChecksums(ctx context.Context, replicaRanges []ReplicaRange, keyspace string, failed map[*Peer]bool) []map[*Peer]coord.SpanChecksums {
 	checksums, held := make([]map[*Peer]coord.SpanChecksums, len(replicaRanges)), map[*Peer][]int{}
 	for i := range replicaRanges {
@@ -84,9 +84,8 @@ func KeyspacesOf(responded map[*Peer]coord.SpanChecksums) (keyspaces []string) {
 	return slices.Compact(keyspaces)
 }
 
-// CompareChecksums reports whether the replicas that responded hold the same keys
-// and versions of a keyspace. Keys is the maximum number of keys that one of
-// them holds.
+// CompareChecksums reports whether the replicas that responded hold the same keys and versions of a keyspace.
+// The result keys is the highest key count of any of these replicas.
 func CompareChecksums(responded map[*Peer]coord.SpanChecksums, replicas []*Peer, keyspace string) (keys int64, equal bool) {
 	equal = true
 	var seen *coord.KeyspaceChecksum

@@ -14,8 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Options configures a Cluster. The fields mean the same as in engine.Options,
-// and have no defaults.
+// Options configures a Cluster. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
 	Identity   coord.Identity
 	AutoNodeID bool
@@ -40,7 +39,7 @@ type Options struct {
 	Events coord.Events
 }
 
-// Cluster is one coordinator's knowledge of its cluster. It is safe for concurrent use.
+// Cluster is what one coordinator knows about the cluster. Cluster is safe for concurrent use.
 type Cluster struct {
 	Clock    *Clock
 	HLC      *protocol.HLC // HLC issues the versions of this coordinator's writes.
@@ -56,12 +55,12 @@ type Cluster struct {
 	view     atomic.Pointer[View]
 	applying sync.Mutex // applying is held while the view is replaced.
 
-	background sync.WaitGroup // closes the connections to former members
-	retired    chan struct{}  // closed when no operation can use them any more
+	background sync.WaitGroup // background counts the goroutines that retire has started.
+	retired    chan struct{}  // retired is closed by Disconnect, when no operation uses a connection any more.
 }
 
-// New loads the topology and connects to its nodes, without waiting for them. It
-// fails if the metadata store does not respond.
+// New loads the topology and starts to connect to the storage nodes, without waiting for a connection.
+// New fails if the metadata store does not respond.
 func New(ctx context.Context, options Options) (*Cluster, error) {
 	c := &Cluster{
 		InFlight: InFlight{idle: make(chan struct{}, 1)},
@@ -101,16 +100,15 @@ func (c *Cluster) Run(ctx context.Context) {
 	tasks.Wait()
 }
 
-// Disconnect closes the connections to all storage nodes. It must be called once,
-// after everything that uses them has stopped.
+// Disconnect closes the connections to all storage nodes. Call Disconnect once, after all work has stopped.
 func (c *Cluster) Disconnect() error {
 	close(c.retired)
 	c.background.Wait()
 	return c.view.Load().close()
 }
 
-// Failed returns a channel that receives an error if the process must exit: another one has
-// taken its node id, or the cluster was upgraded beyond this build.
+// Failed returns a channel that receives an error if the process must exit: another process has taken
+// the node id, or the cluster was upgraded beyond this build.
 func (c *Cluster) Failed() <-chan error { return c.failed }
 
 func (c *Cluster) fail(err error) {
@@ -126,13 +124,13 @@ func (c *Cluster) View() *View { return c.view.Load() }
 // Stats contains the current figures of a Cluster.
 type Stats struct {
 	StartedAt       time.Time
-	InFlight        int // operations
+	InFlight        int // InFlight is the number of operations in progress.
 	CachedTenants   int
 	EvictedTenants  uint64
-	ClockCorrection time.Duration // added to the coordinator's wall clock
+	ClockCorrection time.Duration // ClockCorrection is what is added to the local wall clock.
 }
 
-// Stats returns the current figures. It does no I/O.
+// Stats returns the current figures, without I/O.
 func (c *Cluster) Stats() Stats {
 	return Stats{
 		StartedAt: c.Identity.startedAt, InFlight: int(c.InFlight.active.Load()), ClockCorrection: c.Clock.correction(),

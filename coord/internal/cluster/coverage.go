@@ -7,15 +7,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// coverage is the result of the last search for a gap.
+// coverage caches the last result of View.gap, for one replication factor and one set of missing nodes.
 type coverage struct {
 	rf      int
 	missing string
 	gap     []*Peer
 }
 
-// Gap returns the replicas of some key that have a majority without any of the nodes that
-// responded, or nil if there is no such key. rf is the tenant's replication factor.
+// Gap looks for a key whose replicas can form a majority without any node that responded, so that the scan may
+// have missed a write. Gap returns that key's replicas, or nil. rf is the tenant's replication factor.
 func (v *View) Gap(rf int, responses []ScanResponse) []*Peer {
 	peers := make([]*Peer, len(responses))
 	for i := range responses {
@@ -27,7 +27,7 @@ func (v *View) Gap(rf int, responses []ScanResponse) []*Peer {
 func (v *View) gap(rf int, peers []*Peer) []*Peer {
 	responded := func(p *Peer) bool { return Contains(peers, p) }
 	if len(v.Members)-len(peers) <= rf/2 {
-		return nil // too few are missing for any key
+		return nil // The missing nodes are too few to be a majority for any key.
 	}
 	var ids strings.Builder
 	for _, p := range v.Members {

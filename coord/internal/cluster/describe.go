@@ -14,11 +14,11 @@ import (
 // describeTimeout is the timeout of a request for a node's description.
 const describeTimeout = 2 * time.Second
 
-// describePatience is how long Nodes waits for the others after the first description. It is
-// longer than for other requests, because a node that misses it is reported as down.
-const describePatience = 750 * time.Millisecond
+// describeGrace is how long Nodes waits for further descriptions after the first. The wait is longer than for
+// other requests, because a node that responds later is reported as down.
+const describeGrace = 750 * time.Millisecond
 
-// Nodes lists the registered nodes by id, and asks each for its current state.
+// Nodes asks each registered node for the node's current state, and returns the states ordered by id.
 func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBacklog) []coord.NodeState {
 	v := c.view.Load()
 	states := c.NodeStates(v, backlogs)
@@ -26,11 +26,11 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	defer cancel()
 	cutoff := time.AfterFunc(describeTimeout, cancel)
 	defer cutoff.Stop()
-	responded := sync.OnceFunc(func() { cutoff.Reset(describePatience) })
+	responded := sync.OnceFunc(func() { cutoff.Reset(describeGrace) })
 	var all sync.WaitGroup
 	for i := range states {
 		s := &states[i]
-		// A stall and an old build are known from the last description, so only a new one ends them.
+		// A stalled or outdated node is asked anyway, because only a new description shows that the node has recovered.
 		if s.Unavailable != nil && !errors.As(s.Unavailable, new(coord.StalledError)) && !errors.Is(s.Unavailable, coord.ErrClusterVersion) {
 			continue
 		}
@@ -52,9 +52,8 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	return states
 }
 
-// AwaitNodes waits until the connection to each node has been established or
-// has failed once, for at most a second. Requests before that would fail even
-// if the nodes are running.
+// AwaitNodes waits until the connection to each node has been established or has failed once, for at most a
+// second. Earlier requests would fail even if the nodes are running.
 func (c *Cluster) AwaitNodes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, awaitNodes)
 	defer cancel()
@@ -79,12 +78,11 @@ func (c *Cluster) AwaitNodes(ctx context.Context) {
 // awaitNodes is the longest time that AwaitNodes waits.
 const awaitNodes = time.Second
 
-// Identify connects to a node that may not be a member, and asks for its
-// identity.
+// Identify connects to a node, which need not be a member, and returns the node's description.
 func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.NodeDescription, error) {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	n.UUID = "" // accept any data directory
+	n.UUID = "" // An empty UUID accepts any data directory.
 	replica, err := c.options.Connect(n)
 	if err != nil {
 		return coord.NodeDescription{}, fmt.Errorf("connect to node %q at %s: %w", n.ID, n.Address(), err)
@@ -98,8 +96,7 @@ func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.Node
 	return who, nil
 }
 
-// Holds reports whether a registered node responds with its registered data
-// directory.
+// Holds reports whether a registered node responds and still has the registered data directory.
 func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
 	p := c.view.Load().Peers[n.ID]
 	if p == nil || p.Node.UUID != n.UUID || p.Replica.Unavailable() != nil {
@@ -111,7 +108,7 @@ func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
 	return err == nil && who.UUID == n.UUID
 }
 
-// NodeStates returns what is known of the nodes of a view, with their hint backlogs. It does no I/O.
+// NodeStates returns the last known state and the hint backlog of each node of a view, without I/O.
 func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []coord.NodeState {
 	now := c.Clock.Now()
 	states := make([]coord.NodeState, 0, len(v.Topology.Nodes))

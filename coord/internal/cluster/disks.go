@@ -15,31 +15,28 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// A storage node may start with an older copy of its disk: a snapshot, or the
-// backup of a machine. It then lacks writes that it has acknowledged, and may
-// hold values that were deleted everywhere and whose tombstones were collected.
+// Disk is what a coordinator knows about the disk of a storage node.
 //
-// Such a disk is recognised by its generation. The lease holder raises the generation
-// of every node that has stored something in the last minute, and of the nodes
-// involved before tombstones are collected. It records the new generations in
-// the topology. Every call states the generation that is known of the node's
-// disk, and a node with a lower one rejects the call.
+// A node may start with an older copy of its disk: a snapshot, or the backup of a machine. The copy lacks
+// acknowledged writes, and may hold values that were deleted everywhere and whose tombstones were collected.
 //
-// A node that has lost only the end of its log has the right generation. Each connection
-// therefore tells it the last synced commit that it has reported (coord.LostCommitChecker). If the node
-// lacks that one, it forfeits its generation, and remembers that.
+// An older copy is recognised by a counter on the disk, the generation. The holder of the maintenance lease raises
+// the generation of every node once a minute, and of the nodes involved before tombstones are collected. The new
+// generations are recorded in the topology. Every call states the highest known generation of the node's disk,
+// and a node with a lower generation rejects the call. A node that has stored nothing keeps its generation.
 //
-// The node is then treated like one with an empty disk: its disk is cleared and
-// rebuilt from the other replicas. If these are not enough, nothing is cleared,
-// and an operator decides (see AcceptOlder).
-
-// Disk is what a coordinator knows about the disk of a node.
+// A node that has lost only the end of its log has the right generation. Each connection therefore tells the node
+// the last synced commit that the node has reported (coord.LostCommitChecker). A node that lacks this commit
+// durably marks the generation as lost.
+//
+// In both cases the disk is wiped and rebuilt from the other replicas. If too few other replicas are left, nothing
+// is wiped, and an operator decides (see AcceptOlder).
 type Disk struct {
-	known    atomic.Uint64                        // its highest known generation
-	Older    atomic.Pointer[coord.OlderDiskError] // set while it is an older copy
-	compared atomic.Uint64                        // incarnation of the node in which it was compared last; 0: must be compared
-	raisedIn atomic.Uint64                        // incarnation of the node in which it was raised last
-	raisedAt atomic.Int64                         // instant
+	known    atomic.Uint64                        // known is the highest known generation.
+	Older    atomic.Pointer[coord.OlderDiskError] // Older is set while the disk is an older copy.
+	compared atomic.Uint64                        // compared is the node's incarnation at the last comparison, or 0.
+	raisedIn atomic.Uint64                        // raisedIn is the node's incarnation when the generation was last raised.
+	raisedAt atomic.Int64                         // raisedAt is the protocol.Instant when the generation was last raised.
 }
 
 // Generation returns the highest known generation.
@@ -50,14 +47,14 @@ func (d *Disk) Generation() uint64 {
 	return d.known.Load()
 }
 
-// know records a generation that the disk has, or had.
+// know records a generation from the topology. A higher generation makes watchDisks compare the disk again.
 func (d *Disk) know(generation uint64) {
 	if d.rise(generation) {
 		d.compared.Store(0)
 	}
 }
 
-// rise raises the known generation, and reports whether it was lower.
+// rise raises the known generation, and reports whether the known generation has changed.
 func (d *Disk) rise(generation uint64) bool {
 	for {
 		known := d.known.Load()
@@ -70,8 +67,8 @@ func (d *Disk) rise(generation uint64) bool {
 	}
 }
 
-// compare processes a generation that the node has reported. Known is what was
-// known of it before the node was asked.
+// compare marks the disk as an older copy if the generation that the node has reported is below known,
+// and clears the mark otherwise. known is the highest generation that was known before the node was asked.
 func (d *Disk) compare(generation, known uint64) {
 	d.rise(max(generation, known))
 	if generation < known {
@@ -92,12 +89,11 @@ func (d *Disk) Fault() error {
 const (
 	// DiskPoll is how often coordinators look for nodes that have restarted.
 	DiskPoll = 250 * time.Millisecond
-	// raiseEvery is how often generations are raised. A copy that is older
-	// than this is recognised.
+	// raiseEvery is how often generations are raised. Any older copy of a disk is recognised.
 	raiseEvery = time.Minute
 )
 
-// watchDisks compares the disks of nodes that have restarted, until ctx ends.
+// watchDisks checks whether restarted nodes run on an older copy of a disk, until ctx ends.
 func (c *Cluster) watchDisks(ctx context.Context) {
 	tick := time.NewTicker(DiskPoll)
 	defer tick.Stop()
@@ -110,19 +106,19 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 		if len(c.view.Load().uncompared()) == 0 {
 			continue
 		}
-		// Other coordinators may have recorded higher generations. If metadata
-		// does not respond, those that are known must do.
+		// Other coordinators may have recorded higher generations. If the metadata store does not respond,
+		// the comparison uses the generations that are already known.
 		_ = c.refreshWithin(ctx, protocol.MaintenanceStragglerWait)
 		c.compareDisks(ctx, c.view.Load().uncompared())
 	}
 }
 
-// uncompared returns the nodes that have restarted, whose generation was raised, or that have
-// begun or ceased to report trouble, since their disk was compared.
+// uncompared returns the reachable nodes whose disk must be compared again: the node has restarted, the generation
+// was raised, or the node has begun or ceased to be degraded.
 func (v *View) uncompared() (peers []*Peer) {
 	for _, p := range v.Peers {
 		h := p.Replica.Heartbeat()
-		if (h.Incarnation != p.Disk.compared.Load() || h.Degraded != p.ailing()) && p.Replica.Unavailable() == nil {
+		if (h.Incarnation != p.Disk.compared.Load() || h.Degraded != p.degraded()) && p.Replica.Unavailable() == nil {
 			peers = append(peers, p)
 		}
 	}
@@ -144,8 +140,8 @@ func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
 	all.Wait()
 }
 
-// RaiseDueGenerations raises the generations of nodes, and records them, if that was not
-// done for one of them within raiseEvery.
+// RaiseDueGenerations calls RaiseGenerations if an available peer has restarted since the last raise of the
+// peer's generation, or if that raise is older than raiseEvery.
 func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error {
 	now := c.Clock.Now()
 	notFor := func(age time.Duration) func(*Peer) bool {
@@ -156,19 +152,19 @@ func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error 
 	if !slices.ContainsFunc(peers, notFor(raiseEvery)) {
 		return nil
 	}
-	// Others that are due soon are included, because each change rewrites the topology.
+	// Peers that are due soon are included, because each raise rewrites the topology.
 	soon := notFor(raiseEvery / 2)
 	return c.RaiseGenerations(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
 }
 
-// RaiseGenerations raises the generations of nodes and records them. After it, a copy of
-// their disks is recognised if it lacks something from before the call.
+// RaiseGenerations raises the generations of the peers' disks, and records the generations in the topology.
+// Afterwards, any copy of these disks that lacks a write from before the call is recognised.
 func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	if len(peers) == 0 {
 		return nil
 	}
 	now := c.Clock.Now()
-	// Another coordinator may have raised them just before. An older copy must not catch up.
+	// Another coordinator may just have raised the generations. The refresh keeps an older copy from catching up.
 	if err := c.refreshWithin(ctx, BackgroundTimeout); err != nil {
 		return err
 	}
@@ -194,8 +190,7 @@ func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	return errors.Join(errs...)
 }
 
-// RecordGenerations decides on a topology that contains the highest known
-// generations.
+// RecordGenerations is a decide function for ChangeTopology that stores the highest known disk generations.
 func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) {
 	next := *t
 	for i := range t.Nodes {
@@ -215,9 +210,9 @@ func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) 
 	return coord.TopologyStep{Next: next}, nil
 }
 
-// Intact asks all nodes for the generations of their disks now. The returned function
-// reports whether a node has responded, has no older copy, and has not restarted since.
-// Peer.Unavailable cannot tell, because it is nil for a disk that was not compared yet.
+// Intact asks all nodes for the generations of the disks now. The returned function reports whether a node has
+// responded, does not run on an older copy, and has not restarted since.
+// Peer.Unavailable cannot replace Intact, because Unavailable returns nil for a disk that was not compared yet.
 func (v *View) Intact(ctx context.Context) func(*Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()

@@ -8,8 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// DropAll removes versions from a node, unless it holds other versions of
-// their keys by now.
+// DropAll removes the scanned versions from a node. A key whose version has changed since the scan stays.
 func (v *View) DropAll(ctx context.Context, p *Peer, items []coord.ScanItem) error {
 	for len(items) > 0 {
 		n := min(len(items), dropWindow)

@@ -32,8 +32,8 @@ type Identity struct {
 	held coord.Identity
 }
 
-// versionWriter returns the writer that the versions of an identity carry. The metadata store
-// counts incarnations, and repeats them if it goes back in time. So 32 random bits follow the count.
+// versionWriter returns the writer that this coordinator's versions carry. A metadata store that is restored from
+// a backup repeats incarnation numbers, so versionWriter appends 32 random bits to the number.
 func versionWriter(w coord.Writer) coord.Writer {
 	if mutant.Planted != mutant.SameIncarnation {
 		w.Incarnation = w.Incarnation<<32 | uint64(rand.Uint32())
@@ -91,12 +91,12 @@ func (k *Identity) run(ctx context.Context, fail func(error)) {
 	}
 }
 
-// renew acquires the id again. If another process holds it, renew takes a free one
-// if the options permit that, and fails otherwise.
+// renew acquires the node id again. If another process holds the id, renew takes a free id under
+// Options.AutoNodeID, and fails otherwise.
 func (k *Identity) renew(ctx context.Context) error {
 	was := k.Writer().ID
 	id := was
-	_ = k.Release() // the lock is lost, or is acquired again below
+	_ = k.Release() // An error does not matter: the lock is lost, or is acquired again below.
 	for {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
 		identity, err := k.catalog.AcquireIdentity(bounded, id)

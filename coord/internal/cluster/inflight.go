@@ -10,8 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// AbandonError returns the error for a caller whose context or deadline ended
-// first.
+// AbandonError returns the error for a caller whose context or deadline ended before the operation.
 func AbandonError(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	if cause == nil {
@@ -54,7 +53,7 @@ func (f *InFlight) Extend() { f.active.Add(1) }
 // Draining reports whether Drain was called.
 func (f *InFlight) Draining() bool { return f.closing.Load() }
 
-// Drain rejects new operations, and waits until those in flight have ended or ctx ends.
+// Drain rejects new operations, and waits until the operations in flight have ended or ctx ends.
 func (f *InFlight) Drain(ctx context.Context) error {
 	f.closing.Store(true)
 	for f.active.Load() > 0 {
@@ -68,15 +67,15 @@ func (f *InFlight) Drain(ctx context.Context) error {
 }
 
 const (
-	// busyOperations is the number of operations in flight from which clients probably wait for each other.
+	// Clients count as busy while at least busyOperations operations are in flight.
 	busyOperations = 8
-	// Bulk work then rests yieldFactor times as long as it has worked, but at most maxYield.
+	// While clients are busy, bulk work pauses for yieldFactor times the time worked, but at most for maxYield.
 	yieldFactor = 2
 	maxYield    = 200 * time.Millisecond
 )
 
-// Yield lets the clients of this coordinator catch up after a piece of bulk work that began at an
-// instant. It reports whether they were busy. Otherwise it returns at once.
+// Yield pauses bulk work, in proportion to the time worked, if the clients of this coordinator are busy.
+// Yield reports whether the clients were busy.
 func (f *InFlight) Yield(ctx context.Context, worked time.Duration) (busy bool) {
 	if f.active.Load() < busyOperations {
 		return false

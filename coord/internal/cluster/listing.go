@@ -12,9 +12,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// ScanMembers asks all members for a page of a tenant's keys. If too few can be
-// reached, it waits for them as an operation does. Since contains the moments for
-// coord.ScanRequest.Since, by the UUID of the disk; it may be nil.
+// ScanMembers asks all members for a page of a tenant's keys. If too few members can be reached, ScanMembers
+// retries for protocol.RetryLimit. since maps disk UUIDs to values of coord.ScanRequest.Since, and may be nil.
 func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
 	for ends := time.Now().Add(protocol.RetryLimit); ; {
 		responses, err := askMembers(ctx, v, tenant, req, since)
@@ -27,16 +26,15 @@ func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.S
 	}
 }
 
-// askMembers asks all members for a page of a tenant's keys. While a topology
-// change is in progress, these are the members before the change: every
-// acknowledged write is on a quorum of them too. It fails unless every majority of any
-// key's replicas includes a node that responds.
+// askMembers is one attempt of ScanMembers. During a topology change, askMembers asks the members from before the
+// change, because every acknowledged write also reaches a quorum of the old replicas. The attempt fails unless every
+// majority of any key's replicas includes a node that responds.
 func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
 	members := v.Members
 	if v.Migration != nil {
 		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return topology.LostAnywhere(v.Migration, p.Node.ID) })
 	}
-	// Twice the average share of a node is enough for most of them.
+	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
 	shareOf := func(all int) int { return min(2*all*tenant.ReplicationFactor/max(len(members), 1)+1, all) }
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
@@ -82,10 +80,9 @@ func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.Sc
 	return responses, nil
 }
 
-// extendScans continues scans that were asked for too few keys, until the responses together
-// cover the first limit keys. If every node sent that many, most of what a large cluster
-// sends would belong to later pages. If a node fails or is silent, its response stays as it is,
-// and the page is shorter.
+// extendScans continues scans that were asked for too few keys, until the responses together cover the first
+// limit keys. Asking every node for limit keys at once would mostly fetch keys of later pages in a large cluster.
+// If a node fails or is silent, that node's response stays unchanged, and the page is shorter.
 func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int, scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
 	for asked < limit {
 		end, more := nthPosition(responses, limit), min(3*asked, limit-asked)
@@ -93,7 +90,7 @@ func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int
 		short := map[*Peer]*coord.ScanPage{}
 		for i := range responses {
 			page := &responses[i].Page
-			// A node that sent less than it was asked for has reached its limit of work.
+			// A node that sent fewer keys than requested has reached the limit of work for one scan.
 			if page.Next == nil || len(page.Items) < asked || end != nil && page.Next.Compare(*end) >= 0 {
 				continue
 			}
@@ -114,8 +111,7 @@ func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int
 	}
 }
 
-// nthPosition returns the position of the nth key in all responses, starting at 1, or nil if
-// they contain fewer keys.
+// nthPosition returns the position of the nth distinct key (from 1) in the responses, or nil if there are fewer.
 func nthPosition(responses []ScanResponse, n int) *coord.Position {
 	var all []coord.Position
 	for _, a := range responses {

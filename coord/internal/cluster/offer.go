@@ -8,26 +8,26 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Offer is a version for replicas that were not asked what they hold.
+// Offer is a version to be written to replicas without reading the replicas first.
 type Offer struct {
 	coord.Position
 	Version coord.Version
 	Intent  coord.Intent
-	To      []*Peer // empty: it is not sent
+	To      []*Peer // To lists the receivers. An offer without receivers is not sent.
 
-	Accepted bool // all of them hold exactly the version now
-	Stored   bool // one of them has stored it just now
+	Accepted bool // Send sets Accepted if all receivers hold exactly this version now.
+	Stored   bool // Send sets Stored if some receiver has newly stored the version.
 }
 
-// Offerer sends offers in one round, without retries, hedges or quorums. It is the fast path of bulk
+// Offerer sends offers in one round, without retries, hedges or quorums. Offerer is the fast path of bulk
 // work: the caller passes every key that was not accepted to a quorum operation.
 type Offerer struct {
 	epoch  uint64
 	clocks map[*Peer]NodeClock
 }
 
-// NewOfferer returns an Offerer for some peers of a view. It must be made before the versions are
-// read, so that nodes reject those that are older than coord.MessageLifetime.
+// NewOfferer returns an Offerer for some peers of a view. Call NewOfferer before reading the versions, so that
+// nodes reject versions that were read more than coord.MessageLifetime ago.
 func NewOfferer(v *View, peers []*Peer) Offerer {
 	o := Offerer{v.Topology.Epoch, make(map[*Peer]NodeClock, len(peers))}
 	for _, p := range peers {
@@ -38,19 +38,19 @@ func NewOfferer(v *View, peers []*Peer) Offerer {
 	return o
 }
 
-// Send sends all offers at once, and waits for their outcomes. It omits those for a node that is
-// unavailable or has recently kept it waiting.
-func (o Offerer) Send(offers []Offer, patience time.Duration) {
+// Send sends all offers at once, and waits at most timeout for the outcomes. An offer is skipped if a receiver is
+// unavailable or has recently timed out.
+func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 	usable := make(map[*Peer]bool, len(o.clocks))
 	for p := range o.clocks {
-		usable[p] = p.Unavailable() == nil && p.Repairs.Waited() == 0 && p.questions.Waited() == 0
+		usable[p] = p.Unavailable() == nil && p.Repairs.Waited() == 0 && p.queries.Waited() == 0
 	}
 	count := 0
 	for i := range offers {
 		offers[i].Accepted = len(offers[i].To) > 0 && !slices.ContainsFunc(offers[i].To, func(p *Peer) bool { return !usable[p] })
 		count += len(offers[i].To)
 	}
-	calls, out, deadline := make([]coord.Call, 0, count), NewCallGroup(), time.Now().Add(patience)
+	calls, out, deadline := make([]coord.Call, 0, count), NewCallGroup(), time.Now().Add(timeout)
 	for i := range offers {
 		if offer := &offers[i]; offer.Accepted {
 			for _, p := range offer.To {
@@ -73,7 +73,7 @@ func (o Offerer) Send(offers []Offer, patience time.Duration) {
 		for j, p := range offer.To {
 			call := &calls[j]
 			if late && errors.Is(call.Err, coord.ErrReplicaUnavailable) {
-				p.Repairs.Note(patience)
+				p.Repairs.Note(timeout)
 			}
 			holds := call.Err == nil && call.Held.Compare(&offer.Version.Head) == 0
 			offer.Accepted, offer.Stored = offer.Accepted && holds, offer.Stored || holds && call.Age == 0

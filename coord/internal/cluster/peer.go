@@ -11,29 +11,28 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Peer is a storage node, with the response times and failures seen in its
-// traffic.
+// Peer is a storage node, with the response times and failures that this coordinator has observed.
 type Peer struct {
 	Node    coord.StorageNode
 	Replica coord.Replica
-	far     atomic.Bool // in another zone than the coordinator
+	far     atomic.Bool // far is set if the node is in another zone than the coordinator.
 
 	Outstanding atomic.Int64
-	respondedAt atomic.Int64 // instant of its last response, or of the first call after it was idle
-	samples     atomic.Int64 // of response times after the first
-	Mean        atomic.Int64 // of recent responses, in nanoseconds
-	P95         atomic.Int64 // the same, estimated
-	Behind      atomic.Bool  // it has a hint backlog, so it may be behind
+	respondedAt atomic.Int64 // respondedAt is the instant of the last response, or of the first call after idling.
+	samples     atomic.Int64 // samples counts the response times in Mean, except the first.
+	Mean        atomic.Int64 // Mean is the mean of recent response times, in nanoseconds.
+	P95         atomic.Int64 // P95 estimates the 95th percentile of response times, in nanoseconds.
+	Behind      atomic.Bool  // Behind is set while hints wait for the node, which may therefore lack writes.
 
-	// A node with a stalled disk may serve scans but no writes, or the reverse, so each has its own lag.
-	questions Lag // of AskEnough
-	Repairs   Lag // of reads that wait for all replicas
+	// A node with a stalled disk may serve scans but no writes, or the reverse, so queries and repairs lag separately.
+	queries Lag // queries remembers timeouts of AskEnough.
+	Repairs Lag // Repairs remembers timeouts of offers, and of reads that wait for all replicas.
 
-	described atomic.Pointer[coord.NodeDescription] // its last description of itself, or nil
+	described atomic.Pointer[coord.NodeDescription] // described is the last result of Describe, or nil.
 	Disk      Disk
 }
 
-// Describe asks the node for its identity and how full it is.
+// Describe fetches and remembers the node's description, and checks the generation of the node's disk.
 func (p *Peer) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	known := p.Disk.Generation()
 	who, err := p.Replica.Describe(ctx)
@@ -44,7 +43,7 @@ func (p *Peer) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	return who, err
 }
 
-// Damaged returns the tokens of which the node could not read everything when it was last asked.
+// Damaged returns the token spans in which the node had unreadable data at the last Describe.
 func (p *Peer) Damaged() []ring.Span {
 	if who := p.described.Load(); who != nil {
 		return who.Damaged
@@ -52,8 +51,8 @@ func (p *Peer) Damaged() []ring.Span {
 	return nil
 }
 
-// ailing reports whether the node had damage or a frozen disk when it was last asked.
-func (p *Peer) ailing() bool {
+// degraded reports whether the node had damaged data or a stalled disk at the last Describe.
+func (p *Peer) degraded() bool {
 	who := p.described.Load()
 	return who != nil && (who.Damaged != nil || who.Stalled > 0)
 }
@@ -70,13 +69,12 @@ const (
 	// frozenAfter is how long a silent peer is reported as available. A busy
 	// machine often pauses for shorter times.
 	frozenAfter = time.Second
-	// A peer is slow if its mean is slowFactor times the best one's, and at
-	// least slowMargin above it. Those in other zones are compared with each
-	// other.
+	// A peer is slow if its mean latency exceeds the best mean both by slowFactor and by slowMargin.
+	// Peers in other zones are compared only with each other.
 	slowFactor = 3
 	slowMargin = time.Millisecond
 
-	// settledAfter is how many responses the mean is made of, approximately.
+	// settledAfter is roughly how many recent responses Peer.Mean averages.
 	settledAfter = 16
 
 	hedgeMin = 2 * time.Millisecond
@@ -90,10 +88,9 @@ func (p *Peer) Sending(now protocol.Instant) {
 	}
 }
 
-// Responded records the end of a call. If learn is set, the latency is used for
-// later decisions. This is so for the first attempt of a head or read call.
-// Hedged calls are excluded, because a threshold that follows its own hedges
-// would drift.
+// Responded records the end of a call. If learn is set, the latency enters Mean and P95. Callers set learn for the
+// first attempt of a head or read call. Hedged calls are excluded, because the hedging threshold would drift if
+// hedges fed back into the threshold.
 func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, err error) {
 	p.Outstanding.Add(-1)
 	if err != nil {
@@ -104,17 +101,17 @@ func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, e
 		return
 	}
 	sample := int64(took)
-	// A concurrent update may be lost. The estimate tolerates this.
+	// A concurrent update of the mean may be lost, which an estimate can tolerate.
 	if mean := p.Mean.Load(); mean == 0 {
 		p.Mean.Store(sample)
 		p.P95.Store(2 * sample)
 	} else {
-		// The first response of a new connection is slow, so the next ones count more.
+		// The first response of a new connection is slow, so the next few responses weigh more.
 		n := min(p.samples.Add(1)+1, settledAfter)
 		p.Mean.Store(mean + (sample-mean)/n)
 	}
-	// This stochastic estimate rises by 19 parts when exceeded and falls by 1
-	// part otherwise. It settles where one response in twenty exceeds it.
+	// The estimate of P95 rises by 19 parts when a sample is higher, and falls by 1 part otherwise.
+	// So the estimate settles where one sample in twenty is higher.
 	q := p.P95.Load()
 	part := q/256 + 1
 	if sample > q {
@@ -124,14 +121,12 @@ func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, e
 	}
 }
 
-// Silent reports whether calls are in flight and nothing has come back for a
-// while.
+// Silent reports whether calls are in flight and no response has arrived for protocol.SilentAfter.
 func (p *Peer) Silent(now protocol.Instant) bool {
 	return p.Outstanding.Load() > 0 && now-protocol.Instant(p.respondedAt.Load()) > protocol.Instant(protocol.SilentAfter)
 }
 
-// frozen returns an error if the peer has been silent for so long that operators
-// should know.
+// frozen returns an error for status reports if the peer has been silent for at least frozenAfter.
 func (p *Peer) frozen(now protocol.Instant) error {
 	silence := time.Duration(now - protocol.Instant(p.respondedAt.Load()))
 	if !p.Silent(now) || silence < frozenAfter {
@@ -140,10 +135,9 @@ func (p *Peer) frozen(now protocol.Instant) error {
 	return fmt.Errorf("%w: no response for %v", coord.ErrReplicaUnavailable, silence.Round(time.Millisecond))
 }
 
-// Rank sorts a key's peers in the order in which they should be asked: healthy
-// replicas in the coordinator's zone first, then healthy ones elsewhere, then slow,
-// then (only at level one) those that are behind, then silent, then unavailable ones.
-// Equal ones keep the ring's order, so that reads are spread like the keys.
+// Rank sorts a key's peers, most preferred first: healthy peers in the coordinator's zone, healthy peers elsewhere,
+// slow peers, peers with a hint backlog (only at level one), silent peers, and unavailable peers. Equal peers keep
+// the ring's order, so that reads are spread like the keys. down[i] receives peers[i].Unavailable().
 func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
 	var class [protocol.MaxTargets]coord.Standing
 	best := BestMeans(peers)
@@ -161,16 +155,15 @@ func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) 
 	}
 }
 
-// Revisit updates which replicas of an operation can be reached, and the
-// readings of their own clocks.
+// Revisit refreshes the availability (in targets) and the node clock (in clocks) of each peer of an operation.
 func Revisit(peers []*Peer, targets []protocol.Target, clocks []NodeClock) {
 	for i, p := range peers {
 		targets[i].Down, clocks[i] = p.Unavailable(), p.NodeClock()
 	}
 }
 
-// Means contains the least means of a key's peers: of all, and of those in other
-// zones than the coordinator. They are -1 if none is known.
+// Means contains the lowest mean latency among all of a key's peers, and among the peers in other zones than the
+// coordinator's. A value is -1 if no latency is known.
 type Means struct{ all, far int64 }
 
 // BestMeans returns the lowest mean latencies of a key's peers, for Peer.Standing.
@@ -191,8 +184,8 @@ func BestMeans(peers []*Peer) Means {
 	return best
 }
 
-// Standing returns the rank of p among peers with the best means. Down is why it is
-// unavailable, or nil.
+// Standing returns the class by which Rank sorts p. best is the BestMeans of the key's peers, and down is the
+// result of p.Unavailable.
 func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, down error) coord.Standing {
 	far, usual := p.far.Load(), best.all
 	if far {
@@ -213,8 +206,8 @@ func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, dow
 	return coord.Preferred
 }
 
-// HedgeAfter returns how long to wait for the preferred peers before one more
-// is asked: the highest p95 of those that were asked, within bounds.
+// HedgeAfter returns how long to wait before a hedged call goes to one more peer: the highest P95 of the peers
+// already asked, within hedgeMin and hedgeMax.
 func HedgeAfter(peers []*Peer, asked int) time.Duration {
 	var q int64
 	for _, p := range peers[:min(asked, len(peers))] {
@@ -223,13 +216,13 @@ func HedgeAfter(peers []*Peer, asked int) time.Duration {
 	return min(max(time.Duration(q), hedgeMin), hedgeMax)
 }
 
-// NodeClock is a node's incarnation and a reading of its own clock.
+// NodeClock is a node's incarnation and accumulated running time (see coord.Heartbeat).
 type NodeClock struct {
 	Incarnation uint64
 	Clock       time.Duration
 }
 
-// NodeClock returns the node's own clock as of its last heartbeat.
+// NodeClock returns the incarnation and the running time from the node's last heartbeat.
 func (p *Peer) NodeClock() NodeClock {
 	h := p.Replica.Heartbeat()
 	return NodeClock{h.Incarnation, h.Clock}

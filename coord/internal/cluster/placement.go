@@ -9,27 +9,25 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Placement contains a key's replicas in a view, and its future replicas while
-// a topology change moves it.
+// Placement contains a key's replicas in a view, and the future replicas while a topology change moves the key.
 type Placement struct {
 	rf           [2]int
 	current      [coord.MaxReplicationFactor]*Peer
 	Pending      [coord.MaxReplicationFactor]*Peer
 	currentCount int
-	PendingCount int                              // 0 if the key does not move
-	survives     [coord.MaxReplicationFactor]bool // of current; valid if lost is set
-	lost         bool                             // a current replica is lost
-	loose        bool                             // one response from the current replicas is enough
+	PendingCount int                              // PendingCount is 0 if the key does not move.
+	survives     [coord.MaxReplicationFactor]bool // survives[i] means that current[i] is not lost. Read only if lost is set.
+	lost         bool                             // lost is set if a current replica has lost the key's data.
+	acceptLoss   bool                             // acceptLoss makes one response from the current replicas enough.
 	union        [protocol.MaxTargets]*Peer
 	unions       int
 	indexes      [coord.MaxReplicationFactor]uint32
 }
 
-// Place finds the replicas of a token. keyspace is the tenant's, and rf
-// its replication factor.
+// Place fills p with the replicas of a token, for a tenant with the given keyspace and replication factor.
 func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
 	p.rf = [2]int{rf, rf}
-	p.currentCount, p.PendingCount, p.lost, p.loose = 0, 0, false, false
+	p.currentCount, p.PendingCount, p.lost, p.acceptLoss = 0, 0, false, false
 	for _, n := range v.Ring.Replicas(p.indexes[:0], token, min(rf, coord.MaxReplicationFactor)) {
 		p.current[p.currentCount] = v.Members[n]
 		p.currentCount++
@@ -53,7 +51,7 @@ func (v *View) Place(p *Placement, keyspace string, token ring.Token, rf int) {
 	}
 }
 
-// placeNext finds the future replicas of the key, if it moves.
+// placeNext finds the future replicas of a key, if the migration moves the key.
 func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, token ring.Token, rf int) {
 	next, members := v.Next, v.NextMembers
 	if next == nil {
@@ -74,7 +72,7 @@ func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, toke
 		p.survives[i] = !topology.LostAt(m, peer.Node.ID, token)
 		p.lost = p.lost || !p.survives[i]
 	}
-	p.loose = m.AcceptLoss
+	p.acceptLoss = m.AcceptLoss
 	if p.lost || p.PendingCount != p.currentCount || p.rf[0] != p.rf[1] {
 		return
 	}
@@ -83,11 +81,10 @@ func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, toke
 			return
 		}
 	}
-	p.PendingCount = 0 // the replicas do not change
+	p.PendingCount = 0 // The migration does not change this key's replicas.
 }
 
-// Peers returns all replicas to be asked, in the ring's order. The result is
-// valid as long as p is.
+// Peers returns all replicas to be asked, in the ring's order. The result points into p.
 func (p *Placement) Peers() []*Peer { return p.union[:p.unions] }
 
 // IsCurrent reports whether a peer is a replica before the topology change.
@@ -116,7 +113,7 @@ func Contains(peers []*Peer, x *Peer) bool {
 	return false
 }
 
-// Sets returns which of the targets are in which replica set.
+// Sets returns the indexes of the targets that are current replicas (sets[0]) and future replicas (sets[1]).
 func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
 	if p.PendingCount == 0 && !p.lost {
 		sets[0] = protocol.NewReplicaSet(protocol.FirstN(len(targets)), p.rf[0])
@@ -134,7 +131,7 @@ func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
 	sets[0], sets[1] = protocol.NewReplicaSet(old, p.rf[0]), protocol.NewReplicaSet(next, p.rf[1])
 	if p.lost {
 		sets[0] = sets[0].Survivors(p.currentCount, p.rf[0])
-		if p.loose {
+		if p.acceptLoss {
 			sets[0] = sets[0].AnyMember()
 		}
 	}

@@ -5,14 +5,13 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// ReplicaRange is a span with its replicas for the highest replication factor in
-// use.
+// ReplicaRange is a token span and the span's replicas for the highest replication factor in use.
 type ReplicaRange struct {
 	ring.Span
 	Replicas []*Peer
 }
 
-// ReplicaRanges divides a span into parts with the same replicas.
+// ReplicaRanges divides a span into parts whose keys share the same replicas. most is the replication factor.
 func (v *View) ReplicaRanges(span ring.Span, most int) (all []ReplicaRange) {
 	if len(v.Members) == 0 || most == 0 {
 		return nil
@@ -36,7 +35,7 @@ func Pick(peers []*Peer, at []uint32) []*Peer {
 	return picked
 }
 
-// First returns at most n peers: of a range's replicas, those of a tenant with factor n.
+// First returns the first n peers. The first n replicas of a range are the replicas for replication factor n.
 func First(peers []*Peer, n int) []*Peer { return peers[:min(n, len(peers))] }
 
 // Natural returns a key's replicas in the ring's order.

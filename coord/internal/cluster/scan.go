@@ -24,9 +24,8 @@ type ScanResponse struct {
 	Page coord.ScanPage
 }
 
-// ScanAll asks nodes for the same page of a scan. It returns the responses, and the
-// errors of the nodes that did not respond. It is for maintenance, and waits for silent nodes
-// only until it has enough responses.
+// ScanAll asks nodes for the same page of a scan, and returns the responses and the joined errors of the other
+// nodes. ScanAll serves background work, and waits for silent nodes only until enough nodes have responded.
 func ScanAll(ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest) (responses []ScanResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
@@ -47,15 +46,14 @@ func ScanAll(ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRe
 type FoundKey struct {
 	coord.Position
 	Newest  coord.Head
-	Value   []byte // of Newest, if Valued is set
+	Value   []byte // Value belongs to Newest, and is valid if Valued is set.
 	Valued  bool
-	Holders []*Peer // the nodes that responded with the newest version
-	Changed bool    // a node has stored it since the moment that the scan named
+	Holders []*Peer // Holders are the nodes that responded with the newest version.
+	Changed bool    // Changed is set if some node has stored the key after coord.ScanRequest.Since.
 }
 
-// MergeScans merges the responses to one scan, in order, up to the least position
-// that all of them have covered. The scan continues after next, which is nil at
-// its end.
+// MergeScans merges the responses to one scan, in order, up to the last position that all responses cover.
+// The scan continues after next, or is complete if next is nil.
 func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Position) {
 	for i := range responses {
 		if n := responses[i].Page.Next; n != nil && (next == nil || n.Compare(*next) < 0) {
@@ -82,7 +80,7 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(responses), protocol.MaxTargets))}
 		for i := range responses {
 			if items := responses[i].Page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
-				k.meet(&items[at[i]], responses[i].Peer)
+				k.add(&items[at[i]], responses[i].Peer)
 				at[i]++
 			}
 		}
@@ -90,9 +88,9 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 	}
 }
 
-// meet records what a node holds. Replicas may differ in whether a version is stripped, so its
-// head and value come from the same one.
-func (k *FoundKey) meet(item *coord.ScanItem, p *Peer) {
+// add merges one node's version of the key into k. Only some replicas may have dropped the value of an expired
+// version, so the head and the value are taken from the same replica.
+func (k *FoundKey) add(item *coord.ScanItem, p *Peer) {
 	k.Changed = k.Changed || !item.Unchanged
 	order := item.Head.Compare(&k.Newest)
 	if order > 0 {
@@ -106,17 +104,16 @@ func (k *FoundKey) meet(item *coord.ScanItem, p *Peer) {
 	}
 }
 
-// Committed reports whether the scan shows that the newest version cannot disappear any more. Otherwise
-// it may belong to a write that has failed, and only a quorum read decides. The version of a moving
-// key might not reach its future replicas.
+// Committed reports whether the scan shows that the newest version cannot disappear any more. Otherwise the
+// version may belong to a failed write, and only a quorum read decides. A key that is moving never counts as
+// committed, because the version might not reach the future replicas.
 func (k *FoundKey) Committed(v *View, t *coord.Tenant) bool {
 	var where Placement
 	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
 	return where.PendingCount == 0 && !where.lost && where.IsMajority(k.Holders) || mutant.Planted == mutant.NewestIsCommitted
 }
 
-// Lacking reports whether any of the peers holds less than the newest version of
-// the key, or did not respond.
+// Lacking reports whether any of the peers lacks the newest version of the key, or did not respond.
 func (k *FoundKey) Lacking(peers []*Peer) bool {
 	return slices.ContainsFunc(peers, func(p *Peer) bool { return !Contains(k.Holders, p) })
 }

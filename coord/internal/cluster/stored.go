@@ -9,9 +9,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// StoredSizes asks the storage nodes how much tenants store. It accepts at most
-// coord.MaxSizes tenants. The share of nodes that do not respond is estimated from the
-// others, of which at least half must respond.
+// StoredSizes asks the storage nodes how many bytes each of at most coord.MaxSizes tenants stores.
+// At least half of the nodes must respond. The share of the remaining nodes is extrapolated.
 func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
 	if err := c.InFlight.Begin(); err != nil {
 		return coord.StoredSizes{}, err

@@ -27,16 +27,15 @@ type Tenants struct {
 	clock    *Clock
 	onLookup func(hit bool)
 	cache    *otter.Cache[string, cachedTenant]
-	// changes is incremented when any tenant may have changed unnoticed.
-	// Tenants that were loaded before that are outdated.
+	// changes is incremented when any tenant may have changed unnoticed. Tenants loaded earlier are then outdated.
 	changes atomic.Uint64
-	evicted atomic.Uint64 // tenants dropped because the cache was full
+	evicted atomic.Uint64 // evicted counts the tenants that were dropped because the cache was full.
 }
 
 type cachedTenant struct {
 	tenant     *coord.Tenant
 	freshUntil protocol.Instant
-	changes    uint64 // Tenants.changes when it was loaded
+	changes    uint64 // changes is the value of Tenants.changes when the load began.
 }
 
 func (t *Tenants) fresh(c cachedTenant) bool {
@@ -47,13 +46,10 @@ func (t *Tenants) fresh(c cachedTenant) bool {
 func (t *Tenants) invalidateAll() { t.changes.Add(1) }
 
 const (
-	// tenantLoadTimeout is the timeout of one load.
 	tenantLoadTimeout = 2 * time.Second
-	// tenantWait is how long a request waits for a newer copy of an
-	// outdated tenant before it uses the outdated one.
+	// tenantWait is how long a request waits for the reload of an outdated tenant before using the outdated copy.
 	tenantWait = 100 * time.Millisecond
-	// tenantRetry is how long an outdated tenant is used before it is loaded
-	// again.
+	// tenantRetry is how long an outdated tenant stays in use after a slow or failed reload.
 	tenantRetry = time.Second
 )
 
@@ -67,8 +63,7 @@ func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView 
 	}
 	t.cache = otter.Must(&otter.Options[string, cachedTenant]{
 		MaximumSize: o.TenantCacheSize,
-		// Refresh is called explicitly, because an outdated tenant must be
-		// loaded before it is used, not after.
+		// Otter's automatic refresh is disabled, because an outdated tenant must be reloaded before use, not after.
 		RefreshCalculator: otter.RefreshWriting[string, cachedTenant](1 << 62),
 		Logger:            &otter.NoopLogger{},
 		OnDeletion: func(e otter.DeletionEvent[string, cachedTenant]) {
@@ -80,8 +75,7 @@ func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView 
 	return t
 }
 
-// ifFresh returns a tenant if get would return it without waiting. Nobody may
-// change it.
+// ifFresh returns a tenant if the cache has a fresh copy. The caller must not change the tenant.
 func (t *Tenants) ifFresh(id string) (*coord.Tenant, bool) {
 	cached, have := t.cache.GetIfPresent(id)
 	if !have || !t.fresh(cached) {
@@ -91,8 +85,8 @@ func (t *Tenants) ifFresh(id string) (*coord.Tenant, bool) {
 	return cached.tenant, true
 }
 
-// Cached returns a tenant, from memory if it is fresh. If atLeast is not 0, the
-// tenant was read at that epoch of the topology or later.
+// Cached returns a tenant from the cache, or loads the tenant if no fresh copy is cached. The tenant was read at
+// topology epoch atLeast or later. The caller must not change the tenant.
 func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord.Tenant, error) {
 	cached, have := t.cache.GetIfPresent(id)
 	have = have && cached.tenant.AsOf >= atLeast
@@ -128,23 +122,23 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 	}
 }
 
-// carry applies the resizes of a topology to a cached tenant that was read before them. The result
-// is outdated, so it is used only if the metadata store does not respond.
-func (t *Tenants) carry(id string, to *coord.Topology) {
+// applyResizes updates a cached tenant with the later changes of replication factor that a topology records.
+// The result counts as outdated, and so is used only if the metadata store does not respond.
+func (t *Tenants) applyResizes(id string, to *coord.Topology) {
 	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
-		carried, ok := topology.Resized(to, *old.tenant)
+		resized, ok := topology.Resized(to, *old.tenant)
 		if !ok {
 			return old, otter.CancelOp
 		}
-		return cachedTenant{tenant: &carried}, otter.WriteOp
+		return cachedTenant{tenant: &resized}, otter.WriteOp
 	})
 }
 
-// extend keeps an outdated tenant in use for a moment, if it is still cached.
+// extend keeps an outdated tenant in use for tenantRetry, if the tenant is still cached.
 func (t *Tenants) extend(id string) {
 	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
 		if t.fresh(old) {
-			return old, otter.CancelOp // loaded in the meantime
+			return old, otter.CancelOp // The tenant was reloaded in the meantime.
 		}
 		old.freshUntil, old.changes = t.clock.Now().Add(tenantRetry), t.changes.Load()
 		return old, otter.WriteOp

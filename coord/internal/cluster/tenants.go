@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Tenant reads a tenant from the metadata store. If that does not respond, it
-// returns the last known state. It fails with ErrTenantNotFound.
+// Tenant reads a tenant from the metadata store, or fails with ErrTenantNotFound. If the store does not respond,
+// Tenant returns the cached copy.
 func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	known, cached := t.KnownTenant(id)
 	if !cached {
@@ -28,13 +28,12 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	return tenant, err
 }
 
-// Tenants lists at most limit tenants whose ids are higher than after, sorted
-// by id.
+// Tenants lists at most limit tenants whose ids are higher than after, sorted by id.
 func (t *Tenants) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
 	return t.catalog.Tenants(ctx, after, limit)
 }
 
-// CreateTenant creates a tenant. It fails with ErrTenantExists, or with
+// CreateTenant creates a tenant. The error is ErrTenantExists if the id is taken, and
 // ErrInvalidReplicationFactor if there are too few nodes.
 func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error) {
 	for attempt := 1; ; attempt++ {
@@ -57,17 +56,15 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 	}
 }
 
-// DeleteTenant deletes a tenant, or returns ErrTenantNotFound. Requests for
-// the tenant fail at once on this coordinator. Its data is removed in the
-// background.
+// DeleteTenant deletes a tenant, or returns ErrTenantNotFound. Requests for the tenant fail at once on this
+// coordinator. The tenant's data is removed in the background.
 func (t *Tenants) DeleteTenant(ctx context.Context, id string) error {
-	defer t.cache.Invalidate(id) // it may be deleted in spite of an error
+	defer t.cache.Invalidate(id) // The deletion may take effect in spite of an error.
 	return t.catalog.DeleteTenant(ctx, id)
 }
 
-// Serves reports whether a tenant may be used in a view. The tenant must have
-// been read after the last change of any replication factor, and the view must
-// not be older than the tenant's own.
+// Serves reports whether a tenant may be used in a view. The tenant must have been read after the last change of
+// any replication factor, and the view's epoch must be at least Tenant.Since.
 func (v *View) Serves(t *coord.Tenant) bool {
 	if mutant.Planted == mutant.StaleFactor {
 		return true
@@ -75,15 +72,14 @@ func (v *View) Serves(t *coord.Tenant) bool {
 	return t.AsOf >= v.Topology.TenantsEpoch && t.Since <= v.Topology.Epoch
 }
 
-// Ready returns a tenant and a view that serves it, if both are in memory.
+// Ready returns a tenant and a view that serves the tenant, if both are in memory.
 func (t *Tenants) Ready(id string) (*View, *coord.Tenant, bool) {
 	tenant, ok := t.ifFresh(id)
 	v := t.view.Load()
 	return v, tenant, ok && v.Serves(tenant)
 }
 
-// Await loads a tenant and a view that serves it. It waits until due at
-// the latest.
+// Await loads a tenant and a view that serves the tenant. due is the deadline, or zero for no deadline.
 func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *coord.Tenant, error) {
 	if !due.IsZero() {
 		var cancel context.CancelFunc
@@ -92,7 +88,7 @@ func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *
 	}
 	for {
 		v := t.view.Load()
-		t.carry(id, &v.Topology)
+		t.applyResizes(id, &v.Topology)
 		tenant, err := t.Cached(ctx, id, v.Topology.TenantsEpoch)
 		if err != nil {
 			return nil, nil, err
@@ -133,8 +129,7 @@ func (t *Tenants) SetTenantLimits(ctx context.Context, id string, change coord.L
 	return t.catalog.SetTenantLimits(ctx, id, change)
 }
 
-// KnownTenant returns a tenant if it is cached, even if it may have changed. It does
-// no I/O.
+// KnownTenant returns the cached copy of a tenant, even an outdated copy, without I/O.
 func (t *Tenants) KnownTenant(id string) (tenant coord.Tenant, known bool) {
 	cached, known := t.cache.GetIfPresent(id)
 	if !known {
@@ -143,8 +138,8 @@ func (t *Tenants) KnownTenant(id string) (tenant coord.Tenant, known bool) {
 	return *cached.tenant, true
 }
 
-// OfKeyspace returns the tenant that a keyspace belongs to. It returns nil only if the deletion
-// of that tenant is recorded, and a stand-in (see coord.Tenant.Unrecorded) if nothing is.
+// OfKeyspace returns the tenant that a keyspace belongs to. The result is nil only if the tenant's deletion is
+// recorded. If the metadata store has no record at all, the result is a stand-in (see coord.Tenant.Unrecorded).
 func (t *Tenants) OfKeyspace(ctx context.Context, v *View, keyspace string) (*coord.Tenant, error) {
 	id := coord.TenantOfKeyspace(keyspace)
 	tenant, ok := t.ifFresh(id)
@@ -162,7 +157,7 @@ func (t *Tenants) OfKeyspace(ctx context.Context, v *View, keyspace string) (*co
 		if tenant.Record().Deletes(keyspace) {
 			return nil, nil
 		}
-		t.cache.Invalidate(id) // another coordinator may have created the tenant again
+		t.cache.Invalidate(id) // Another coordinator may have created the tenant again.
 		return t.orphan(ctx, keyspace)
 	}
 	if !v.Serves(tenant) {

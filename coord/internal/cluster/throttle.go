@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// NewThrottle limits background work to a number of bytes per second. It
-// allows a burst of one second's worth, up to the maximum size of a value.
+// NewThrottle returns a limiter of bytes per second for background work. The burst is one second's worth,
+// but at most the maximum size of a value.
 func NewThrottle(bytesPerSecond int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(bytesPerSecond), int(min(bytesPerSecond, coord.MaxValueBytes)))
 }
@@ -27,8 +27,7 @@ func Spend(ctx context.Context, throttle *rate.Limiter, bytes int64) error {
 	return ctx.Err()
 }
 
-// LatencyLimit returns how long a window of calls may take at a node that is not
-// overloaded.
+// LatencyLimit returns how long a batch of concurrent calls may take before the node counts as overloaded.
 func (c *Cluster) LatencyLimit(node string) time.Duration {
 	if p := c.view.Load().Peers[node]; p != nil {
 		return max(8*time.Duration(p.Mean.Load()), 50*time.Millisecond)

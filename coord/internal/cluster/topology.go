@@ -15,9 +15,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// watchTopology refreshes the topology periodically, because another
-// coordinator may have changed it. It also asks nodes for their UUIDs if they
-// were registered before they could be reached.
+// watchTopology refreshes the topology periodically, to notice changes by other coordinators. watchTopology also
+// learns the UUIDs of nodes that were unreachable when registered.
 func (c *Cluster) watchTopology(ctx context.Context) {
 	interval := time.NewTicker(c.options.TopologyInterval)
 	defer interval.Stop()
@@ -57,12 +56,11 @@ func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
 	}
 }
 
-// learnInterval is the pause between attempts to identify nodes that have
-// never responded.
+// learnInterval is the pause between attempts to identify nodes that have never responded.
 const learnInterval = 500 * time.Millisecond
 
-// learnUUIDs asks nodes without a UUID for it and stores the responses. It
-// reports whether any are still unknown.
+// learnUUIDs asks each node that lacks a UUID in the topology, and stores the node's UUID there.
+// The result reports whether any node lacked a UUID.
 func (c *Cluster) learnUUIDs(ctx context.Context) (unknown bool) {
 	for _, n := range c.view.Load().Topology.Nodes {
 		if n.UUID != "" {
@@ -97,7 +95,7 @@ func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
 	return c.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 		now := t.Node(n.ID)
 		if now == nil || now.UUID != "" {
-			return coord.TopologyStep{}, ErrUnchanged // another coordinator was faster
+			return coord.TopologyStep{}, ErrUnchanged // Another coordinator was faster.
 		}
 		known := *now
 		known.UUID = who.UUID
@@ -114,24 +112,22 @@ func (c *Cluster) Refresh(ctx context.Context) error {
 	return c.applyTopology(t)
 }
 
-// refreshWithin is Refresh with a deadline of its own, so that a silent store leaves time for
-// what follows.
+// refreshWithin is Refresh with a timeout, so that a silent metadata store leaves time for the caller's next step.
 func (c *Cluster) refreshWithin(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return c.Refresh(ctx)
 }
 
-// ErrUnchanged is returned by a decide function if no change is needed.
+// ErrUnchanged tells ChangeTopology that the decide function has found no change to be needed.
 var ErrUnchanged = errors.New("nothing to change")
 
 // changeAttempts limits how often a change is decided again because another
 // coordinator has changed the topology in the meantime.
 const changeAttempts = 10
 
-// ChangeTopology changes the topology by one step. Decide makes the step from the
-// current topology, or returns ErrUnchanged. If another coordinator is faster,
-// it is called again.
+// ChangeTopology changes the topology by one step. decide computes the step from the current topology, or returns
+// ErrUnchanged. If another coordinator changes the topology first, decide is called again.
 func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topology) (coord.TopologyStep, error)) error {
 	for attempt := 1; ; attempt++ {
 		now, err := c.catalog.Topology(ctx)
@@ -156,8 +152,8 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 	}
 }
 
-// LearnRing makes the view reach an epoch. It asks the metadata store, and also the storage
-// nodes if that is slow, down, or has gone back in time.
+// LearnRing updates the view to at least the given epoch. LearnRing asks the metadata store, and also the storage
+// nodes if the store is slow, down, or has gone back in time.
 func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
@@ -191,9 +187,8 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	return failure
 }
 
-// CheckRing asks the storage nodes for their epochs, and learns a newer ring if one has it.
-// It is for operations that have too few replicas to make any call, so that none can be
-// rejected for its epoch.
+// CheckRing asks the storage nodes for their epochs, and learns a newer ring if some node has a higher epoch.
+// CheckRing serves operations that have too few replicas to send any call, and so never get a StaleRingError.
 func (c *Cluster) CheckRing(ctx context.Context) error {
 	v := c.view.Load()
 	asking, cancel := context.WithTimeout(ctx, describeTimeout)

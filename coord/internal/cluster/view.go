@@ -14,17 +14,16 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// View is the cluster as operations see it: the current ring, the ring after
-// the topology change in progress, and connections to their nodes. It is
-// immutable. Every step of a change makes a new view.
+// View is an immutable snapshot of the cluster: the current ring, the ring after the topology change in progress,
+// and the connections to the nodes. Every step of a topology change makes a new view.
 type View struct {
 	Topology    coord.Topology
-	Migration   *coord.Migration // in progress; may be nil
-	Ring        *ring.Ring       // of the current members
-	Members     []*Peer          // of Ring, by its index
-	Next        *ring.Ring       // of the members after the change; nil if they do not change
+	Migration   *coord.Migration // Migration is the topology change in progress, or nil.
+	Ring        *ring.Ring       // Ring contains the current members.
+	Members     []*Peer          // Members are the peers of Ring, in the order of Ring.Nodes.
+	Next        *ring.Ring       // Next is the ring after the change, or nil if the members stay the same.
 	NextMembers []*Peer
-	Peers       map[string]*Peer // all registered nodes, by id
+	Peers       map[string]*Peer // Peers contains all registered nodes, by id.
 	covered     atomic.Pointer[coverage]
 	replaced    chan struct{}
 }
@@ -42,8 +41,7 @@ func (v *View) close() error {
 	return errors.Join(errs...)
 }
 
-// applyTopology replaces the view by that of a topology, unless the current one is
-// as new. Connections to unchanged nodes stay open.
+// applyTopology replaces the view if t is newer than the view's topology. Connections to unchanged nodes stay open.
 func (c *Cluster) applyTopology(t coord.Topology) error {
 	c.applying.Lock()
 	defer c.applying.Unlock()
@@ -53,11 +51,11 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	}
 	peers := make(map[string]*Peer, len(t.Nodes))
 	for _, n := range t.Nodes {
-		// What is known of the disk of a node ends when it leaves.
+		// A node that has left and joined again gets a new Peer, which knows nothing about the former disk.
 		if p := old.Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Joined == n.Joined && p.Node.Address() == n.Address() {
 			peers[n.ID] = p
 			c.note(p, &n)
-			continue // current registration data is in the topology
+			continue // p.Node may be outdated now. The topology has the current registration.
 		}
 		target := n
 		if p := old.Peers[n.ID]; p != nil && (p.Node.UUID == n.UUID || p.Node.UUID == "") && p.Node.Joined == n.Joined {
@@ -89,14 +87,14 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	return nil
 }
 
-// note records what the topology says about a node and may change.
+// note updates a peer with the disk generation and the zone from the topology.
 func (c *Cluster) note(p *Peer, n *coord.StorageNode) {
 	p.Disk.know(n.Generation)
 	p.far.Store(c.options.Zone != "" && c.options.Zone != n.Zone)
 }
 
-// Seats returns the peers of a ring's nodes, by the ring's index.
-func (v *View) Seats(r *ring.Ring) []*Peer {
+// PeersOf returns the peers of a ring's nodes, in the order of r.Nodes.
+func (v *View) PeersOf(r *ring.Ring) []*Peer {
 	peers := make([]*Peer, 0, r.Len())
 	for _, n := range r.Nodes() {
 		peers = append(peers, v.Peers[n.ID])
@@ -113,8 +111,7 @@ func closeNew(peers map[string]*Peer, old *View) {
 	}
 }
 
-// retire closes a node when all operations that may use it have ended, or when
-// the coordinator closes.
+// retire closes the connection to a former peer after the longest operation timeout, or in Disconnect.
 func (c *Cluster) retire(p *Peer) {
 	c.background.Go(func() {
 		timer := time.NewTimer(c.options.OperationTimeout + time.Second)
@@ -127,8 +124,8 @@ func (c *Cluster) retire(p *Peer) {
 	})
 }
 
-// checkZone reports a topology in which the coordinator's zone has no members, unless the
-// one before had the same zones. The name is probably misspelled.
+// checkZone raises Events.ZoneEmpty if the set of zones has changed and lacks the coordinator's own zone.
+// The coordinator's zone is then probably misspelled.
 func (c *Cluster) checkZone(before, after *coord.Topology) {
 	names := func(t *coord.Topology) []string {
 		return slices.Compact(slices.Sorted(maps.Values(topology.RecordedZones(t))))
@@ -142,8 +139,8 @@ func (c *Cluster) checkZone(before, after *coord.Topology) {
 	}
 }
 
-// Planned returns the view of a topology that does not exist yet, with the peers
-// of v. It returns nil if the topology has a node that v lacks.
+// Planned returns the view of a topology that does not exist yet, with the peers of v.
+// The result is nil if the topology has a node that v lacks.
 func (v *View) Planned(t coord.Topology) (*View, error) {
 	next, err := newView(t, v.Peers)
 	if err != nil || slices.ContainsFunc(t.Nodes, func(n coord.StorageNode) bool { return v.Peers[n.ID] == nil }) {
@@ -152,7 +149,7 @@ func (v *View) Planned(t coord.Topology) (*View, error) {
 	return next, nil
 }
 
-// newView builds the rings of a topology, and finds their nodes among peers.
+// newView builds the rings of a topology, and looks up the rings' nodes in peers.
 func newView(t coord.Topology, peers map[string]*Peer) (v *View, err error) {
 	v = &View{Topology: t, Migration: t.Current(), Peers: peers, replaced: make(chan struct{})}
 	if v.Ring, err = t.Ring(); err == nil {
@@ -161,9 +158,9 @@ func newView(t coord.Topology, peers map[string]*Peer) (v *View, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("build ring of epoch %d: %w", t.Epoch, err)
 	}
-	v.Members = v.Seats(v.Ring)
+	v.Members = v.PeersOf(v.Ring)
 	if v.Next != nil {
-		v.NextMembers = v.Seats(v.Next)
+		v.NextMembers = v.PeersOf(v.Next)
 	}
 	return v, nil
 }

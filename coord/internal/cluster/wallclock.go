@@ -12,20 +12,17 @@ import (
 )
 
 const (
-	// clockTolerance is how far the clock of a coordinator may be from those of
-	// most storage nodes.
+	// clockTolerance is how far the local wall clock may differ from most storage nodes without being corrected.
 	clockTolerance = 2 * time.Second
-	// clockReading is how long a comparison is used. It follows the
-	// coordinator's monotonic clock, so a jump of its wall clock has no effect
-	// even in this time.
+	// clockReading is how long a comparison with the nodes' clocks is reused. The result advances with the monotonic
+	// clock, so a jump of the local wall clock has no effect even between comparisons.
 	clockReading = 10 * time.Millisecond
-	// clockPoll is how often a correction is reported that has changed.
+	// clockPoll is how often Clock.watch checks whether the correction has changed.
 	clockPoll = time.Second
 )
 
-// Middle returns the two clocks in the middle of those of the storage nodes. They
-// are the same if the number of clocks is odd. If most of the members are not
-// heard, every clock is between them.
+// Middle returns the lower and the upper median of the storage nodes' wall clocks, and sorts walls.
+// Unless walls contains the clocks of a majority of the members, the result is the whole range of int64.
 func Middle(walls []int64, members int) (low, high int64) {
 	if 2*len(walls) <= members || mutant.Planted == mutant.OwnClock {
 		return math.MinInt64, math.MaxInt64
@@ -34,7 +31,7 @@ func Middle(walls []int64, members int) (low, high int64) {
 	return walls[(len(walls)-1)/2], walls[len(walls)/2]
 }
 
-// CorrectClock returns the time to use instead of the coordinator's own clock.
+// CorrectClock clamps the local time own to the range from low to high, if own is off by more than clockTolerance.
 func CorrectClock(own, low, high int64) int64 {
 	if corrected := min(max(own, low), high); max(corrected-own, own-corrected) > int64(clockTolerance) {
 		return corrected
@@ -66,7 +63,7 @@ func newClock(localWall func() time.Time, members func() []*Peer) *Clock {
 	return c
 }
 
-// correct returns the time to use instead of a reading of the own clock at an instant.
+// correct applies the last comparison to own, which is a reading of the local wall clock at the instant now.
 func (c *Clock) correct(own time.Time, now protocol.Instant) int64 {
 	low, high := c.low.Load(), c.high.Load()
 	if low != math.MinInt64 {
@@ -81,14 +78,14 @@ func (c *Clock) correct(own time.Time, now protocol.Instant) int64 {
 // Wall returns the time by the wall clock, corrected if necessary.
 func (c *Clock) Wall() time.Time { return c.WallAt(c.Now()) }
 
-// WallAt returns Wall for a recent reading of Now.
+// WallAt is like Wall, but reuses a recent result of Now.
 func (c *Clock) WallAt(now protocol.Instant) time.Time {
 	if due := c.due.Load(); int64(now) >= due && c.due.CompareAndSwap(due, int64(now.Add(clockReading))) {
 		c.compare(now)
 	}
 	own := c.localWall()
 	corrected := c.correct(own, now)
-	if corrected != own.UnixNano() && c.agreed.Load() { // the own clock has jumped, and the others may have, too
+	if corrected != own.UnixNano() && c.agreed.Load() { // The local clock has jumped. The nodes' clocks may have, too.
 		c.compare(now)
 		corrected = c.correct(own, now)
 	}
@@ -98,8 +95,8 @@ func (c *Clock) WallAt(now protocol.Instant) time.Time {
 	return own
 }
 
-// MedianWall returns a time that the clocks of a majority of the storage nodes have reached,
-// so that one fast clock cannot advance it. It reports false unless a majority is heard.
+// MedianWall returns a time that the clocks of a majority of the storage nodes have reached, so that one fast
+// clock cannot advance the result. known is false unless a majority of the nodes is reachable.
 func (c *Clock) MedianWall() (median time.Time, known bool) {
 	members, now := c.members(), time.Now()
 	walls := wallsAt(members, now)
@@ -109,13 +106,13 @@ func (c *Clock) MedianWall() (median time.Time, known bool) {
 		return time.Time{}, false
 	case mutant.Planted == mutant.StripByFastestClock:
 		low = slices.Max(walls)
-	case len(walls) == 1: // the coordinator's is the only other clock
+	case len(walls) == 1: // The local clock is the only check on a single node's clock.
 		low = min(low, c.localWall().UnixNano())
 	}
 	return time.Unix(0, low), true
 }
 
-// wallsAt returns the wall clocks of the nodes that are heard, at a time of this process.
+// wallsAt returns the wall clocks of the reachable members, in Unix nanoseconds, extrapolated to a local time.
 func wallsAt(members []*Peer, at time.Time) []int64 {
 	walls := make([]int64, 0, len(members))
 	for _, p := range members {
@@ -136,22 +133,21 @@ func (c *Clock) compare(now protocol.Instant) {
 	c.low.Store(low)
 	c.high.Store(high)
 	c.agreed.Store(c.correct(own, now) == own.UnixNano())
-	if low == math.MinInt64 { // nodes may be heard at any moment
+	if low == math.MinInt64 { // Too few nodes are reachable, so the next reading compares again.
 		c.due.Store(int64(now))
 	}
 }
 
-// correction returns what is added to the coordinator's own clock.
+// correction returns the duration that Wall adds to the local wall clock.
 func (c *Clock) correction() time.Duration {
 	own := c.localWall()
-	if by := c.Wall().Sub(own); by.Abs() > clockTolerance/2 { // time has passed in between
+	if by := c.Wall().Sub(own); by.Abs() > clockTolerance/2 { // A smaller difference is only the time between the two readings.
 		return by.Round(time.Millisecond)
 	}
 	return 0
 }
 
-// offset returns how far the wall clock of a node is ahead of the time that
-// the coordinator uses. Known is false if the node was never heard.
+// offset returns how far a node's wall clock is ahead of Wall. known is false before the node's first heartbeat.
 func (c *Clock) offset(p *Peer) (ahead time.Duration, known bool) {
 	h := p.Replica.Heartbeat()
 	if h.Incarnation == 0 {

@@ -48,9 +48,9 @@ func (c *simCoordinator) applyTopology(t coord.Topology) {
 		n := &t.Nodes[i]
 		v.Peers[n.ID] = c.peers[s.nodeOf(n).index]
 	}
-	v.Members = v.Seats(v.Ring)
+	v.Members = v.PeersOf(v.Ring)
 	if v.Next != nil {
-		v.NextMembers = v.Seats(v.Next)
+		v.NextMembers = v.PeersOf(v.Next)
 	}
 	c.view = v
 	c.resumeWaiting()
