@@ -18,23 +18,21 @@ import (
 const (
 	// exportBytes is the size of values at which a page of an export ends.
 	exportBytes = 1 << 20
-	// exportPage is the maximum number of keys in a page, and busyExportPage that while clients wait.
+	// exportPage is the maximum number of keys in a page. busyExportPage is the maximum while clients are busy.
 	exportPage     = 1000
 	busyExportPage = 250
-	// A window is the number of keys that are read or written at the same
-	// time. The window of an export grows while values are small and shrinks
-	// while they are large, because all values of a window are in memory.
+	// A window is the number of keys that are read or written concurrently. All values of a window are in memory,
+	// so the window of an export grows while values are small and shrinks while values are large.
 	firstExportWindow = 4
 	exportWindow      = 32
 	importWindow      = 64
-	offerWindow       = 256 // of short values
+	offerWindow       = 256 // offerWindow is the window of an import's fast path for short values.
 )
 
-// Export passes everything that is held for a tenant to send, page by page.
-// Each version is the one that a quorum read found at some time during the
-// export. Export ends with send's error if send fails. The receiver owns the
-// pages. It reads at most one page ahead, and at most Options.CopyRate bytes
-// per second. It works as long as Keys does when nodes fail.
+// Export passes the versions of all keys of a tenant to send, page by page, and ends with send's error if send
+// fails. send owns the pages. Each version was the result of a quorum read at some time during the export.
+// Export reads at most one page ahead, and at most Options.CopyRate bytes per second. Export tolerates the same
+// node failures as a listing of keys.
 func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error {
 	x := &export{service: s, ExportRequest: req, throttle: cluster.NewThrottle(s.options.CopyRate), limit: exportPage, window: firstExportWindow}
 	if req.AcceptLoss {
@@ -73,10 +71,10 @@ type export struct {
 	service *Service
 	coord.ExportRequest
 	throttle *rate.Limiter
-	limit    int      // keys to list at a time
-	window   int      // keys to read at a time
-	partial  bool     // a storage node did not respond (see list)
-	salvage  *salvage // nil: read from quorums
+	limit    int      // limit is the number of keys to list at a time.
+	window   int      // window is the number of keys to read concurrently.
+	partial  bool     // partial is set once an incremental export lacks a node's response or mark.
+	salvage  *salvage // salvage is nil unless the export accepts data loss.
 }
 
 // page reads the next page with the current ring.
@@ -122,8 +120,7 @@ func (x *export) sameKeyspace(tenant *coord.Tenant) error {
 	return nil
 }
 
-// stillThere returns ErrTenantNotFound if the tenant was deleted during the
-// export, before this coordinator knew about it.
+// stillThere returns ErrTenantNotFound if the tenant was deleted during the export. The tenant cache may not know yet.
 func (x *export) stillThere(ctx context.Context) error {
 	tenant, err := x.service.cluster.Tenants.Tenant(ctx, x.Tenant)
 	if err != nil {
@@ -142,7 +139,7 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
-		// A key that was locked but never written has a tombstone without a change.
+		// A key that was locked but never written has a tombstone without a change id, and is not exported.
 		versions = slices.DeleteFunc(versions, func(k coord.KeyVersion) bool { return k.Version.Change() == coord.ChangeID{} })
 		bytes := 0
 		for i := range versions {
@@ -162,8 +159,7 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 			return coord.ExportPage{}, cluster.AbandonError(ctx)
 		}
 		if size >= exportBytes && at < len(found) {
-			// The remaining keys are listed again, next time no more than
-			// needed.
+			// The page is full. The next page lists the remaining keys again, with a limit that fits the size of the values.
 			last := window[len(window)-1].Position
 			page.After = &last
 			x.limit = min(max(2*at, exportWindow), exportPage)
@@ -174,8 +170,8 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 	return page, nil
 }
 
-// versions reads keys at quorum, except those of which the scan has found a whole committed version.
-// A key that no longer exists has the zero version.
+// versions returns the version of each key, from a quorum read unless the scan has already returned a committed
+// version with the value. A key that no longer exists has the zero version.
 func (x *export) versions(ctx context.Context, v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	if x.salvage != nil {
 		return x.salvage.versions(v, window)

@@ -13,14 +13,12 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Import writes versions from a backup to all replicas of their keys. It
-// returns once a quorum holds each version or a higher one. Newer versions
-// are never replaced, so an import can be repeated. Versions keep their
-// clocks and change ids. Nobody may change their slices. If it fails,
-// some versions may have been imported.
+// Import writes versions from a backup to all replicas of the keys, and returns once a quorum holds each version
+// or a higher version. Newer versions are never replaced, so an import can be repeated. Clocks and change ids
+// are preserved. The caller must not change the slices in versions. After an error, some versions may have been
+// imported.
 //
-// If a key was deleted after the backup and its tombstone was collected since,
-// an import restores the key.
+// Import brings a key back if the key was deleted after the backup and the tombstone has been collected.
 func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.KeyVersion) (result coord.ImportResult, err error) {
 	if err := s.cluster.InFlight.Begin(); err != nil {
 		return result, err
@@ -45,9 +43,8 @@ func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.
 	return result, nil
 }
 
-// offer writes short values in one round, and returns the versions that some replica lacks
-// afterwards. To a replica, an offer is like a delayed write: it yields to promises and to
-// higher versions.
+// offer writes short values in one round, and returns the versions that some replica may still lack. A replica
+// treats an offer like a delayed write, which yields to Paxos promises and to higher versions.
 func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) []cluster.Offer {
 	offers, peers := make([]cluster.Offer, len(versions)), make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
 	for i, k := range versions {
@@ -71,8 +68,8 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 	})
 }
 
-// restore writes the versions of offers with quorum operations. It returns those that have met a
-// lock, once that is gone.
+// restore writes the versions of offers with quorum operations. If a key is locked by a transaction, restore waits
+// for the end of the lock, and returns the offer to be tried again.
 func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) (again []cluster.Offer, err error) {
 	v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 	if err != nil {
@@ -88,7 +85,7 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster
 	var locked []coord.KeyVersion
 	for i, key := range keys {
 		t := key.Transfer
-		// A restored version gets a higher ballot if a replica has promised one.
+		// A restored version gets a higher ballot if a replica has promised such a ballot, so the change ids are compared too.
 		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 		case t.Version.Lock != nil && t.Version.Origin() < t.Restored.Origin():
 			again, locked = append(again, offers[i]), append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})
@@ -107,8 +104,8 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster
 	return again, s.locks.Settle(ctx, tenantID, locked, true)
 }
 
-// backdated returns a version with the timestamp at which it took effect. A later ballot
-// means nothing in another cluster, where it could replace a newer change.
+// backdated returns v with the timestamp at which v's change took effect. A later Paxos ballot means nothing in
+// another cluster, and could make v replace a newer change there.
 func backdated(v coord.Version) coord.Version {
 	v.Timestamp = cmp.Or(v.Origin(), v.Timestamp)
 	if v.History != nil && v.Timestamp == v.History.Plain.Timestamp {

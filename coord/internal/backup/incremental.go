@@ -14,28 +14,26 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// An incremental export must find every version that became the newest one after the
-// previous backup had read its key. Timestamps do not tell: a hint, a repair or a failed
-// write can bring an old version much later. So the criterion is when the storage nodes
-// stored a version, each by its own clock.
+// An incremental export must find every version that became a key's newest version after the previous backup
+// had read the key. Timestamps cannot tell: a hint, a repair or a failed write can bring an old version much
+// later. So the criterion is when each storage node stored a version, by the node's own clock.
 //
-// It misses nothing, because the previous backup saw a majority of the key's replicas
-// without the version, after it had taken its mark. For the version to be held by a
-// majority now, one of those replicas must have stored it since. If that replica does not
-// respond now, another one of them does, and differs from those that hold the version. So
-// while nodes are missing, keys whose replicas differ are exported too.
+// The export misses nothing. After taking the mark (a reading of each node's clock), the previous backup saw a
+// majority of the key's replicas without the version. If a majority holds the version now, some replica of the
+// earlier majority has stored the version since. If that replica does not respond now, another replica of the
+// earlier majority responds, and differs from the holders of the version. So while nodes are missing, keys
+// whose replicas differ are exported too.
 //
-// This needs the same replicas at both times, and the tombstones of all keys that were
+// The argument needs the same replicas at both times, and the tombstones of all keys that were
 // deleted in between. Otherwise the backup must be full.
 
-// graceMargin is how long before the end of the grace period tombstones are no longer
-// relied on. It covers the differences between the clocks of the cluster.
+// graceMargin is subtracted from the tombstone grace period to get the maximum age of an incremental backup's
+// base. The margin covers the differences between the clocks of the cluster.
 const graceMargin = time.Minute
 
-// BeginBackup takes the mark for the next backup. It must be called before the
-// first Export. If previous is the mark of an earlier backup, the result says whether an
-// export since then contains everything that has changed. To be sure of that for an
-// export that has ended, call BeginBackup again.
+// BeginBackup takes the mark on which a later incremental backup can be based, and must be called before the first
+// Export. If previous is the mark of an earlier backup, the result says whether an export since that mark contains
+// all changes. Call BeginBackup again after the export to confirm that the answer still holds.
 func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error) {
 	if err := s.cluster.InFlight.Begin(); err != nil {
 		return coord.BackupStart{}, err
@@ -66,7 +64,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 		if stale != nil {
 			continue
 		}
-		// The next backup can do without the marks of a few nodes, but is slower then.
+		// A mark that lacks a few nodes is usable, but makes the next backup slower.
 		if len(start.Mark.Nodes) == len(v.Members) || time.Now().After(ends) {
 			return start, nil
 		}
@@ -76,7 +74,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 	}
 }
 
-// fullReason returns why a backup cannot be based on the one with the given mark.
+// fullReason returns why an incremental backup cannot be based on previous, or "" if nothing requires a full backup.
 func (s *Service) fullReason(v *cluster.View, previous *coord.BackupMark) string {
 	if previous == nil {
 		return ""
@@ -96,14 +94,12 @@ func (s *Service) fullReason(v *cluster.View, previous *coord.BackupMark) string
 	return ""
 }
 
-// unmoved reports whether all keys have the same replicas as at a mark, and none has
-// continued with an older disk.
+// unmoved reports whether all keys have the same replicas as at a mark, and no older disk was accepted since.
 func unmoved(v *cluster.View, mark *coord.BackupMark) bool {
 	return mark.Epoch == v.Topology.Epoch && v.Migration == nil
 }
 
-// sameDisks reports whether all disks of a mark are members. Otherwise it may even be that of
-// another cluster.
+// sameDisks reports whether all disks in a mark belong to members. Otherwise the mark may even be another cluster's.
 func sameDisks(v *cluster.View, mark *coord.BackupMark) bool {
 	for uuid := range mark.Nodes {
 		if !slices.ContainsFunc(v.Members, func(p *cluster.Peer) bool { return p.Node.UUID == uuid }) {
@@ -120,7 +116,7 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		return x.salvage.list(ctx, v, tenant, req)
 	}
 	req.ValueBytes = exportBytes
-	var since map[string]coord.Moment // nil: list everything
+	var since map[string]coord.Moment // since stays nil for a full export.
 	if x.Since != nil && sameDisks(v, x.Since) && unmoved(v, x.Since) {
 		since = x.Since.Nodes
 	}
@@ -132,7 +128,7 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		}
 		marked := slices.DeleteFunc(slices.Clone(responses), func(a cluster.ScanResponse) bool { return since[a.Peer.Node.UUID] == (coord.Moment{}) })
 		if since != nil && !x.partial && len(marked) < len(v.Members) {
-			x.partial = true // list unchanged keys too, for the rest of the export
+			x.partial = true // The rest of the export lists unchanged keys too.
 			continue
 		}
 		if since == nil || !x.partial || v.Gap(tenant.ReplicationFactor, marked) != nil {

@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// lastCheckpoint holds the time of the last backup, in Unix seconds as a decimal number.
+	// lastCheckpoint names the checkpoint with the time of the last backup, in Unix seconds as a decimal number.
 	lastCheckpoint = "last-backup"
-	// lastInterval is how often a coordinator reads it.
+	// lastInterval is how often a coordinator reads lastCheckpoint.
 	lastInterval = 15 * time.Second
 )
 
 // Last returns when the last recorded backup began, in Unix seconds, or 0 if none is known.
-// It does no I/O. A metadata store that goes back in time makes the backup look older, never newer.
+// Last does no I/O. A metadata store that goes back in time makes the backup look older, never newer.
 func (s *Service) Last() int64 { return s.last.Load() }
 
 // Record notes for all coordinators that a backup, which began age ago, is stored and verified.
-// The time is that of the cluster, so the clock of the client does not matter.
+// The recorded time comes from the cluster's clock, so the client's clock does not matter.
 func (s *Service) Record(ctx context.Context, clusterID string, age time.Duration) error {
 	if own := s.cluster.View().Topology.Cluster; clusterID != own {
 		return fmt.Errorf("%w: the backup is of cluster %s, but this is cluster %s", coord.ErrInvalidRequest, clusterID, own)
@@ -32,7 +32,7 @@ func (s *Service) Record(ctx context.Context, clusterID string, age time.Duratio
 		return err
 	}
 	now := s.cluster.Clock.Wall()
-	if last > now.Unix() { // it would hide the age of all later backups
+	if last > now.Unix() { // A time in the future would hide the age of all later backups.
 		last = 0
 	}
 	last = max(last, now.Add(-age).Unix())
@@ -56,7 +56,7 @@ func (s *Service) refresh(ctx context.Context) error {
 	known := s.last.Load()
 	last, err := s.readLast(ctx)
 	if err == nil {
-		s.last.CompareAndSwap(known, last) // unless Record was faster
+		s.last.CompareAndSwap(known, last) // A concurrent Record takes precedence.
 	}
 	return err
 }
@@ -66,5 +66,5 @@ func (s *Service) readLast(ctx context.Context) (int64, error) {
 	if last, invalid := strconv.ParseInt(string(saved), 10, 64); invalid == nil {
 		return last, err
 	}
-	return 0, err // the next backup replaces a damaged record
+	return 0, err // A damaged record counts as no backup, until the next backup replaces the record.
 }

@@ -17,13 +17,12 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// salvage reads without a quorum, for an export that accepts data loss. Of each key it returns
-// the highest version among the replicas that respond. That may be lower than an acknowledged
-// one, or belong to a write that failed. It writes nothing back, so it never turns such a
-// version into a committed one.
+// salvage reads without a quorum, for an export that accepts data loss. For each key, salvage returns the highest
+// version among the replicas that respond. That version may be lower than an acknowledged version, or belong to a
+// failed write. salvage writes nothing back, and so never commits such a version.
 type salvage struct {
-	mu     sync.Mutex       // protects failed while nodes are asked
-	failed map[string]error // the last error of each node that has had one, by id
+	mu     sync.Mutex       // mu guards failed while nodes are asked.
+	failed map[string]error // failed maps the id of each failed node to the last error.
 }
 
 func (s *salvage) fail(p *cluster.Peer, err error) {
@@ -35,7 +34,7 @@ func (s *salvage) fail(p *cluster.Peer, err error) {
 // missing returns the ids of the nodes that have failed, sorted.
 func (s *salvage) missing() []string { return slices.Sorted(maps.Keys(s.failed)) }
 
-// list returns the next keys. It fails if only empty disks respond, or none: that result
+// list returns the next keys. list fails if no node responds, or only nodes with replaced disks, because the result
 // would look like a tenant without keys.
 func (s *salvage) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest) ([]cluster.FoundKey, *coord.Position, error) {
 	peers := slices.Clone(v.Members)
@@ -82,10 +81,10 @@ func (s *salvage) list(ctx context.Context, v *cluster.View, tenant *coord.Tenan
 	return found, next, nil
 }
 
-// errSilent marks a node that is not asked again, because each page would wait for it.
+// errSilent marks a node that has timed out. Such a node is not asked again, so as not to delay every page.
 var errSilent = errors.New("no response in time")
 
-// scan asks a node for a page. Until its first failure, it waits for a node that restarts.
+// scan asks a node for a page. scan retries a node that may be restarting, unless the node was unavailable before.
 func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
 	s.mu.Lock()
 	before := s.failed[p.Node.ID]
@@ -111,15 +110,15 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 	return page, errSilent
 }
 
-// scanAroundDamage returns a shorter page, which ends before a damaged block. It tries ever
-// narrower spans, and skips the narrowest if that fails too. So the export passes the block, and
-// omits little more than its keys.
+// scanAroundDamage returns a shorter page, which ends before a damaged block. scanAroundDamage tries ever narrower
+// spans, and skips the narrowest span if that span is damaged too. So the export gets past the block, and omits
+// little more than the block's keys.
 func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
 	end := req.Span.Last
 	if req.After != nil {
 		req.Span.First = req.After.Token
 	}
-	for _, bits := range []int{4, 8, 12} { // the span is at most 2^-bits of the ring
+	for _, bits := range []int{4, 8, 12} { // The span covers at most 2^-bits of the ring.
 		req.Span.Last = req.Span.First | ^ring.Token(0)>>bits
 		if page, err = s.scan(ctx, p, req); !errors.Is(err, coord.ErrCorrupt) {
 			break
@@ -127,13 +126,13 @@ func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coo
 		page, err = coord.ScanPage{}, nil
 	}
 	if page.Next == nil && req.Span.Last < end {
-		page.Next = &coord.Position{Token: req.Span.Last + 1} // before all keys of this token
+		page.Next = &coord.Position{Token: req.Span.Last + 1} // This position precedes all keys of the token.
 	}
 	return page, err
 }
 
-// owned removes the keys that a node is no longer a replica of. It receives no writes for
-// them, so they may have been deleted long ago.
+// owned removes the items whose keys have moved away from p. A former replica receives no writes, so such keys
+// may have been deleted long ago.
 func owned(v *cluster.View, tenant *coord.Tenant, p *cluster.Peer, items []coord.ScanItem) []coord.ScanItem {
 	var place cluster.Placement
 	return slices.DeleteFunc(items, func(item coord.ScanItem) bool {
@@ -142,9 +141,9 @@ func owned(v *cluster.View, tenant *coord.Tenant, p *cluster.Peer, items []coord
 	})
 }
 
-// versions reads each key from a node that has listed its highest version. It fails if none
-// of them responds, so that the export continues with a new listing. A value that is damaged on
-// all of them gets the zero version.
+// versions reads each key from a node that has listed the key's highest version. If no such node responds,
+// versions fails, so that the export continues with a new listing. A value that is damaged on all such nodes gets
+// the zero version.
 func (s *salvage) versions(v *cluster.View, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
 	all, errs := make([]coord.KeyVersion, len(window)), make([]error, len(window))
 	var reads sync.WaitGroup

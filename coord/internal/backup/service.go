@@ -11,18 +11,18 @@ import (
 
 // Options configures a Service.
 type Options struct {
-	Metadata       coord.Checkpoints // keeps the time of the last backup
-	CopyRate       int64             // bytes per second that one export reads
-	TombstoneGrace time.Duration     // limits the age of the base of an incremental backup
+	Metadata       coord.Checkpoints // Metadata keeps the time of the last backup.
+	CopyRate       int64             // CopyRate limits each export, in bytes per second.
+	TombstoneGrace time.Duration     // TombstoneGrace limits the age of an incremental backup's base.
 }
 
-// Service exports and imports the versions of tenants. It is safe for concurrent use.
+// Service exports and imports the versions of tenants. Service is safe for concurrent use.
 type Service struct {
 	options Options
 	cluster *cluster.Cluster
 	kv      *kv.Executor
 	locks   kv.Locks
-	last    atomic.Int64 // see Last
+	last    atomic.Int64 // last is when the last recorded backup began, in Unix seconds.
 }
 
 // New returns a Service that reads and writes keys through x.

@@ -18,31 +18,31 @@ type Options struct {
 	Call func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
 	// Interval is the longest time between two comparisons of the whole catalog.
 	Interval time.Duration
-	// Restored is called after the store was brought up to date.
+	// Restored is called after the metadata store has been restored from the storage nodes.
 	Restored func(coord.Recovery)
-	// Supports are the cluster versions of this build. Outdated is called once if the cluster
-	// turns out to have a newer one.
+	// Supports is the range of cluster versions that this build supports. Outdated is called once if the cluster
+	// turns out to have a newer version.
 	Supports coord.ClusterVersions
 	Outdated func(error)
 	// Report receives the errors of background work.
 	Report func(ctx context.Context, what string, err error)
 }
 
-// Catalog is a metadata store whose topology and tenants are checked against the storage
-// nodes. Everything else passes through. It is safe for concurrent use.
+// Catalog is a metadata store whose topology and tenants are checked against the storage nodes.
+// All other methods go straight to the store. Catalog is safe for concurrent use.
 type Catalog struct {
 	coord.Metadata
-	guard   *versionGuard // the same store
+	guard   *versionGuard // guard is the same value as the embedded Metadata.
 	options Options
 	memory  memory
 
-	wake         chan struct{} // capacity 1
-	escalation   chan struct{} // capacity 1: held while a request compares the whole catalog
+	wake         chan struct{} // wake makes Run compare now, and has capacity 1.
+	escalation   chan struct{} // escalation is a lock that escalate holds, and has capacity 1.
 	restorations atomic.Uint64
-	outage       atomic.Bool // the store did not respond to the last lease renewal
+	outage       atomic.Bool // outage is set if the last AcquireLease has failed.
 }
 
-// New returns a Catalog. Loaded is the topology that was just read from the store.
+// New returns a Catalog. loaded is the topology that was just read from the store.
 func New(loaded coord.Topology, options Options) *Catalog {
 	guard := &versionGuard{Metadata: options.Store, supports: options.Supports, outdated: options.Outdated}
 	c := &Catalog{Metadata: guard, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
@@ -51,15 +51,14 @@ func New(loaded coord.Topology, options Options) *Catalog {
 	return c
 }
 
-// retryMin is the first pause after a comparison that did not reach a majority, and
-// retryMax the longest.
+// retryMin and retryMax bound the backoff after a failed comparison of the whole catalog.
 const (
 	retryMin = 100 * time.Millisecond
 	retryMax = 2 * time.Second
 )
 
-// Run compares the whole catalog at once, after every reconnection to the store, and
-// periodically, until ctx ends.
+// Run compares the whole catalog with the storage nodes at the start, after every reconnection to the store,
+// and periodically, until ctx ends.
 func (c *Catalog) Run(ctx context.Context) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
@@ -70,7 +69,7 @@ func (c *Catalog) Run(ctx context.Context) {
 		} else {
 			pause = min(retry.Next(), pause)
 		}
-		// Outages of nodes and of the store are reported where they are noticed first.
+		// Outages of nodes and of the store are not reported here, because other tasks notice an outage first.
 		if errors.Is(err, coord.ErrDiverged) || !errors.Is(err, coord.ErrNoQuorum) && !errors.Is(err, coord.ErrMetadataUnavailable) {
 			c.options.Report(ctx, "compare the metadata store with the storage nodes", err)
 		}
@@ -98,8 +97,8 @@ func (c *Catalog) Compare() {
 	}
 }
 
-// AcquireLease implements coord.Metadata. Every coordinator calls it all the time, so it
-// shows when the store is back, possibly as another server.
+// AcquireLease passes the call to the store, and watches for outages. Every coordinator calls AcquireLease all the
+// time, so the catalog notices when the store is back, possibly as another server with older data.
 func (c *Catalog) AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error) {
 	held, err := c.Metadata.AcquireLease(ctx, name, holder, ttl)
 	if c.outage.Swap(err != nil) || err != nil {
@@ -108,8 +107,8 @@ func (c *Catalog) AcquireLease(ctx context.Context, name, holder string, ttl tim
 	return held, err
 }
 
-// Notice makes the catalog ask the nodes before it uses what an event may have changed,
-// because the store could lose the change before it is read.
+// Notice makes the catalog check with the storage nodes before the next use of anything that an event may have
+// changed. The store could lose the change before this coordinator reads the change.
 func (c *Catalog) Notice(event coord.MetadataEvent) {
 	if event.Lost {
 		c.memory.distrust()
@@ -122,25 +121,25 @@ func (c *Catalog) Notice(event coord.MetadataEvent) {
 	}
 }
 
-// Stats returns the result of the comparisons. It does no I/O.
+// Stats returns the results of the comparisons so far, without I/O.
 func (c *Catalog) Stats() coord.CatalogStats {
 	c.memory.mu.Lock()
 	defer c.memory.mu.Unlock()
 	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded}
 }
 
-// memory is what this coordinator has seen in the store. It is one more copy of the catalog.
+// memory is this coordinator's own copy of the catalog: the newest topology and records seen in the store.
 type memory struct {
 	mu         sync.Mutex
 	seen       state
-	offered    coord.TopologyStamp // the last topology that was offered to the nodes
-	replicated map[string]bool     // by id: whether the record in seen is the latest, and on a majority
-	complete   bool                // seen has covered a majority's whole catalog
+	offered    coord.TopologyStamp // offered identifies the last topology that was offered to the nodes.
+	replicated map[string]bool     // replicated[id] means that seen has the tenant's latest record, as has a majority.
+	complete   bool                // complete is set once the whole catalog was compared with a majority.
 	diverged   error
 	unrecorded []string
 }
 
-// recall returns a copy of the part of the memory that is in a scope.
+// recall returns a copy of the remembered topology and of the remembered tenant records in a scope.
 func (m *memory) recall(s scope) state {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -155,7 +154,7 @@ func (m *memory) recall(s scope) state {
 	return known
 }
 
-// note remembers a round that has found nothing newer than the store.
+// note remembers the store's state from a round in which no node had anything newer than the store.
 func (m *memory) note(r *round) {
 	stamp, replicated := r.stored.topology.Stamp(), r.majority(&r.stored.topology, false) == nil
 	m.mu.Lock()
@@ -174,7 +173,7 @@ func (m *memory) note(r *round) {
 	m.diverged = nil
 }
 
-// distrust forgets that the nodes have agreed with the memory.
+// distrust forgets that a majority has confirmed the remembered records, so that the nodes are asked again.
 func (m *memory) distrust() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

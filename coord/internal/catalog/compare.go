@@ -16,27 +16,27 @@ import (
 const (
 	// compareTimeout limits a comparison in the background.
 	compareTimeout = 30 * time.Second
-	// maxSteps limits how often a comparison begins again because something has changed.
+	// maxSteps limits how often a comparison restarts because of concurrent changes.
 	maxSteps = 20
 )
 
-// comparison collects what others know beyond the store.
+// comparison collects the newest topology and tenant records that this coordinator or any storage node knows.
 type comparison struct {
 	known     state
-	reached   []reply             // the last round's
-	consulted coord.TopologyStamp // of the last topology whose nodes were asked before a restoration
+	reached   []reply             // reached contains the replies of the last round.
+	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes consult has asked.
 }
 
-// compare returns a round in which neither a node nor this coordinator knew more than the
-// store, and restores the store first if necessary. The round may lack a majority.
+// compare returns a round in which neither a node nor this coordinator knew more than the store, and restores the
+// store first if necessary. The round may lack a majority.
 //
-// Knowing more proves a loss only if the store is read afterwards, because another
-// coordinator may just have changed both.
-func (c *Catalog) compare(ctx context.Context, s scope, p patience) (*round, error) {
+// Newer data on a node proves that the store has lost data only if the store is read afterwards, because
+// another coordinator may just have changed both the store and the node.
+func (c *Catalog) compare(ctx context.Context, s scope, p timeouts) (*round, error) {
 	return c.converge(ctx, s, p, comparison{known: c.memory.recall(s)})
 }
 
-func (c *Catalog) converge(ctx context.Context, s scope, p patience, k comparison) (*round, error) {
+func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k comparison) (*round, error) {
 	var last *round
 	for range maxSteps {
 		restorations := c.restorations.Load()
@@ -49,7 +49,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p patience, k compariso
 		case lost && !s.all:
 			err = c.escalate(ctx, p, k, restorations)
 			k = comparison{known: c.memory.recall(s)}
-		case foreign && len(k.known.tenants) == 0: // no data depends on the former cluster
+		case foreign && len(k.known.tenants) == 0: // The former cluster had no tenants, so nothing is lost.
 			k.known.topology = stored.topology
 		case foreign && len(stored.tenants) > 0:
 			return nil, c.memory.diverge(fmt.Errorf("%w: it holds cluster %s, but this coordinator has served cluster %s;"+
@@ -58,7 +58,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p patience, k compariso
 			err = c.consult(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
-		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // only tenants have changed during the round
+		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // Only tenants have changed during the round.
 			c.memory.note(last)
 			return last, nil
 		default:
@@ -79,10 +79,10 @@ func (c *Catalog) converge(ctx context.Context, s scope, p patience, k compariso
 	return nil, fmt.Errorf("%w: the catalog changed %d times while it was compared", coord.ErrMetadataUnavailable, maxSteps)
 }
 
-// escalate compares the whole catalog, because a part of it was lost. All requests may notice
-// that at once, so it does nothing if there has been a restoration meanwhile.
-func (c *Catalog) escalate(ctx context.Context, p patience, part comparison, restorations uint64) error {
-	c.Compare() // it goes on even if the request gives up
+// escalate compares the whole catalog after a partial comparison has shown that the store has lost data. Many
+// requests may notice the loss at once, so escalate does nothing if the store has been restored meanwhile.
+func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, restorations uint64) error {
+	c.Compare() // Run continues the restoration even if this request gives up.
 	select {
 	case c.escalation <- struct{}{}:
 		defer func() { <-c.escalation }()
@@ -103,9 +103,9 @@ func (c *Catalog) escalate(ctx context.Context, p patience, part comparison, res
 	return err
 }
 
-// consult asks the nodes of the known topology before that is restored. The restored one gets
-// a higher version, and would hide a later one that only they have.
-func (c *Catalog) consult(ctx context.Context, p patience, k *comparison, stored *state) error {
+// consult asks the nodes of the known topology before that topology is restored. The restored topology gets a
+// higher version, which would hide a later topology that only the nodes have.
+func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) error {
 	for _, r := range stored.tenants {
 		k.known.learn(r)
 	}
@@ -115,13 +115,13 @@ func (c *Catalog) consult(ctx context.Context, p patience, k *comparison, stored
 	k.consulted = k.known.topology.Stamp()
 	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
 	if err == nil {
-		k.absorb(r) // a dispute is settled after the restoration
+		k.absorb(r) // A disputed epoch is settled after the restoration.
 	}
 	return err
 }
 
-// absorb adds the replies of a round to what is known. The store's epoch is disputed if it has
-// two rings, or if a node has seen a higher one, the returned epoch, that no reply explains.
+// absorb adds the replies of a round to k.known. The store's epoch is disputed if two different rings have that
+// epoch, or if a node has seen a higher epoch without a topology. epoch is then the highest epoch of any node.
 func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	k.reached = r.replies
 	if mutant.Planted == mutant.StoreTrusted {
@@ -137,7 +137,7 @@ func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	if newest.Epoch == r.stored.topology.Epoch && (conflict || epoch > newest.Epoch) {
 		return epoch, true
 	}
-	k.known.topology = *newest // its own members are asked next
+	k.known.topology = *newest // The next round asks the members of this topology.
 	return 0, false
 }
 
@@ -152,9 +152,9 @@ func (k *comparison) candidates(r *round) []*coord.Topology {
 	return all
 }
 
-// arbitrate ends a dispute by issuing the ring of a majority again, above an epoch. It fails
-// with ErrDiverged if there is no such ring. It does nothing if the store has changed since the
-// round began, because that may explain the epoch.
+// arbitrate settles a disputed epoch: the ring that a majority holds is issued again, above the given epoch.
+// Without such a ring, arbitrate fails with ErrDiverged, unless the store has changed since the round began.
+// A change of the store may explain the nodes' epoch.
 func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch uint64) error {
 	stored, candidates := &r.stored.topology, k.candidates(r)
 	for _, t := range candidates {
@@ -174,7 +174,7 @@ func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch u
 		" start the nodes that are down, or name those with the right ring in: coordinator recover HOST:PORT", coord.ErrDiverged, stored.Epoch, epoch))
 }
 
-// newestOf returns the newest topology, and whether another one conflicts with it.
+// newestOf returns the newest topology, and whether another candidate has a different ring at the same epoch.
 func newestOf(candidates []*coord.Topology) (newest *coord.Topology, conflict bool) {
 	stamps := make([]coord.TopologyStamp, len(candidates))
 	at := 0
@@ -186,7 +186,7 @@ func newestOf(candidates []*coord.Topology) (newest *coord.Topology, conflict bo
 	return candidates[at], slices.ContainsFunc(stamps, stamps[at].Conflicts)
 }
 
-// restoration returns what brings a stored state up to what is known.
+// restoration returns the write that brings the stored state up to k.known.
 func (k *comparison) restoration(stored *state) coord.Restoration {
 	t := &k.known.topology
 	if old := stored.topology.Stamp(); !t.Stamp().After(old) && !t.Stamp().Foreign(old) {
@@ -194,13 +194,13 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	}
 	next := topology.Restored(t, max(stored.topology.Version, k.known.topology.Version))
 	for _, r := range k.reached {
-		// A node that has moved has told only the store.
+		// A node with a new address has told only the store, so the address that has just worked is kept.
 		if n := next.Node(r.NodeID); n != nil && n.UUID == r.UUID {
 			n.Host, n.Port = r.node.Host, r.node.Port
 		}
 	}
 	for _, m := range next.Migrations {
-		// A node may have the epoch that ends a resize without the tenant's new record.
+		// A node may have the topology that ends a resize but lack the tenant's new record, so the record is derived.
 		k.known.learn(stored.tenants[m.Tenant])
 		record := k.known.tenants[m.Tenant]
 		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&
@@ -212,7 +212,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	return coord.Restoration{Replaces: stored.topology.Version, Topology: next, Tenants: k.known.beyond(stored)}
 }
 
-// restore writes a restoration to the store, and makes it known.
+// restore writes a restoration to the store, and calls Options.Restored.
 func (c *Catalog) restore(ctx context.Context, r coord.Restoration, stored *state) (coord.Recovery, error) {
 	if err := c.Metadata.Restore(ctx, r); err != nil {
 		return coord.Recovery{}, err

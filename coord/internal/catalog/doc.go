@@ -1,12 +1,12 @@
 // Package catalog replicates the topology and the tenant records from the metadata store
-// to the storage nodes, and restores the store from them if it goes back in time.
+// to the storage nodes, and restores the store from the nodes if the store goes back in time.
 //
 // The invariants:
 //
-//   - A coordinator offers an epoch or a tenant to the nodes before it uses it. So the
-//     nodes that acknowledge a write also know where it belongs.
+//   - A coordinator offers an epoch or a tenant to the nodes before using the epoch or tenant.
+//     So the nodes that acknowledge a write also know where the write belongs.
 //   - A new epoch or tenant record is decided only after a majority of the members has
-//     shown that it knows nothing newer than the store, and holds what the store has.
+//     shown that the majority holds what the store has, and nothing newer.
 //   - Records only move forward: a tenant is removed by a later record that says so,
 //     never by absence.
 //

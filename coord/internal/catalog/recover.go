@@ -9,9 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// Recover fills an empty or older store from storage nodes, of which only Host and Port
-// need to be set. All of them must respond. The newest topology among them is used, even
-// if the store has another ring at that epoch. With plan, nothing is changed.
+// Recover fills an empty or older store from storage nodes, of which only Host and Port need to be set.
+// All the nodes must respond. The nodes' newest topology is used, even if the store has another ring at that
+// epoch. If plan is set, Recover only reports what would be done.
 func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	k, epoch, err := c.survey(ctx, nodes)
 	if err != nil {
@@ -39,12 +39,12 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	if _, err := c.restore(ctx, restoration, &stored); err != nil {
 		return coord.Recovery{}, err
 	}
-	// The other members may know more.
+	// Members that the operator has not named may have newer data.
 	_, err = c.compare(ctx, everything, decisive)
 	return result, err
 }
 
-// survey reads the whole catalog of nodes. Epoch is the highest that they have seen.
+// survey reads the whole catalog from each of the nodes. epoch is the highest epoch that a node has seen.
 func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comparison, epoch uint64, err error) {
 	k.known.tenants = map[string]coord.TenantRecord{}
 	var topologies []*coord.Topology
@@ -54,7 +54,7 @@ func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comp
 			return k, 0, fmt.Errorf("%w: no storage node responds at %s; check the address, or leave out a node that is down: %w", coord.ErrNoQuorum, n.Address(), err)
 		}
 		if k.reached = append(k.reached, r); len(r.tenants) == 0 || r.topology == nil {
-			continue // a new disk, which may have joined the empty store
+			continue // The node has a new disk, and may have registered with the empty store.
 		}
 		if topologies = append(topologies, r.topology); r.Stamp.Cluster != topologies[0].Cluster {
 			return k, 0, fmt.Errorf("%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
@@ -84,7 +84,7 @@ func (c *Catalog) readNode(ctx context.Context, n coord.StorageNode, s scope) (r
 	return r, err
 }
 
-// probe returns the nodes of a topology, and whether they respond at their addresses.
+// probe returns the nodes of a topology, with Unavailable set for each node that does not respond.
 func (c *Catalog) probe(ctx context.Context, t *coord.Topology) []coord.NodeState {
 	states := make([]coord.NodeState, len(t.Nodes))
 	done := make(chan struct{})

@@ -10,38 +10,38 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// patience says how long a round waits for nodes.
-type patience struct {
-	majority   time.Duration // for a majority of the members
-	stragglers time.Duration // for the others, after that
+// timeouts limit how long a round waits for nodes.
+type timeouts struct {
+	majority   time.Duration // majority limits the whole round.
+	stragglers time.Duration // stragglers limits the further wait once a majority has responded.
 }
 
 var (
-	// brief is for requests that go on without a majority.
-	brief = patience{500 * time.Millisecond, 20 * time.Millisecond}
-	// decisive is for changes, which fail without one.
-	decisive = patience{3 * time.Second, 100 * time.Millisecond}
-	thorough = patience{5 * time.Second, time.Second}
+	// The brief timeouts are for requests that can continue without a majority.
+	brief = timeouts{500 * time.Millisecond, 20 * time.Millisecond}
+	// The decisive timeouts are for changes, which fail without a majority.
+	decisive = timeouts{3 * time.Second, 100 * time.Millisecond}
+	thorough = timeouts{5 * time.Second, time.Second}
 )
 
-// round is one exchange of a state with all registered nodes.
+// round is one exchange of the store's topology and tenant records with all registered nodes.
 type round struct {
 	scope   scope
 	stored  state
 	replies []reply
 }
 
-// reply is what one node knows. It may know something even if it has failed later on.
+// reply is one node's copy of the catalog. A reply may contain data even if a later call of the round has failed.
 type reply struct {
 	node coord.StorageNode
-	err  error // nil: it holds the round's state, or something later or conflicting
+	err  error // err is nil if the node now holds the round's state, or a later or conflicting state.
 	coord.CatalogResponse
-	topology *coord.Topology // unless it is that of the round, or older
+	topology *coord.Topology // topology is nil if the node's topology equals the round's or is older.
 	tenants  map[string]coord.TenantRecord
 }
 
-// exchange reads the copies of all nodes of a state's topology, and gives them what they lack.
-func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p patience) (*round, error) {
+// exchange reads the copy of the catalog on each node of stored.topology, and sends each node what the node lacks.
+func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p timeouts) (*round, error) {
 	o, err := newOffer(s, &stored)
 	if err != nil {
 		return nil, err
@@ -71,10 +71,10 @@ func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p patienc
 
 func succeeded(r *reply) bool { return r.err == nil }
 
-// count returns how many members of t have a reply that counts, and how many must. That is a
-// majority, or all that are left if too many are lost. A decision forRing must not block
-// a recovery or a bootstrap: it treats members that were never reached as lost, and needs one
-// reply if an operator has accepted the loss of data.
+// count returns how many members of t have a reply that satisfies counts, and how many are needed: a majority, or
+// all remaining members if too many are lost. forRing is set for a decision about the ring, which must not block
+// a recovery or a bootstrap. Members that were never reached then count as lost, and one reply is enough if an
+// operator has accepted the loss of data.
 func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool) (have, need int) {
 	voters, need := map[string]bool{}, coord.Majority(t.Members())
 	for _, n := range t.Nodes {
@@ -131,7 +131,7 @@ func (r *round) unrecorded() (keyspaces []string) {
 	return slices.Compact(keyspaces)
 }
 
-// offer is a state, prepared for many nodes.
+// offer is the store's state, encoded once to be sent to many nodes.
 type offer struct {
 	scope    scope
 	state    *state
@@ -151,8 +151,8 @@ func newOffer(s scope, stored *state) (o offer, err error) {
 
 type caller = func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
 
-// make reads the copy of a reply's node, and then sends what it lacks. That takes one call
-// if they are equal.
+// make reads a node's copy of the catalog into r, and then sends what the node lacks.
+// An up-to-date node costs only one call.
 func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 	if err := o.read(ctx, r, call); err != nil {
 		return err
@@ -176,7 +176,7 @@ func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 	return nil
 }
 
-// read fills a reply with its node's copy.
+// read fills r with the copy of the catalog on r.node.
 func (o *offer) read(ctx context.Context, r *reply, call caller) (err error) {
 	if o.scope.tenant == "" {
 		if err := o.send(ctx, r, call, coord.CatalogRequest{}); err != nil {
@@ -196,7 +196,7 @@ func (o *offer) read(ctx context.Context, r *reply, call caller) (err error) {
 	return err
 }
 
-// send makes one call, and puts the response into the reply. A node of another cluster fails.
+// send makes one call to r.node, and puts the response into r. The call fails if the node is in another cluster.
 func (o *offer) send(ctx context.Context, r *reply, call caller, req coord.CatalogRequest) error {
 	req.NodeID, req.UUID, req.Stamp = r.node.ID, r.node.UUID, o.stamp
 	resp, err := call(ctx, r.node, req)

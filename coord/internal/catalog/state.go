@@ -12,7 +12,7 @@ import (
 // scope selects tenant records. The topology is in every scope.
 type scope struct {
 	all    bool
-	tenant string // id, unless all is set; empty: none
+	tenant string // tenant is the id of the only selected tenant, or empty.
 }
 
 var (
@@ -26,14 +26,14 @@ type state struct {
 	tenants  map[string]coord.TenantRecord
 }
 
-// learn keeps a record if it is the latest of its id.
+// learn stores r unless s has the same or a later record of the tenant.
 func (s *state) learn(r coord.TenantRecord) {
 	if r.After(s.tenants[r.ID]) {
 		s.tenants[r.ID] = r
 	}
 }
 
-// beyond returns the records of s that are later than those of another state, by id.
+// beyond returns the records of s that other lacks or has in an older form, sorted by id.
 func (s *state) beyond(other *state) []coord.TenantRecord {
 	records := slices.DeleteFunc(slices.Collect(maps.Values(s.tenants)), func(r coord.TenantRecord) bool { return !r.After(other.tenants[r.ID]) })
 	slices.SortFunc(records, func(a, b coord.TenantRecord) int { return strings.Compare(a.ID, b.ID) })
@@ -45,7 +45,7 @@ func (s *state) ahead(other *state) bool {
 	return s.topology.Stamp().After(other.topology.Stamp()) || len(s.beyond(other)) > 0
 }
 
-// lister returns up to limit records whose ids are not below from, in the order of their ids.
+// lister returns up to limit tenant records whose ids are at least from, sorted by id.
 type lister func(ctx context.Context, from string, limit int) ([]coord.TenantRecord, error)
 
 // list returns the records in a scope.
@@ -61,8 +61,8 @@ func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRe
 		}
 		return records, err
 	}
-	// A page begins with the last record of the one before, because no string that a
-	// database accepts comes directly after an id.
+	// Each page repeats the last record of the previous page. The direct successor of an id would end in a NUL
+	// byte, which databases reject.
 	for from := ""; ; {
 		next, err := page(ctx, from, coord.MaxCatalogPage)
 		for _, r := range next {
@@ -74,8 +74,8 @@ func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRe
 	}
 }
 
-// load reads the store. The topology does not change while the records are read, so both
-// are from before a resize or restoration, or both from after it.
+// load reads the topology and the records in a scope from the store. load retries if the topology changes
+// meanwhile, so that the result never mixes the states before and after a resize or restoration.
 func (c *Catalog) load(ctx context.Context, s scope) (stored state, err error) {
 	if stored.topology, err = c.Metadata.Topology(ctx); err != nil {
 		return stored, err

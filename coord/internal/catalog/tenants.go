@@ -9,9 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// UsableTenant returns a tenant whose keys may be read and written: the nodes have its
-// record, and none that responded has a later one. It fails with a *coord.QuorumError
-// if no node responds, or if the tenant is not found and no majority confirms that.
+// UsableTenant returns a tenant whose keys may be read and written: the storage nodes have the tenant's record,
+// and no node that responded has a later record. The error is a *coord.QuorumError if no node responds, or if the
+// store lacks the tenant and no majority confirms the absence.
 func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, error) {
 	for range maxSteps {
 		seen, trusted := c.memory.tenant(id)
@@ -28,7 +28,7 @@ func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, er
 		}
 		have, need := r.count(&r.stored.topology, false, succeeded)
 		if have < need {
-			c.Compare() // until the others respond
+			c.Compare() // Run keeps trying until a majority responds.
 		}
 		if have < need && (have == 0 || err != nil) {
 			return coord.Tenant{}, r.shortfall(have, need)
@@ -40,7 +40,7 @@ func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, er
 	return coord.Tenant{}, fmt.Errorf("%w: tenant %q changed %d times while it was read", coord.ErrMetadataUnavailable, id, maxSteps)
 }
 
-// describes reports whether a record agrees with a tenant. The zero tenant was not found.
+// describes reports whether a record agrees with a tenant. A zero t stands for a tenant that was not found.
 func describes(r coord.TenantRecord, t *coord.Tenant) bool {
 	if t.ID == "" {
 		return r.ID == "" || r.Deleted
@@ -48,8 +48,8 @@ func describes(r coord.TenantRecord, t *coord.Tenant) bool {
 	return r == t.Record()
 }
 
-// tenant returns the record of an id, and whether a majority is known to agree with it.
-// Ids that were never used cost no round, once the whole catalog has been compared.
+// tenant returns the remembered record of an id, and whether a majority is known to agree with the record.
+// Once the whole catalog has been compared, the absence of an id that was never used is trusted too.
 func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -58,7 +58,7 @@ func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	return r, replicated || !used && r.ID == "" && m.complete
 }
 
-// Record returns the record of a keyspace's tenant id, or the zero record. It does no I/O if
+// Record returns the record of a keyspace's tenant id, or the zero record. Record does no I/O if
 // the keyspace is known to be deleted.
 func (c *Catalog) Record(ctx context.Context, keyspace string) (coord.TenantRecord, error) {
 	id := coord.TenantOfKeyspace(keyspace)
@@ -69,11 +69,11 @@ func (c *Catalog) Record(ctx context.Context, keyspace string) (coord.TenantReco
 	return stored[id], err
 }
 
-// UnrecordedFactor is the replication factor with which keyspaces without a record are moved.
+// UnrecordedFactor is the replication factor that is assumed for a keyspace without a tenant record.
 const UnrecordedFactor = 3
 
-// ReplicationFactors implements coord.Metadata. It includes UnrecordedFactor while there
-// are such keyspaces.
+// ReplicationFactors returns the replication factors in use, in ascending order. The result includes
+// UnrecordedFactor while the nodes hold keyspaces without a tenant record.
 func (c *Catalog) ReplicationFactors(ctx context.Context) ([]int, error) {
 	factors, err := c.Metadata.ReplicationFactors(ctx)
 	if at, found := slices.BinarySearch(factors, UnrecordedFactor); err == nil && !found && len(c.Stats().Unrecorded) > 0 {
@@ -82,7 +82,7 @@ func (c *Catalog) ReplicationFactors(ctx context.Context) ([]int, error) {
 	return factors, err
 }
 
-// CreateTenant implements coord.Metadata.
+// CreateTenant creates a tenant in the store, and replicates the record to a majority of the nodes.
 func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {
 		t, err = c.Metadata.CreateTenant(ctx, id, replicationFactor, epoch)
@@ -91,7 +91,7 @@ func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor
 	return t, err
 }
 
-// SetTenantLimits implements coord.Metadata.
+// SetTenantLimits changes a tenant's limits in the store, and replicates the record to a majority of the nodes.
 func (c *Catalog) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {
 		t, err = c.Metadata.SetTenantLimits(ctx, id, change)
@@ -100,13 +100,13 @@ func (c *Catalog) SetTenantLimits(ctx context.Context, id string, change coord.L
 	return t, err
 }
 
-// DeleteTenant implements coord.Metadata.
+// DeleteTenant deletes a tenant in the store, and replicates the deletion to a majority of the nodes.
 func (c *Catalog) DeleteTenant(ctx context.Context, id string) error {
 	return c.changeTenant(ctx, id, func() error { return c.Metadata.DeleteTenant(ctx, id) })
 }
 
-// changeTenant makes a change between two rounds with a majority. The first shows that the
-// store has the latest record, and the second replicates the new one.
+// changeTenant runs change between two rounds that need a majority of the nodes. The first round shows that the
+// store has the tenant's latest record, and the second round replicates the new record.
 func (c *Catalog) changeTenant(ctx context.Context, id string, change func() error) error {
 	replicate := func() error {
 		r, err := c.compare(ctx, scope{tenant: id}, decisive)

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Topology implements coord.Metadata. It never returns an older topology than before.
+// Topology reads the topology from the store. The result is never older than an earlier result.
 func (c *Catalog) Topology(ctx context.Context) (coord.Topology, error) {
 	seen, offered := c.memory.stamps()
 	t, err := c.Metadata.Topology(ctx)
@@ -18,7 +18,7 @@ func (c *Catalog) Topology(ctx context.Context) (coord.Topology, error) {
 	return c.admit(ctx, t, seen, offered)
 }
 
-// NewerTopology implements coord.Metadata.
+// NewerTopology is like Topology, but reports false unless the store has a newer version than the given version.
 func (c *Catalog) NewerTopology(ctx context.Context, version uint64) (coord.Topology, bool, error) {
 	seen, offered := c.memory.stamps()
 	t, newer, err := c.Metadata.NewerTopology(ctx, version)
@@ -34,7 +34,7 @@ func (m *memory) stamps() (seen, offered coord.TopologyStamp) {
 	return m.seen.topology.Stamp(), m.offered
 }
 
-// remember keeps a topology if it is the newest.
+// remember stores t if t is newer than the remembered topology.
 func (m *memory) remember(t *coord.Topology) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -43,8 +43,8 @@ func (m *memory) remember(t *coord.Topology) {
 	}
 }
 
-// admit returns a topology from the store, or a newer one, once the nodes were offered its
-// epoch. Seen and offered are the stamps in memory before it was read.
+// admit returns t, which was read from the store, or a newer topology, once the epoch has been offered to the
+// nodes. seen and offered are the results of memory.stamps from before t was read.
 func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coord.TopologyStamp) (coord.Topology, error) {
 	if stamp := t.Stamp(); (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
 		c.memory.remember(&t)
@@ -57,9 +57,9 @@ func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coo
 	return r.stored.topology, nil
 }
 
-// SetTopology implements coord.Metadata. A step to a new epoch fails with a
-// *coord.QuorumError unless a majority of the members responds. Other steps, such as the
-// new address of a node, may be what lets them respond.
+// SetTopology stores a step, and offers the new topology to the nodes. A step to a new epoch fails with a
+// *coord.QuorumError unless a majority of the members responds. Other steps need no majority, because a step
+// such as a node's new address may be what makes the members reachable.
 func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) error {
 	seen, _ := c.memory.stamps()
 	s, p := onlyTopology, brief
@@ -74,7 +74,8 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
 	} else if s.all {
-		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)], now.Migrations...) // both may name lost nodes
+		// The migrations of both topologies may name lost nodes, which do not count towards the majority.
+		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)], now.Migrations...)
 		if err := r.majority(&now, true); err != nil {
 			return err
 		}
@@ -87,13 +88,12 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		s = scope{tenant: step.Resize.Tenant}
 	}
 	if r, err = c.compare(ctx, s, p); err != nil || r.majority(&r.stored.topology, true) != nil {
-		c.Compare() // the step has been taken, and the nodes get it later
+		c.Compare() // The step is stored. Run passes the topology to the nodes later.
 	}
 	return nil
 }
 
-// AskNodes returns a topology of at least an epoch from the first of the nodes that has one.
-// It does not need the store.
+// AskNodes returns the first topology of at least the given epoch that a node sends. The store is not needed.
 func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch uint64) (coord.Topology, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -117,7 +117,7 @@ func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch
 			failure = errors.Join(failure, r.err)
 		}
 	}
-	c.Compare() // the store may have gone back
+	c.Compare() // The store may have gone back in time.
 	if found == nil {
 		return coord.Topology{}, failure
 	}

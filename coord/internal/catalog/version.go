@@ -9,9 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// versionGuard is a metadata store that keeps topologies of a newer cluster version away from
-// this build, which would drop the fields that it does not know. Once the store or a node has
-// shown such a version, every read of the topology fails, and with it every change.
+// versionGuard is a metadata store that keeps topologies of a newer cluster version away from this build, which
+// would drop unknown fields. Once the store or a node has shown such a version, every read of the topology
+// fails, and therefore every change.
 type versionGuard struct {
 	coord.Metadata
 	supports coord.ClusterVersions
@@ -20,7 +20,7 @@ type versionGuard struct {
 }
 
 // tooNew returns an error if an epoch has a newer cluster version than this build supports.
-// An older one is no error, because a store that went back in time must be restored.
+// An older version is no error, because a store that went back in time must be restored.
 func (g *versionGuard) tooNew(epoch uint64) error {
 	if coord.ClusterVersionOf(epoch) <= g.supports.Newest {
 		return nil
@@ -28,7 +28,7 @@ func (g *versionGuard) tooNew(epoch uint64) error {
 	return g.supports.CheckEpoch(epoch)
 }
 
-// note remembers the first coord.ErrClusterVersion. It returns that, or else err.
+// note remembers the first coord.ErrClusterVersion, and returns that error from then on. Until then note returns err.
 func (g *versionGuard) note(err error) error {
 	if errors.Is(err, coord.ErrClusterVersion) && g.failure.CompareAndSwap(nil, &err) {
 		g.outdated(err)
@@ -57,8 +57,8 @@ func (g *versionGuard) NewerTopology(ctx context.Context, version uint64) (coord
 	return t, newer, nil
 }
 
-// call passes a request to a storage node. The epoch of a node that holds this cluster's
-// topology counts like that of the store. Any other node that is too new only fails the call.
+// call passes a request to a storage node, and checks the node's cluster version. A newer version on a node of this
+// cluster makes the versionGuard fail permanently. A newer version on any other node only fails the call.
 func (c *Catalog) call(ctx context.Context, n coord.StorageNode, req coord.CatalogRequest) (coord.CatalogResponse, error) {
 	resp, err := c.options.Call(ctx, n, req)
 	if err != nil || resp.Stamp.Foreign(req.Stamp) {

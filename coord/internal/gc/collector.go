@@ -20,32 +20,32 @@ type Metadata interface {
 
 // Options configures a Collector.
 type Options struct {
-	// TombstoneGrace is how long all replicas must have held a tombstone.
+	// TombstoneGrace is how long all replicas must have held a tombstone before the tombstone is dropped.
 	TombstoneGrace time.Duration
-	// StripDelay is how long after its expiry a value loses its bytes: the longest deadline of
+	// StripDelay is how long after expiry the bytes of a value are dropped: the longest timeout of
 	// an operation plus the highest clock offset that is accepted.
 	StripDelay time.Duration
-	// PurgeDelay is how long after a tenant's deletion a request with a cached
-	// copy of the tenant may still write.
+	// PurgeDelay is how long after a tenant's deletion a request with a cached copy of the tenant may still write.
 	PurgeDelay time.Duration
 }
 
 // Sweeper removes what transactions have left behind.
 type Sweeper interface {
-	// Sweep ends the transactions that have locked keys, and deletes transaction records unless they
-	// have changed since they were found.
+	// Sweep ends the transactions that have locked the found keys, and deletes the found transaction records
+	// that have not changed since the scan.
 	Sweep(ctx context.Context, found []cluster.FoundKey) error
 }
 
 // Collector removes tombstones, expired values, ended leases and the keys of deleted tenants.
 type Collector struct {
-	options     Options
-	cluster     *cluster.Cluster
-	metadata    Metadata
-	updater     Updater
-	sweeper     Sweeper
-	collected   atomic.Int64
-	oldestDeath atomic.Pointer[time.Time] // of the records that the last pass has left; nil: none
+	options   Options
+	cluster   *cluster.Cluster
+	metadata  Metadata
+	updater   Updater
+	sweeper   Sweeper
+	collected atomic.Int64
+	// oldestDeath is the earliest deletion or expiry among the records that the last pass has left, or nil.
+	oldestDeath atomic.Pointer[time.Time]
 }
 
 // New returns a Collector.
@@ -53,28 +53,27 @@ func New(c *cluster.Cluster, metadata Metadata, updater Updater, sweeper Sweeper
 	return &Collector{options: options, cluster: c, metadata: metadata, updater: updater, sweeper: sweeper}
 }
 
-// Run collects until ctx ends. One coordinator is enough, but it is safe if
-// several do it.
+// Run collects until ctx ends. One coordinator is enough, but several may safely collect at once.
 func (k *Collector) Run(ctx context.Context) {
 	var others sync.WaitGroup
 	others.Go(func() { k.purgeAll(ctx) })
 	others.Go(func() { k.stripAll(ctx) })
 	k.collectAll(ctx)
 	others.Wait()
-	k.oldestDeath.Store(nil) // another coordinator continues
+	k.oldestDeath.Store(nil) // Another coordinator takes over the collection.
 }
 
 // Stats contains the totals of a Collector since the start.
 type Stats struct {
-	Collected  int64         // tombstones and expired values
-	OldestDead time.Duration // see coord.MaintenanceStats
+	Collected  int64         // Collected counts the dropped tombstones and expired values.
+	OldestDead time.Duration // OldestDead is the age of the oldest record that awaits collection, or 0.
 }
 
-// Stats returns the totals. It is safe for concurrent use.
+// Stats returns the totals, and is safe for concurrent use.
 func (k *Collector) Stats() Stats {
 	s := Stats{Collected: k.collected.Load()}
 	if death := k.oldestDeath.Load(); death != nil {
-		s.OldestDead = time.Since(*death) // it keeps rising if no pass finishes
+		s.OldestDead = time.Since(*death) // The age keeps rising if no pass finishes.
 	}
 	return s
 }

@@ -1,25 +1,24 @@
 // Package gc removes tombstones, expired values, ended leases and the keys of deleted tenants.
 //
-// The invariant: a tombstone is dropped only when nothing can bring back the value
-// that it replaced. Every replica of the key must have held exactly this tombstone
-// for the grace period, each by its own running time. By
-// then every hint, every idempotency record and every message in flight has
-// expired. If A and B dropped a tombstone while C was down with the old value,
-// anti-entropy would copy the value back.
+// The invariant: a tombstone is dropped only when nothing can bring back the deleted value.
+// Every replica of the key must have held exactly this tombstone for the grace period, measured
+// in the replica's own running time. By then every hint, every idempotency record and every
+// message in flight has expired. If A and B dropped a tombstone while C was down with the old
+// value, anti-entropy would copy the value back.
 //
 // Cassandra's gc_grace_seconds has the same purpose, but relies on an operator to
 // repair in time. Here a replica that is behind only delays the collection.
 //
-// A node remembers the highest timestamp that it has dropped from each range, its
+// A node remembers the highest timestamp dropped from each range, the range's
 // low-water mark, so that a new version of a collected key is higher.
 //
-// An expired value hides older versions, so its head is treated like a tombstone. Its
-// bytes are dropped much earlier, once no operation can still take it for live
-// (Options.StripDelay). That is decided by the median clock of the storage nodes.
+// An expired value hides older versions, so the value's head is treated like a tombstone. The
+// bytes are dropped (stripped) much earlier, once no operation can still consider the value live
+// (Options.StripDelay). The median clock of the storage nodes decides when.
 //
-// A lease that has run out is deleted like one that was released. Its tombstone, and
-// then the low-water mark, keep the next fencing token above all earlier ones.
+// A lease that has run out is deleted like a released lease. The lease's tombstone, and
+// later the low-water mark, keep the next fencing token above all earlier tokens.
 //
-// A locked version is never dropped or stripped, because its transaction may have committed a
-// change. The Sweeper gets it, and the transaction records that have been idle for long.
+// A locked version is never dropped or stripped, because the lock's transaction may have committed a
+// change. The Sweeper receives locked versions, and the transaction records that have long been idle.
 package gc

@@ -11,7 +11,7 @@ import (
 
 const stripInterval = 5 * time.Second
 
-// stripAll has the nodes drop the bytes of expired values, periodically until ctx ends.
+// stripAll periodically tells the nodes to drop the bytes of expired values, until ctx ends.
 func (k *Collector) stripAll(ctx context.Context) {
 	k.cluster.Repeat(ctx, stripInterval, "drop the bytes of expired values", k.stripOnce)
 }
@@ -25,7 +25,7 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 	// A node that is silent or has much to do continues in the next round.
 	ctx, cancel := context.WithTimeout(ctx, stripInterval)
 	defer cancel()
-	// Errors are not reported here: the state of a node shows that it is down or full, and it logs all others.
+	// Errors are ignored: a node's status shows that the node is down or full, and the node logs other errors.
 	cluster.AskEach(slices.Collect(maps.Values(k.cluster.View().Peers)), func(p *cluster.Peer) (more bool, err error) {
 		for more = true; more && err == nil; {
 			more, err = p.Replica.DropExpiredValues(ctx, before)

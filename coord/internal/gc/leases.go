@@ -17,11 +17,11 @@ type Updater interface {
 // leaseWindow limits the deletions of leases in flight.
 const leaseWindow = 32
 
-// deleteLeases replaces leases by tombstones, unless they were renewed or acquired since
-// they were found to have run out. It stops at the first failure.
+// deleteLeases replaces expired leases by tombstones, except leases that were renewed or acquired since the scan.
+// deleteLeases stops at the first failure.
 //
-// They are not dropped directly: if only some replicas did that, anti-entropy would
-// copy the lease back, and its time would begin again.
+// Leases are not dropped directly. If only some replicas dropped a lease, anti-entropy would copy the lease
+// back, and the lease's duration would begin again.
 func (k *Collector) deleteLeases(ctx context.Context, leases []coord.Position) error {
 	for window := range slices.Chunk(leases, leaseWindow) {
 		errs := make([]error, len(window))

@@ -16,9 +16,8 @@ import (
 
 const purgeInterval = time.Second
 
-// purgeAll removes the keys of deleted tenants from all nodes. No request reaches these
-// keys, because a new tenant with the same id has another keyspace. It runs periodically
-// until ctx ends.
+// purgeAll periodically removes the keys of deleted tenants from all nodes, until ctx ends. No request reaches
+// such keys, because a new tenant with the same id has another keyspace.
 func (k *Collector) purgeAll(ctx context.Context) {
 	k.cluster.Repeat(ctx, purgeInterval, "remove the keys of deleted tenants", k.purgeOnce)
 }
@@ -40,15 +39,14 @@ func (k *Collector) purgeOnce(ctx context.Context) error {
 	}
 }
 
-// purged is the checkpoint of a purge.
+// purged is the stored progress of the removal of one deleted tenant's keys.
 type purged struct {
-	Since time.Time `json:"since"`          // when the purge began
-	Empty time.Time `json:"empty,omitzero"` // when all nodes were last found empty
+	Since time.Time `json:"since"`          // Since is when the purge began.
+	Empty time.Time `json:"empty,omitzero"` // Empty is when all nodes were last found empty.
 }
 
-// purge removes the keys of a keyspace from all nodes. It is finished once
-// every node was found empty at a time when nothing could be written there any
-// more.
+// purge removes the keys of a keyspace from all nodes. The purge is complete once every node was found empty after
+// Options.PurgeDelay, when no request can write to the keyspace any more.
 func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	name := "purge/" + strings.ToValidUTF8(keyspace, "")
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -69,7 +67,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	}
 	final := now.Sub(state.Since) > k.options.PurgeDelay
 	if !state.Empty.IsZero() && !final {
-		return nil // it is checked once more later
+		return nil // The nodes are checked once more after PurgeDelay.
 	}
 	v := k.cluster.View()
 	whole := true
@@ -86,7 +84,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	bounded, cancel2 := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel2()
 	if whole && final {
-		// An older copy of a disk still has the keys.
+		// An older copy of a disk would still have the keys. Raising the generations makes such a copy recognisable.
 		if err := k.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// collectAll collects periodically until ctx ends.
+// collectAll collects tombstones periodically until ctx ends.
 func (k *Collector) collectAll(ctx context.Context) {
 	k.cluster.Repeat(ctx, min(max(k.options.TombstoneGrace/24, 5*time.Second), time.Hour), "collect tombstones", k.pass)
 }
@@ -21,7 +21,7 @@ func (k *Collector) collectAll(ctx context.Context) {
 func (k *Collector) pass(ctx context.Context) error {
 	v := k.cluster.View()
 	if v.Migration != nil {
-		return nil // the replicas are changing
+		return nil // Nothing is collected while replicas change.
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	factors, err := k.metadata.ReplicationFactors(bounded)
@@ -42,10 +42,10 @@ func (k *Collector) pass(ctx context.Context) error {
 	return nil
 }
 
-// oldest finds the earliest death among the records that a pass leaves.
+// oldest finds the earliest deletion or expiry among the records that a pass does not collect.
 type oldest struct{ death *time.Time }
 
-// note adds the records of a page up to next, except those that are removed.
+// note takes the records of a page into account, up to position next and except the removed records.
 func (o *oldest) note(page *coord.ScanPage, next *coord.Position, removed map[coord.Position]bool) {
 	age := page.OldestUnlisted
 	for i := range page.Items {
@@ -102,8 +102,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		for i := range responses {
 			left.note(&responses[i].Page, next, removed)
 		}
-		// A copy of a disk from before the tombstones must be recognised once
-		// they are gone.
+		// Once the tombstones are gone, a copy of a disk from before the deletions must be recognised as older.
 		if err := k.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Keys(drops))); err != nil {
 			return err
 		}
@@ -120,9 +119,8 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 	}
 }
 
-// collectable reports whether a tombstone or expired value can be dropped.
-// Every replica of the key must have returned exactly this version, as one
-// that it has held long enough.
+// collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have
+// returned exactly this version from the scan, which lists only versions held for the grace period.
 func collectable(k *cluster.FoundKey, natural []*cluster.Peer) bool {
 	if mutant.Planted == mutant.CollectAtMajority {
 		return holders(k, natural) >= coord.Majority(len(natural))

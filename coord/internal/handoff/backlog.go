@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// refresh reads the hint backlogs. This includes the hints that were just
-// stored, so the backlog always counts them.
+// refresh reads the hint backlogs from the store. The result includes the group that was just stored, so refresh
+// clears h.storing in the same step.
 func (h *Handoff) refresh(ctx context.Context) error {
 	backlogs, err := h.store.Backlogs(ctx)
 	if err != nil {
@@ -25,9 +25,8 @@ func (h *Handoff) refresh(ctx context.Context) error {
 	return nil
 }
 
-// Backlogs returns the hint backlogs, including hints and ranges that are
-// still in memory. A hint that is both stored and in memory may be counted
-// twice for a moment, but is never missed.
+// Backlogs returns the hint backlogs by node id, including hints and dirty ranges that are still in memory.
+// A hint that is both stored and in memory may be counted twice for a moment, but is never missed.
 func (h *Handoff) Backlogs() map[string]coord.HintBacklog {
 	backlogs := map[string]coord.HintBacklog{}
 	h.mu.Lock()
@@ -58,7 +57,7 @@ func (h *Handoff) Backlogs() map[string]coord.HintBacklog {
 		}
 		d := backlogs[node]
 		d.Node = node
-		d.DirtyRanges = max(d.DirtyRanges, unstored) // it is unknown which of them are also stored
+		d.DirtyRanges = max(d.DirtyRanges, unstored) // The stored and the unstored ranges may overlap.
 		backlogs[node] = d
 	}
 	return backlogs

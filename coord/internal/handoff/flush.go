@@ -7,9 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// flush stores the pending hints and dirty ranges in groups. Hints that arrive
-// in the meantime wait for the next flush. Otherwise a flush would never end
-// while a busy node is down, and replays to other nodes would wait.
+// flush stores the pending hints and dirty ranges in groups. Hints that arrive meanwhile wait for the next flush.
+// Otherwise a flush would never end while a busy node is down, and replays to other nodes would wait.
 func (h *Handoff) flush(ctx context.Context) error {
 	h.mu.Lock()
 	h.taken, h.pending = h.pending, map[hintKey]coord.Hint{}
@@ -42,7 +41,7 @@ func (h *Handoff) storeGroup(ctx context.Context, group []coord.Hint) error {
 	return h.refresh(ctx)
 }
 
-// restore makes hints pending again that were taken but not stored.
+// restore moves the hints that a failed flush has not stored back to h.pending.
 func (h *Handoff) restore() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

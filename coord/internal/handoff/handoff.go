@@ -11,33 +11,31 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// Handoff is safe for concurrent use. It stores hints in groups, and replays them to nodes
-// that respond again, at a rate that those nodes can handle.
+// Handoff stores hints in groups, and replays hints to recovered nodes at a rate that the nodes can handle.
+// Handoff is safe for concurrent use.
 //
-// Hints wait in memory so that many can be stored together (see restAfter). A
-// newer version replaces an older one of the same key. When memory gets short,
-// hints are stored sooner. Beyond the limits they are dropped, and their
-// ranges are marked as dirty, so that a comparison of replicas repairs them
-// later. Writes never wait for any of this.
+// Hints wait in memory so that many can be stored together (see restAfter). A newer version replaces an older
+// version of the same key. When memory gets short, hints are stored sooner. Beyond the limits a hint is dropped,
+// and the hint's range is marked as dirty for anti-entropy to repair. Writes never wait for any of this work.
 type Handoff struct {
 	options Options
 	cluster *cluster.Cluster
 	store   coord.Hints
-	wake    chan struct{} // capacity 1: there is something to store, or a lot
+	wake    chan struct{} // wake signals the first pending hint, or too many, and has capacity 1.
 
 	mu      sync.Mutex
 	pending map[hintKey]coord.Hint
-	taken   map[hintKey]coord.Hint                        // pending when the current flush began
-	bytes   int64                                         // of pending and taken
-	waits   map[string]*coord.HintBacklog                 // pending and taken, by node
-	storing []coord.Hint                                  // the group that is being stored
-	dirty   map[string]*[1 << coord.RangeBits / 64]uint64 // by node; not stored yet
-	stored  []coord.HintBacklog                           // what is stored, as last read
+	taken   map[hintKey]coord.Hint                        // taken contains the hints that the current flush has yet to store.
+	bytes   int64                                         // bytes is the total size of pending and taken.
+	waits   map[string]*coord.HintBacklog                 // waits sums up pending and taken, by node id.
+	storing []coord.Hint                                  // storing is the group that is being stored.
+	dirty   map[string]*[1 << coord.RangeBits / 64]uint64 // dirty has a bitmap of unstored dirty ranges for each node id.
+	stored  []coord.HintBacklog                           // stored is the store's backlog at the last refresh.
 
-	replaying sync.Map // node id -> struct{}
+	replaying sync.Map // replaying has the ids of the nodes with a replay in progress as keys.
 	replays   sync.WaitGroup
 	replayed  atomic.Uint64
-	lost      atomic.Uint64 // hints dropped in favour of dirty ranges
+	lost      atomic.Uint64 // lost counts the hints that were replaced by dirty ranges.
 }
 
 type hintKey struct{ node, tenant, key string }
@@ -46,7 +44,7 @@ const (
 	// maxPendingHints and maxPendingHintBytes limit the hints in memory.
 	maxPendingHints     = 50_000
 	maxPendingHintBytes = 64 << 20
-	// Above these limits, hints are stored at once.
+	// From manyPendingHints or manyPendingHintBytes on, hints are stored without delay.
 	manyPendingHints     = maxPendingHints / 2
 	manyPendingHintBytes = maxPendingHintBytes / 2
 	// hintGroup and hintGroupBytes limit one write to the store.
@@ -56,8 +54,8 @@ const (
 	// expireGroup limits how many hints are removed at a time.
 	expireGroup = 1000
 
-	// Hints wait between storeEvery and storeLatest. Within these bounds, they
-	// wait storeRest times as long as it took to store the previous ones.
+	// The pause between flushes is storeRest times the duration of the last flush, but at least storeEvery and
+	// at most storeLatest.
 	storeEvery  = time.Second
 	storeLatest = 5 * time.Second
 	storeRest   = 9
@@ -66,8 +64,7 @@ const (
 	hintRetryMin     = 100 * time.Millisecond
 	hintRetryMax     = 5 * time.Second
 
-	// orphanAge is the age from which other coordinators than its writer
-	// replay a hint.
+	// orphanAge is the age from which any coordinator replays a hint. A younger hint is left to the hint's writer.
 	orphanAge       = 30 * time.Second
 	replayPage      = 256
 	replayPageBytes = 4 << 20
@@ -77,12 +74,12 @@ const (
 
 // Options configures a Handoff.
 type Options struct {
-	HintLifetime   time.Duration // counted from the start of the write
-	ReplayInterval time.Duration // between checks for nodes with a backlog
+	HintLifetime   time.Duration // HintLifetime is how long after the start of a write a hint expires.
+	ReplayInterval time.Duration // ReplayInterval is the pause between checks for nodes with a backlog.
 }
 
-// New returns a Handoff that keeps hints in store. With a nil store it discards
-// them. It reads the backlogs first, so that unread ones are never taken for empty.
+// New returns a Handoff that keeps hints in store, or discards all hints if store is nil.
+// New reads the backlogs, so that a backlog never looks empty only for being unread.
 func New(ctx context.Context, c *cluster.Cluster, store coord.Hints, options Options) (*Handoff, error) {
 	h := &Handoff{cluster: c, store: store, options: options, wake: make(chan struct{}, 1),
 		pending: map[hintKey]coord.Hint{}, waits: map[string]*coord.HintBacklog{}, dirty: map[string]*[1 << coord.RangeBits / 64]uint64{}}
@@ -94,9 +91,9 @@ func New(ctx context.Context, c *cluster.Cluster, store coord.Hints, options Opt
 
 // Stats contains the figures of a Handoff.
 type Stats struct {
-	Replayed    uint64 // hints delivered since the start
-	Dropped     uint64 // hints replaced by dirty ranges, because a limit was reached
-	MemoryBytes int64  // of hints that are not stored yet
+	Replayed    uint64 // Replayed counts the hints delivered since the start.
+	Dropped     uint64 // Dropped counts the hints replaced by dirty ranges because of a limit.
+	MemoryBytes int64  // MemoryBytes is the size of the hints that are not stored yet.
 }
 
 // Stats returns the current figures.
@@ -106,7 +103,7 @@ func (h *Handoff) Stats() Stats {
 	return Stats{Replayed: h.replayed.Load(), Dropped: h.lost.Load(), MemoryBytes: h.bytes}
 }
 
-// Add accepts a hint. It does not wait for the store.
+// Add accepts a hint, without waiting for the store.
 func (h *Handoff) Add(hint coord.Hint) {
 	if h.store == nil {
 		return
@@ -124,29 +121,27 @@ func (h *Handoff) Add(hint coord.Hint) {
 	}
 }
 
-// waiting reports whether there is anything to store. mu is held.
+// waiting reports whether there is anything to store. The caller holds mu.
 func (h *Handoff) waiting() bool { return len(h.pending) > 0 || len(h.dirty) > 0 }
 
-// crowded reports whether so much is waiting that it must be stored now. mu is
-// held.
+// crowded reports whether so many hints are in memory that a flush must not wait. The caller holds mu.
 func (h *Handoff) crowded() bool {
 	return len(h.pending)+len(h.taken) >= manyPendingHints || h.bytes >= manyPendingHintBytes
 }
 
-// state returns waiting and crowded.
+// state returns the results of waiting and crowded, and takes mu.
 func (h *Handoff) state() (waiting, crowded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.waiting(), h.crowded()
 }
 
-// restAfter returns how long to wait before the next flush, if the previous
-// one took a given time.
+// restAfter returns the pause before the next flush, given how long the previous flush took.
 func restAfter(took time.Duration) time.Duration {
 	return min(max(storeRest*took, storeEvery), storeLatest)
 }
 
-// admit keeps the newest hint for its node and key. mu is held.
+// admit adds a hint to h.pending, which keeps only the newest hint for each node and key. The caller holds mu.
 func (h *Handoff) admit(hint coord.Hint) {
 	k := hintKey{hint.Node, hint.Keyspace, hint.Key}
 	old, replaces := h.pending[k]
@@ -170,13 +165,13 @@ func (h *Handoff) admit(hint coord.Hint) {
 	countHint(h.waits[hint.Node], &hint)
 }
 
-// discount updates the totals for a hint that is no longer pending. mu is held.
+// discount subtracts a hint from h.bytes and h.waits. The caller holds mu.
 func (h *Handoff) discount(hint *coord.Hint) {
 	h.bytes -= hint.Size()
 	d := h.waits[hint.Node]
 	d.Hints--
 	d.Bytes -= hint.Size()
-	if d.Hints == 0 { // before that, Oldest may belong to a hint that is gone
+	if d.Hints == 0 { // d.Oldest is reset only here, and may belong to a removed hint until then.
 		delete(h.waits, hint.Node)
 	}
 }
@@ -188,8 +183,7 @@ func (h *Handoff) markDirty(node string, r uint16) {
 	h.dirty[node][r/64] |= 1 << (r % 64)
 }
 
-// Run stores and replays hints until ctx ends, and then stores the remaining
-// ones.
+// Run stores and replays hints until ctx ends, and then stores the remaining hints.
 func (h *Handoff) Run(ctx context.Context) {
 	if h.store == nil {
 		return
@@ -197,8 +191,8 @@ func (h *Handoff) Run(ctx context.Context) {
 	defer h.replays.Wait()
 	tick := time.NewTicker(h.options.ReplayInterval)
 	defer tick.Stop()
-	var due <-chan time.Time // set while a flush is scheduled
-	resting := time.Now()    // no flush before this time, unless crowded
+	var due <-chan time.Time // due is not nil while a flush is scheduled.
+	resting := time.Now()    // resting is the earliest time of the next flush, unless memory is short.
 	failing, retry := false, backoff.Backoff{First: hintRetryMin, Limit: hintRetryMax}
 	for {
 		select {
@@ -212,7 +206,7 @@ func (h *Handoff) Run(ctx context.Context) {
 			continue
 		case <-h.wake:
 			_, crowded := h.state()
-			if !crowded || failing { // after a failure, the store gets a pause
+			if !crowded || failing { // A failing store gets a pause even if memory is short.
 				if due == nil {
 					due = time.After(time.Until(resting))
 				}

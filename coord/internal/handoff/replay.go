@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// poll refreshes the hint backlogs, and starts replays to those that respond.
+// poll refreshes the hint backlogs, expires old hints, and starts replays to the nodes that respond.
 func (h *Handoff) poll(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
 	defer cancel()
@@ -24,7 +24,7 @@ func (h *Handoff) poll(ctx context.Context) {
 		return
 	}
 	v := h.cluster.View()
-	for _, d := range h.stored { // only this goroutine changes it
+	for _, d := range h.stored { // Only this goroutine changes h.stored, so no lock is needed.
 		p := v.Peers[d.Node]
 		if d.Hints == 0 || p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Clock.Now())) {
 			continue
@@ -39,12 +39,11 @@ func (h *Handoff) poll(ctx context.Context) {
 	}
 }
 
-// expire removes hints that are too old, for at most expireFor, so that
-// replays do not wait. It asks the store only if the backlog contains such
-// hints, because it runs every second.
+// expire removes hints older than HintLifetime, and stops after expireFor so that replays do not wait.
+// expire runs at every poll, and so calls the store only if the backlog shows an expired hint.
 func (h *Handoff) expire(ctx context.Context) error {
 	before := h.cluster.Clock.Wall().Add(-h.options.HintLifetime)
-	// Only this goroutine changes the backlog.
+	// Only this goroutine changes h.stored, so no lock is needed.
 	if !slices.ContainsFunc(h.stored, func(d coord.HintBacklog) bool { return d.Hints > 0 && d.Oldest.Before(before) }) {
 		return nil
 	}
@@ -60,9 +59,8 @@ func (h *Handoff) expire(ctx context.Context) error {
 	return h.refresh(ctx)
 }
 
-// replay sends a node's hints until none are left or one fails. The number of
-// concurrent calls grows while responses come quickly and halves when they slow
-// down, so that a recovered node is not overloaded.
+// replay sends a node's hints until none are left or a hint fails. The number of concurrent calls doubles while
+// responses are fast and halves when responses are slow, so that a recovered node is not overloaded.
 func (h *Handoff) replay(ctx context.Context, node string) error {
 	window := 1
 	var after *coord.Position
@@ -102,9 +100,8 @@ func (h *Handoff) replay(ctx context.Context, node string) error {
 	}
 }
 
-// deliver sends hints to the current owners of their keys, all at the same
-// time. It returns those that can be dropped. If the range has moved, the new
-// owners receive the hint.
+// deliver sends hints concurrently, and returns the hints that can be dropped. If a hint's key has moved, the
+// key's current replicas receive the hint.
 func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []coord.Hint, failure error) {
 	v := h.cluster.View()
 	out := cluster.NewCallGroup()
@@ -115,7 +112,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		id := coord.TenantOfKeyspace(hint.Keyspace)
 		tenant, err := h.cluster.Tenants.Cached(ctx, id, v.Topology.TenantsEpoch)
 		if errors.Is(err, coord.ErrTenantNotFound) || err == nil && tenant.Keyspace != hint.Keyspace {
-			continue // its data was deleted with the tenant
+			continue // The tenant was deleted, so the hint can be dropped.
 		}
 		if err == nil && !v.Serves(tenant) {
 			err = fmt.Errorf("%w: the ring is older than tenant %q", coord.ErrMetadataUnavailable, id)
@@ -149,10 +146,9 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			clock := p.NodeClock()
 			call.Incarnation, call.NodeClock, call.Generation = clock.Incarnation, clock.Clock, p.Disk.Generation()
 			owners[i] = append(owners[i], call)
-			// This process may have been paused since it read the hint. By
-			// now, the tombstone that replaced its version may have been
-			// collected. If the pause comes after this check, the node rejects
-			// the call as too old.
+			// This process may have been paused since reading the hint, and a tombstone that replaced the hint's
+			// version may have been collected meanwhile. If the pause comes after this check, the node rejects the
+			// call as too old.
 			if h.cluster.Clock.Wall().Sub(hint.Since) >= h.options.HintLifetime {
 				call.Err = errHintExpired
 				continue
@@ -165,7 +161,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		kept := false
 		for _, call := range calls {
 			if preempted := (*coord.PreemptedError)(nil); errors.As(call.Err, &preempted) {
-				continue // a later change has decided the fate of the version
+				continue // A later write has superseded the hint.
 			}
 			if call.Err != nil {
 				kept = true

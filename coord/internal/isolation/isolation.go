@@ -1,13 +1,13 @@
-// Package isolation finds out whether a coordinator is cut off from storage nodes that other
-// coordinators can reach. Its clients and the maintenance should then move to those.
+// Package isolation finds out whether a coordinator is cut off from storage nodes that other coordinators can
+// reach. Clients and the maintenance lease should then move to the other coordinators.
 //
-// A coordinator that reaches no majority of the members writes a question into the metadata
-// store. The others read that every second. They respond to a new one with a report if they reach
-// a majority at that time. Questions and reports are random tokens, so no clocks are compared.
+// A coordinator that reaches no majority of the members writes a question into the metadata store. Every other
+// coordinator looks for a new question once a second, and writes a report if a majority responds at that time.
+// Questions and reports are random tokens, so no clocks are compared.
 //
-// The invariant: a coordinator is isolated only if a report was written after it had failed to reach
-// a majority, and it has failed again after reading the report. So if the nodes or the store fail
-// for all coordinators, none is isolated, and a load balancer does not remove them all.
+// The invariant: a coordinator is isolated only if it has failed to reach a majority both before a report was
+// written and after reading the report. So if the nodes or the store fail for all coordinators, none is
+// isolated, and a load balancer does not remove every coordinator.
 package isolation
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// The names of checkpoints.
+// The question and the report are stored as checkpoints with these names.
 const (
 	questionName = "isolation/question"
 	reportName   = "isolation/report"
@@ -33,39 +33,39 @@ const (
 	interval = time.Second
 	// timeout limits each call on the store or a node.
 	timeout = time.Second
-	// heartbeatLifetime is how long a node's heartbeat saves a probe.
+	// heartbeatLifetime is how long after a heartbeat a node counts as reachable without a probe.
 	heartbeatLifetime = 2 * time.Second
-	// reportLifetime is how long a report counts.
+	// reportLifetime is how long another coordinator's report keeps this coordinator isolated.
 	reportLifetime = 8 * time.Second
 )
 
-// Detector is one coordinator's part. Isolated is safe for concurrent use.
+// Detector finds out whether this coordinator is isolated, and answers the questions of other coordinators.
 type Detector struct {
 	cluster  *cluster.Cluster
 	store    coord.Checkpoints
 	changed  func(isolated bool)
 	isolated atomic.Bool
 
-	question []byte    // the last one that it has responded to
-	asking   bool      // it has had no majority since it read report
-	report   []byte    // the last one that it has read
-	reported time.Time // when it last saw the report change
+	question []byte    // question is the last question that this coordinator has answered.
+	asking   bool      // asking is set from the first read of report until a majority responds again.
+	report   []byte    // report is the last report that was read.
+	reported time.Time // reported is when report last changed.
 }
 
-// New returns a Detector that calls changed, unless it is nil, when Isolated changes.
+// New returns a Detector that calls changed, which may be nil, whenever the result of Isolated changes.
 func New(c *cluster.Cluster, store coord.Checkpoints, changed func(isolated bool)) *Detector {
 	return &Detector{cluster: c, store: store, changed: changed}
 }
 
-// Isolated reports whether the coordinator reaches no majority of the members, while another
-// one has recently reported that it does.
+// Isolated reports whether this coordinator reaches no majority of the members, while another coordinator has
+// recently reached a majority. Isolated is safe for concurrent use.
 func (d *Detector) Isolated() bool { return d.isolated.Load() }
 
-// Run asks and reports until ctx ends.
+// Run checks for isolation and answers questions once a second, until ctx ends.
 func (d *Detector) Run(ctx context.Context) {
 	d.cluster.Repeat(ctx, interval, "detect isolation", func(ctx context.Context) error {
 		d.step(ctx)
-		return nil // outages of the nodes and of the store are reported elsewhere
+		return nil // Outages of the nodes and of the store are reported elsewhere.
 	})
 }
 
@@ -91,8 +91,8 @@ func (d *Detector) step(ctx context.Context) {
 	d.save(ctx, questionName)
 }
 
-// respond writes a report if there is a new question. It probes the nodes, because their
-// heartbeats may be older than the question.
+// respond writes a report if there is a new question and a majority responds to a probe. Heartbeats are not
+// enough, because a heartbeat may be older than the question.
 func (d *Detector) respond(ctx context.Context) {
 	question, ok := d.load(ctx, questionName)
 	if ok && !bytes.Equal(question, d.question) && !d.cluster.InFlight.Draining() && d.probeMajority(ctx) && d.save(ctx, reportName) {
@@ -146,7 +146,7 @@ func (d *Detector) load(ctx context.Context, name string) (token []byte, ok bool
 	return token, err == nil
 }
 
-// save writes a new token.
+// save writes a new random token to the named checkpoint.
 func (d *Detector) save(ctx context.Context, name string) (ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// cleanUpNext cleans up one node, if CleanupDelay has passed since the last migration. It
-// reports whether there was a node to clean up.
+// cleanUpNext cleans up one node, if CleanupDelay has passed since the last migration.
+// The result reports whether there was a node to clean up.
 func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, error) {
 	if r.cluster.Clock.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.CleanupDelay {
 		return false, nil
@@ -25,9 +25,9 @@ func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, er
 	return false, nil
 }
 
-// cleanUp removes the keys from a node that it does not own. This happens
-// between topology changes. Calls of the current epoch go only to a key's
-// owners, and the node rejects older epochs, so no key comes back.
+// cleanUp removes from a node the keys that belong to other nodes, and runs only between topology changes.
+// No key comes back, because calls of the current epoch go only to a key's replicas, and the node rejects
+// older epochs.
 func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) error {
 	p := v.Peers[id]
 	if err := p.Unavailable(); err != nil {
@@ -61,7 +61,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 			break
 		}
 	}
-	// An older copy of the disk still has the keys.
+	// An older copy of the disk would still have the keys. Raising the generation makes such a copy recognisable.
 	if err := r.cluster.RaiseGenerations(ctx, []*cluster.Peer{p}); err != nil {
 		return err
 	}

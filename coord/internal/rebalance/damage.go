@@ -15,12 +15,11 @@ import (
 )
 
 const (
-	// healEvery is how often the lease holder looks for damaged nodes. It only asks those
-	// that have reported damage.
+	// healEvery is how often healAll looks for nodes that have reported damage.
 	healEvery = time.Second
 	// healRetry is the pause after a node could not be healed.
 	healRetry = 15 * time.Second
-	// discardTimeout leaves a node the time to flush its memtables.
+	// discardTimeout limits the deletion of damaged spans, for which a node must flush memtables.
 	discardTimeout = 15 * time.Second
 )
 
@@ -66,7 +65,7 @@ func (r *Rebalancer) heal(ctx context.Context, v *cluster.View, p *cluster.Peer)
 	})
 }
 
-// changeAt changes the topology, unless it has left the epoch of a view.
+// changeAt changes the topology, unless the epoch is no longer the epoch of v.
 func (r *Rebalancer) changeAt(ctx context.Context, v *cluster.View, change func(*coord.Topology) (coord.Topology, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
@@ -79,9 +78,8 @@ func (r *Rebalancer) changeAt(ctx context.Context, v *cluster.View, change func(
 	})
 }
 
-// supplied returns an error unless the other replicas can supply the damaged spans of the
-// migration in progress in t. It lists their keys, because they may have damage that they have
-// not noticed yet.
+// supplied returns an error unless the other replicas can supply the damaged spans of the migration in progress
+// in t. supplied scans the spans on the other replicas, which may have unnoticed damage too.
 func (r *Rebalancer) supplied(ctx context.Context, v *cluster.View, t coord.Topology, intact func(*cluster.Peer) bool) error {
 	if mutant.Planted == mutant.DiscardWithoutSources {
 		return nil
@@ -116,13 +114,13 @@ func (r *Rebalancer) supplied(ctx context.Context, v *cluster.View, t coord.Topo
 	return nil
 }
 
-// discard makes nodes delete the damaged spans of the migration in progress, and begins its copy.
-// The copy begins even if they have not: a node that is down must not hold up other migrations.
-// Its damage is then reported again.
+// discard makes nodes delete the damaged spans of the migration in progress, and then lets the copy begin.
+// The copy begins even if a deletion fails, because a node that is down must not hold up other migrations.
+// Such a node reports the damage again later.
 func (r *Rebalancer) discard(ctx context.Context, v *cluster.View) error {
 	m := v.Migration
 	var err error
-	if !m.AcceptLoss { // a source may have failed since the migration began
+	if !m.AcceptLoss { // A source replica may have failed since the migration began.
 		err = r.supplied(ctx, v, v.Topology, v.Intact(ctx))
 	}
 	if err == nil {
@@ -141,8 +139,8 @@ func (r *Rebalancer) discard(ctx context.Context, v *cluster.View) error {
 	return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) { return topology.WithDiscarded(t), nil })
 }
 
-// includeDamage lets a rebuild whose copy has failed at a damaged block treat the block as lost.
-// That needs other sources, or consent.
+// includeDamage adds newly found damage to a rebuild whose copy has failed at a damaged block. The damaged spans
+// then count as lost, which needs other replicas as sources, or consent to data loss.
 func (r *Rebalancer) includeDamage(ctx context.Context, v *cluster.View, failure error) error {
 	m := v.Migration
 	if !topology.Rebuilds(m) || !m.AcceptLoss && !m.Partial || !blamesDamage(failure) {

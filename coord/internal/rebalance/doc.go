@@ -4,15 +4,15 @@
 //  1. The epoch becomes joint (package topology): every operation needs a quorum
 //     of the current replicas and a quorum of the pending ones.
 //  2. Each range that moves is scanned at that epoch, on enough current replicas to
-//     intersect every quorum. The scan is a fence: these nodes reject older epochs
+//     intersect every quorum. The scan is a fence: the scanned nodes reject older epochs
 //     from then on. The low-water marks and the highest version of each key are
 //     streamed to a quorum of the pending replicas.
 //  3. The next epoch needs the new replicas alone. Cleanup later removes the ranges
-//     that a node no longer owns, at the latest before it gains others.
+//     that a node no longer owns, at the latest before the node gains other ranges.
 //
 // The invariant: every acknowledged version is on a quorum of the new replicas
 // before step 3. When {A,B,C} becomes {B,C,D} and a write is on A and B, a copy from
-// C alone would lose it, but a scan of any two of A, B and C finds it. This is the
+// C alone would lose the write, but a scan of any two of A, B and C finds the write. This is the
 // reconfiguration of RAMBO (Lynch and Shvartsman, 2002), with the order of
 // configurations decided by compare-and-set in the metadata store.
 //

@@ -15,14 +15,11 @@ import (
 // markTable contains a node's low-water marks by range. A range without a low-water mark has 0.
 type markTable [1 << coord.RangeBits]int64
 
-// Low-water marks protect new versions from deleted ones. A write reads the low-water marks from
-// a quorum, and issues a version above everything that was collected. When a
-// range moves, its low-water marks move like versions do: they are read at the change's
-// epoch from enough old replicas that every old quorum includes one of them,
-// and stored by a quorum of the new replicas before the change ends. The
-// highest low-water mark counts. A tombstone that is not yet part of these low-water marks is
-// still held by the nodes that were asked. They cannot drop it before the
-// change ends, so it is copied.
+// Low-water marks keep new versions above collected tombstones: a write reads the marks from a quorum, and issues
+// a version above everything that was collected. When a range moves, the range's marks move as versions do. The
+// marks are read at the migration's epoch from enough old replicas to intersect every old quorum, and a quorum of
+// the new replicas stores the highest mark before the migration ends. A tombstone that the marks do not cover yet
+// is still held by the nodes that were asked. No tombstone is dropped during a migration, so the tombstone is copied.
 
 // markResponse contains the low-water marks that a node returned.
 type markResponse struct {
@@ -33,12 +30,12 @@ type markResponse struct {
 // markRaise contains the low-water marks that a new replica must have at least.
 type markRaise struct {
 	peer  *cluster.Peer
-	marks []coord.LowWaterMark // sorted by range
+	marks []coord.LowWaterMark // marks is sorted by range.
 }
 
-// movedMarks returns the low-water marks that the new replicas of spans must adopt,
-// computed from the responses of all nodes. Even a node that has responded with a
-// higher low-water mark must adopt it, because that may have been a promise for another key.
+// movedMarks returns the low-water marks that the new replicas of the moving spans must store, computed from the
+// responses of all nodes. Even a node that has responded with a higher mark must store the moved mark, because the
+// higher value may have been only a Paxos promise for another key.
 func movedMarks(moves []rangeMove, m *coord.Migration, responses []markResponse) (raises []markRaise) {
 	held := make(map[*cluster.Peer]*markTable, len(responses))
 	for _, a := range responses {
@@ -93,9 +90,8 @@ func tableOf(marks []coord.LowWaterMark) *markTable {
 	return t
 }
 
-// marksRaised returns an error unless the nodes that have raised their low-water marks are
-// a quorum of the replicas after the change. Factors are the replication
-// factors before the change.
+// marksRaised returns an error unless a quorum of the span's new replicas has raised the low-water marks.
+// factors are the replication factors before the change.
 func (s *rangeMove) marksRaised(m *coord.Migration, factors []int, raised func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.To}
@@ -127,7 +123,7 @@ func everyone(moves []rangeMove, m *coord.Migration) (all []*cluster.Peer) {
 	return all
 }
 
-// moveMarks passes the low-water marks of the old replicas to the new ones.
+// moveMarks copies the low-water marks from the old replicas to the new replicas.
 func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	if cp.MarksMoved || mutant.Planted == mutant.LowWaterMarksLeft {
 		return nil
@@ -169,17 +165,15 @@ func respondedBy(responses []markResponse) func(*cluster.Peer) bool {
 	}
 }
 
-// raisedBy returns a function that reports whether a peer has all low-water marks that
-// it needs.
+// raisedBy returns a function that reports whether a peer has stored the marks in raises, or needs none.
 func raisedBy(raises []markRaise, responded func(*cluster.Peer) bool) func(*cluster.Peer) bool {
 	return func(p *cluster.Peer) bool {
 		return responded(p) || !slices.ContainsFunc(raises, func(r markRaise) bool { return r.peer == p })
 	}
 }
 
-// raiseMarks raises the low-water marks of nodes, or only reads them if there is
-// nothing to raise. It returns the responses, and the errors of the nodes that
-// did not respond.
+// raiseMarks raises the low-water marks of nodes, and returns each node's marks. A markRaise without marks only
+// reads. failure joins the errors of the nodes that did not respond.
 func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise, enough cluster.Enough) (responses []markResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()

@@ -20,13 +20,13 @@ type copied struct {
 
 const (
 	migrationInterval = 500 * time.Millisecond
-	migrationPoll     = 2 * time.Second // reads the store even if it reports no changes
+	migrationPoll     = 2 * time.Second // migrationPoll is the longest pause between reads of the topology.
 	migrationRetryMax = 5 * time.Second
-	maxCopyWindow     = 64 // keys in progress
+	maxCopyWindow     = 64 // maxCopyWindow limits the keys that are copied concurrently.
 	checkpointEvery   = time.Second
 )
 
-// notify makes the lease holder look for migrations now.
+// notify makes migrate look for migrations now, if this coordinator runs the migrations.
 func (r *Rebalancer) notify() {
 	select {
 	case r.wake <- struct{}{}:
@@ -58,10 +58,10 @@ func (r *Rebalancer) migrate(ctx context.Context) {
 	}
 }
 
-// step does the next piece of work. More is true if there may be more.
+// step does the next piece of a migration or cleanup. more is true if step should be called again at once.
 func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	if v := r.cluster.View(); v.Migration == nil && topology.Next(&v.Topology) == nil && !topology.NeedsCleanup(&v.Topology) && time.Since(r.polled) < migrationPoll {
-		return false, nil // most stores report what others change
+		return false, nil // Most stores announce changes by other coordinators, so frequent polls are not needed.
 	}
 	r.polled = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -91,19 +91,19 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 		return true, nil
 	}
 	if next.Older != 0 {
-		cleared, err := r.clear(ctx, v, next)
+		wiped, err := r.wipe(ctx, v, next)
 		if err != nil {
 			return false, r.note(next.ID, err)
 		}
-		if !cleared { // it was accepted, or replaced by the newest one
+		if !wiped { // The disk was accepted, or swapped for the newest copy.
 			return true, r.CancelMigration(ctx, next.ID)
 		}
 	}
 	return true, r.note(next.ID, withWayOut(next, r.begin(ctx, next.ID)))
 }
 
-// giveUp makes sure that the data of a node that is being removed by force never counts
-// again, even if the node returns. It fails if the node is not removed by force.
+// giveUp ensures that the data of a node never counts again, even if the node returns.
+// giveUp fails unless the node is being removed by force.
 func (r *Rebalancer) giveUp(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
@@ -113,7 +113,7 @@ func (r *Rebalancer) giveUp(ctx context.Context, id string) error {
 	})
 }
 
-// withWayOut adds to the error of a migration that waits for nodes how to go on without them.
+// withWayOut extends the error of a migration that waits for nodes with the command that continues without the nodes.
 func withWayOut(m *coord.Migration, err error) error {
 	if !errors.Is(err, coord.ErrReplicaUnavailable) && !errors.Is(err, coord.ErrNoQuorum) {
 		return err
@@ -132,7 +132,7 @@ func withWayOut(m *coord.Migration, err error) error {
 	return fmt.Errorf("%w; if these nodes or their disks are lost for good: %s", err, way)
 }
 
-// note remembers why a migration does not continue.
+// note records err, which may be nil, as the reason why a migration is stuck, and returns err.
 func (r *Rebalancer) note(id string, err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -153,8 +153,7 @@ func (r *Rebalancer) waiting(id string) string {
 	return r.stuck[id]
 }
 
-// begin takes a migration's first step. If the migration has become
-// impossible, it fails instead.
+// begin starts a pending migration, or marks the migration as failed if the migration has become impossible.
 func (r *Rebalancer) begin(ctx context.Context, id string) error {
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
@@ -164,7 +163,7 @@ func (r *Rebalancer) begin(ctx context.Context, id string) error {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		if len(topology.NodesToClean(t, next)) > 0 {
-			return coord.TopologyStep{}, cluster.ErrUnchanged // the caller looks again
+			return coord.TopologyStep{}, cluster.ErrUnchanged // The next call of Rebalancer.step cleans up first.
 		}
 		reason, err := r.impossible(bounded, t, next)
 		if err != nil {
@@ -175,7 +174,7 @@ func (r *Rebalancer) begin(ctx context.Context, id string) error {
 		} else {
 			step.Next, err = topology.Begin(t, id, r.cluster.Clock.Wall().UTC())
 			if next.Kind == coord.MigrationRemove && !next.Force {
-				step.MostReplicas = t.Members() - 1 // covers tenants that are created at the same time, too
+				step.MostReplicas = t.Members() - 1 // The store checks this limit against concurrently created tenants too.
 			}
 		}
 		return step, err
@@ -220,8 +219,7 @@ func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord
 	return "", nil
 }
 
-// execute copies the data of the migration in progress, and takes its second
-// step.
+// execute copies the data of the migration in progress, and then completes the migration.
 func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 	if v.Migration.Discarding {
 		return r.discard(ctx, v)
@@ -234,7 +232,7 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 	defer cancel()
 	err := r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if now := t.Current(); now == nil || now.ID != v.Migration.ID || now.Attempt != v.Migration.Attempt || t.Epoch != v.Topology.Epoch {
-			return coord.TopologyStep{}, cluster.ErrUnchanged // cancelled, finished by another coordinator, or continued with other rules
+			return coord.TopologyStep{}, cluster.ErrUnchanged // The migration has ended or restarted meanwhile.
 		}
 		step.Next, step.Resize, err = topology.Finish(t, r.cluster.Clock.Wall().UTC())
 		return step, err

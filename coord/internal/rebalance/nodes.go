@@ -17,10 +17,9 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// RegisterNode adds a node from the configuration, unless a node with its id
-// is or was a member. It does not contact the node. If members hold keys, the
-// node waits until its ranges are copied to it. Registered reports whether the
-// node is registered now. A node that was removed stays removed.
+// RegisterNode adds a node from the configuration, without contacting the node, unless the id is or was a member's.
+// So a removed node stays removed. If the members hold keys, the node joins only after a migration has copied the
+// node's ranges. registered reports whether the node is registered now.
 func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (registered bool, err error) {
 	if err := topology.CheckNode(n); err != nil {
 		return false, err
@@ -36,13 +35,11 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	return registered && err == nil, err
 }
 
-// AddNode adds a storage node, after asking it for its identity. The returned
-// migration copies its ranges to it, and has no id if none is needed. If the
-// id is registered with the same UUID, only the node's address and zone are
-// updated. Placement uses a new zone after ApplyZones.
-// With another UUID, the node replaces a lost disk. It then has no vote until
-// its data is rebuilt. AddNode fails with ErrNodeInUse if the id or the data
-// directory belongs to another node.
+// AddNode identifies a storage node and adds the node. The returned migration copies the node's ranges, and has no
+// id if no copy is needed. If the node's id is registered with the same UUID, only the address and the zone are
+// updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk, and has
+// no vote until the data is rebuilt. AddNode fails with ErrNodeInUse if the id or the data directory belongs to
+// another node.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
 	if err := topology.CheckNode(n); err != nil {
 		return coord.Migration{}, err
@@ -65,8 +62,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 					return coord.TopologyStep{}, fmt.Errorf("%w: the data directory of node %q holds %d keys, but the node was never a member;"+
 						" if the metadata store went back in time, run: coordinator recover %s", coord.ErrNodeInUse, n.ID, who.Keys, n.Address())
 				}
-				// Keys that it held as a former member may have been deleted
-				// since.
+				// A former member needs a cleanup, because the keys on the disk may have been deleted since the node left.
 				n.CleanupEpoch = max(t.Epoch, 1)
 			}
 			step, begun, err = r.join(ctx, t, n, direct)
@@ -106,15 +102,14 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 	return begun, nil
 }
 
-// AcceptLostDisks lets the rebuild of a node use the replicas that are left (see
-// topology.AcceptLostDisks), and returns its migration. For a node with damaged tables,
-// it begins the rebuild.
+// AcceptLostDisks lets the rebuild of a node use the replicas that are left (see topology.AcceptLostDisks), and
+// returns the rebuild's migration. For a node with damaged tables, AcceptLostDisks begins the rebuild.
 func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild coord.Migration, err error) {
 	defer r.notify()
 	var damaged []ring.Span
 	if p := r.cluster.View().Peers[id]; p != nil && p.Unavailable() == nil {
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-		who, _ := p.Describe(bounded) // a node that does not respond cannot be healed
+		who, _ := p.Describe(bounded) // A node that does not respond cannot be healed, and counts as undamaged.
 		cancel()
 		damaged = who.Damaged
 	}
@@ -137,8 +132,8 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 	return rebuild, err
 }
 
-// admit changes the topology for a node that joins. Making it a member directly needs a
-// majority of the members. Without one, the node is queued, so that joining never waits.
+// admit changes the topology for a joining node. decide is first called with direct set, which may make the node
+// a member at once. If that step lacks a majority, decide must queue the node, so that joining never waits.
 func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, direct bool) (coord.TopologyStep, error)) (err error) {
 	for _, direct := range []bool{true, false} {
 		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) { return decide(t, direct) })
@@ -149,10 +144,9 @@ func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, d
 	return err
 }
 
-// join adds a new member. While every tenant has more replicas than there are
-// members, this needs no copy. Otherwise it takes a migration. A migration is
-// also needed if members were lost and so few are left that a quorum may not
-// include any of them.
+// join returns the step that adds a new member. No copy is needed while every tenant's replication factor exceeds
+// the number of members. Otherwise join queues a migration. A migration is also needed if so many members were
+// lost that a quorum might include none of the remaining members.
 func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.StorageNode, direct bool) (coord.TopologyStep, coord.Migration, error) {
 	factors, err := r.metadata.ReplicationFactors(ctx)
 	if err != nil {
@@ -175,8 +169,7 @@ func (r *Rebalancer) newMigration(kind coord.MigrationKind, node string) coord.M
 
 func newMigrationID() string { return "migration-" + strings.ToLower(rand.Text()[:12]) }
 
-// RemoveNode starts to remove a member. The migration copies its ranges to the
-// nodes that take them over.
+// RemoveNode starts to remove a member. The returned migration copies the member's ranges to the new replicas.
 func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Removal) (begun coord.Migration, err error) {
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		n := t.Node(id)
@@ -194,7 +187,7 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 			case !how.AcceptLoss || m.AcceptLoss:
 				return coord.TopologyStep{}, fmt.Errorf("%w: forced migration %s of node %q has not ended", coord.ErrMigrationConflict, m.ID, id)
 			}
-			// The removal cannot continue without this consent.
+			// The operator adds consent to data loss to a removal that is already queued or running.
 			step.Next = topology.AcceptLoss(t, m.ID)
 			begun = *step.Next.Migration(m.ID)
 			return step, nil
@@ -237,10 +230,9 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 	return next, err
 }
 
-// rebuildable returns an error if too few of the nodes respond that would rebuild
-// the data of a lost node. The migration, which is queued in t, would wait for
-// them, and so would operations. The check is skipped while another change is in
-// progress, or if v lacks a node of t.
+// rebuildable returns an error if too few usable nodes are left to rebuild the data of a lost node. The migration,
+// which is queued in t, would then wait for the missing nodes, and so would client operations. The check is
+// skipped while another migration is in progress, or if v lacks a node of t.
 func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []int, usable func(*cluster.Peer) bool) error {
 	joint, err := topology.Begin(&t, migration, time.Time{})
 	if err != nil {
@@ -251,7 +243,7 @@ func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []
 		return fmt.Errorf("plan migration %s: %w", migration, err)
 	}
 	if planned == nil {
-		return nil // another coordinator has just added a node
+		return nil // Another coordinator has just added a node.
 	}
 	for _, s := range rangeMoves(planned, factors) {
 		if err := s.fenced(planned.Migration, factors, usable); err != nil {
@@ -261,9 +253,8 @@ func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []
 	return nil
 }
 
-// SetReplicationFactor starts to change a tenant's replication factor. It
-// returns the tenant as it is before the migration. The migration has no id if
-// nothing has to change.
+// SetReplicationFactor starts to change a tenant's replication factor, and returns the tenant's state before the
+// migration. The migration has no id if nothing has to change.
 func (r *Rebalancer) SetReplicationFactor(ctx context.Context, id string, replicationFactor int) (before coord.Tenant, begun coord.Migration, err error) {
 	if before, err = r.metadata.Tenant(ctx, id); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err

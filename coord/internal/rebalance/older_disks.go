@@ -23,11 +23,11 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	v := r.cluster.View()
 	err := r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
-	if v.Migration == nil { // one node that does not respond does not stop it
+	if v.Migration == nil { // A failure to raise some node's generation does not prevent the rebuild.
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}
 	switch {
-	case errors.Is(err, coord.ErrMetadataUnavailable): // it is reported elsewhere
+	case errors.Is(err, coord.ErrMetadataUnavailable): // Outages of the metadata store are reported elsewhere.
 		return nil
 	case err != nil && time.Since(r.reported) < olderReport:
 		return nil
@@ -37,8 +37,8 @@ func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	return err
 }
 
-// replaceOlder queues migrations that rebuild the nodes with an older disk. It
-// fails, and queues nothing, if the other nodes are not enough for that.
+// replaceOlder queues migrations that rebuild the nodes which run on an older copy of a disk.
+// replaceOlder fails, and queues nothing, if the other nodes cannot supply the data.
 func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 	var older []string
 	for id, p := range v.Peers {
@@ -57,7 +57,7 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 		return err
 	}
 	intact := v.Intact(ctx)
-	for _, queue := range []bool{false, true} { // all of them are checked first
+	for _, queue := range []bool{false, true} { // The first pass only checks that every node can be rebuilt.
 		for _, id := range older {
 			if err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 				m := r.newMigration(coord.MigrationReplace, id)
@@ -82,14 +82,13 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 	return nil
 }
 
-// queueOlder returns t with a waiting migration that clears a node's older disk
-// and rebuilds it. The disk gets a new UUID. If the node waits to join or to
-// leave, that migration fails first.
+// queueOlder returns t with a pending migration that wipes a node's older disk and rebuilds the data under a new
+// UUID. If the node has a pending migration to join or leave, queueOlder only marks that migration as failed.
 func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
 	n, older := t.Node(m.Node), p.Disk.Older.Load()
 	other := topology.Unfinished(t, func(u *coord.Migration) bool { return u.Node == m.Node })
 	switch {
-	case older == nil || n == nil || n.UUID != p.Node.UUID: // another coordinator was faster
+	case older == nil || n == nil || n.UUID != p.Node.UUID: // Another coordinator was faster.
 		return *t, cluster.ErrUnchanged
 	case other != nil && other.Status == coord.MigrationPending && !topology.Rebuilds(other):
 		return topology.Fail(t, other.ID, "the disk of the node is an older copy; try again", m.CreatedAt)
@@ -97,16 +96,15 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 		return *t, cluster.ErrUnchanged
 	}
 	joining := *n
-	joining.UUID, joining.Generation, joining.Zone = uuid, 0, "" // it stays where it is
+	joining.UUID, joining.Generation, joining.Zone = uuid, 0, "" // An empty zone keeps the node's zone.
 	m.Joining, m.Older = &joining, older.Known
 	return topology.Queue(t, m)
 }
 
-// clear deletes what the node of a migration holds on its older disk. It does so
-// only while the other nodes can rebuild it. Done is false if the disk is no
-// older copy after all.
-func (r *Rebalancer) clear(ctx context.Context, v *cluster.View, next *coord.Migration) (done bool, err error) {
-	// A node that has restarted since an earlier attempt is not reached by its former UUID.
+// wipe deletes the data on the older disk that a migration replaces, but only while the other nodes can rebuild
+// the data. done is false if the disk is not an older copy after all.
+func (r *Rebalancer) wipe(ctx context.Context, v *cluster.View, next *coord.Migration) (done bool, err error) {
+	// An earlier attempt may have wiped the disk. After a restart, such a node responds only to the new UUID.
 	if who, err := r.cluster.Identify(ctx, *next.Joining); err == nil && who.UUID == next.Joining.UUID {
 		return true, nil
 	}
@@ -122,9 +120,8 @@ func (r *Rebalancer) clear(ctx context.Context, v *cluster.View, next *coord.Mig
 	return v.Peers[next.Node].Replica.Wipe(ctx, next.Older, next.Joining.UUID)
 }
 
-// AcceptOlder gives nodes with an older disk their vote back, although writes
-// may be missing on it and deleted values may be back. It returns the nodes that
-// had no vote for this reason.
+// AcceptOlder lets nodes vote again that run on an older copy of a disk, although the copy may lack writes and
+// bring deleted values back. accepted lists the given nodes that really had an older copy.
 func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
@@ -172,11 +169,11 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 	return accepted, r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 		step, err := r.cluster.View().RecordGenerations(t)
 		if err == nil && len(accepted) > 0 {
-			step.Next.Epoch++ // the next backup must be full (see unmoved in package backup)
+			step.Next.Epoch++ // A new epoch forces the next backup to be full (see unmoved in package backup).
 		}
 		return step, err
 	})
 }
 
-// olderReport is how often it is reported that older disks need an operator.
+// olderReport is the shortest pause between two errors that tendDisks reports.
 const olderReport = time.Minute

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Plan estimates what a topology change would move. It changes nothing.
+// Plan estimates what a topology change would move, without changing anything.
 func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Plan, error) {
 	v := r.cluster.View()
 	if v.Migration != nil {
@@ -46,8 +46,7 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 	return p.plan(), nil
 }
 
-// plannedTopology returns the topology after the first step of the planned
-// change. It rejects a removal that RemoveNode would reject.
+// plannedTopology returns the topology with the planned migration begun. A removal is rejected as in RemoveNode.
 func (r *Rebalancer) plannedTopology(t *coord.Topology, req coord.PlanRequest, factors []int) (queued coord.Topology, err error) {
 	m := coord.Migration{ID: "planned"}
 	switch {
@@ -79,13 +78,13 @@ func (r *Rebalancer) plannedTopology(t *coord.Topology, req coord.PlanRequest, f
 type planning struct {
 	r       *Rebalancer
 	v       *cluster.View
-	factors []int // replication factors in use, in ascending order
+	factors []int // factors are the replication factors in use, in ascending order.
 	m       *coord.Migration
 	after   *ring.Ring
 	made    coord.Plan
 	nodes   map[string]*coord.PlanNode
 	moves   map[[2]string]*coord.PlanMove
-	size    map[*cluster.Peer]float64 // bytes per key
+	size    map[*cluster.Peer]float64 // size is each node's average number of bytes per key.
 }
 
 func (p *planning) run(ctx context.Context) error {
@@ -112,7 +111,7 @@ func (p *planning) run(ctx context.Context) error {
 	return nil
 }
 
-// weigh adds the keys that a range holds and moves.
+// weigh adds one range to the plan: each node's share and keys before and after the change, and the keys that move.
 func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster.Peer, responded map[*cluster.Peer]coord.SpanChecksums) error {
 	old, next := p.v.Ring.Nodes(), p.after.Nodes()
 	for _, n := range r.Old {
@@ -148,7 +147,7 @@ func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster
 			m.Bytes += int64(size * float64(keys))
 		}
 	}
-	// Ranges without keys also change their owners.
+	// A range that changes replicas counts as moved even if the range has no keys.
 	moves := map[*coord.PlanMove]bool{}
 	for _, rf := range p.factors {
 		before := r.Old[:min(rf, len(r.Old))]
@@ -168,8 +167,7 @@ func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster
 	return nil
 }
 
-// source returns the node that a range's keys are copied from: the first that
-// is not lost.
+// source returns the id of the node that a range's keys are copied from: the first replica that is not lost.
 func (p *planning) source(nodes []ring.Node, at []uint32) string {
 	for _, n := range at {
 		if !topology.Lost(p.m, nodes[n].ID) {

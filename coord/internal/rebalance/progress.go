@@ -23,9 +23,8 @@ func checkpointName(m *coord.Migration) string {
 	return fmt.Sprintf("migration/%s/%d", m.ID, m.Joint)
 }
 
-// loadProgress reads a migration's checkpoint. The name of the checkpoint
-// contains the epoch, because the progress of one change says nothing about
-// another.
+// loadProgress reads a migration's checkpoint. The checkpoint's name contains the epoch, so that the progress of
+// one topology change is never applied to another change.
 func (r *Rebalancer) loadProgress(ctx context.Context, m *coord.Migration) (p coord.MigrationProgress, err error) {
 	saved, err := r.metadata.Checkpoint(ctx, checkpointName(m))
 	if err != nil || saved == nil {
@@ -47,8 +46,8 @@ func (r *Rebalancer) saveProgress(ctx context.Context, m *coord.Migration, p *co
 	return r.metadata.SaveCheckpoint(ctx, checkpointName(m), saved)
 }
 
-// CancelMigration cancels a migration. It fails with ErrMigrationNotFound, or
-// with ErrMigrationConflict if the migration has ended or cannot be cancelled.
+// CancelMigration cancels a migration. The error is ErrMigrationNotFound for an unknown id, and
+// ErrMigrationConflict if the migration has ended or cannot be cancelled.
 func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {
 	err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		step.Next, err = topology.Cancel(t, id, r.cluster.Clock.Wall().UTC())
@@ -61,9 +60,8 @@ func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {
 	return nil
 }
 
-// RunningMigration returns the migration in progress. Its progress is known
-// only to the coordinator that does the maintenance. Ok is false if there is
-// none.
+// RunningMigration returns the migration in progress, if there is any. The progress is filled in only on the
+// coordinator that holds the maintenance lease.
 func (r *Rebalancer) RunningMigration() (m coord.MigrationState, ok bool) {
 	v := r.cluster.View()
 	if v.Migration == nil {
@@ -90,8 +88,7 @@ func (r *Rebalancer) Migration(ctx context.Context, id string) (coord.MigrationS
 	return r.stateOf(ctx, m)
 }
 
-// Migrations lists the migrations that are waiting or in progress, and the
-// last that ended, oldest first.
+// Migrations lists the pending, running and most recently ended migrations, oldest first.
 func (r *Rebalancer) Migrations(ctx context.Context) ([]coord.MigrationState, error) {
 	t, err := r.metadata.Topology(ctx)
 	if err != nil {

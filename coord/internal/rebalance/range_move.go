@@ -16,11 +16,12 @@ import (
 // rangeMove is a span of tokens whose replicas are changed by a topology change.
 type rangeMove struct {
 	ring.Span
-	old, new []*cluster.Peer // for the highest replication factor in use, in the ring's order
+	// old and new are the replicas for the highest replication factor in use, in the ring's order.
+	old, new []*cluster.Peer
 }
 
-// rangeMoves lists what the topology change in progress moves, in order. Factors
-// are the replication factors in use, in ascending order.
+// rangeMoves lists the spans that the migration in progress moves, in token order.
+// factors are the replication factors in use, in ascending order.
 func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	m := v.Migration
 	if m == nil || len(factors) == 0 || len(v.Members) == 0 {
@@ -50,7 +51,7 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	return moved
 }
 
-// lost reports whether a migration treats what a node holds of the span as lost.
+// lost reports whether a migration treats p's data in the span as lost.
 func (s *rangeMove) lost(m *coord.Migration, p *cluster.Peer) bool {
 	return topology.LostAt(m, p.Node.ID, s.First)
 }
@@ -80,11 +81,10 @@ func (s *rangeMove) asked(m *coord.Migration) []*cluster.Peer {
 	return all
 }
 
-// fenced returns an error unless every quorum of the old replicas includes a
-// node that responded to a scan at the change's epoch. These nodes reject older
-// epochs from then on. So the responses contain everything that was acknowledged
-// at an older epoch, and nothing more can be acknowledged there. Factors are
-// the replication factors in use.
+// fenced returns an error unless every quorum of the old replicas includes a node that responded to a scan at the
+// migration's epoch. A scanned node rejects older epochs from then on. So the responses contain every write that
+// was acknowledged at an older epoch, and no further write can be acknowledged at an older epoch.
+// factors are the replication factors in use.
 func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.From}
@@ -104,7 +104,7 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 			need = min(need, 1)
 		}
 		if m.AcceptLoss || len(m.AlsoLost) > 0 || m.Kind == coord.MigrationReplace && m.Older == 0 && !m.Partial {
-			need = min(need, left) // what had no other replica is lost already
+			need = min(need, left) // Keys without a surviving replica are already lost.
 		}
 		if mutant.Planted == mutant.CopyFromOne {
 			need = 1
@@ -129,8 +129,7 @@ func nodeNames(peers []*cluster.Peer) []string {
 	return names
 }
 
-// share returns the share of all tokens that the spans contain, up to a
-// position.
+// share returns the fraction of the ring that the spans cover, up to a position, or in total if upTo is nil.
 func share(moves []rangeMove, upTo *coord.Position) (part float64) {
 	for i := range moves {
 		s := moves[i].Span

@@ -21,11 +21,11 @@ type Metadata interface {
 
 // Options configures a Rebalancer.
 type Options struct {
-	CopyRate     int64         // bytes per second
-	CleanupDelay time.Duration // how long nodes keep the ranges that they no longer own
+	CopyRate     int64         // CopyRate limits the copy of a migration, in bytes per second.
+	CleanupDelay time.Duration // CleanupDelay is how long a node keeps ranges that have moved away.
 }
 
-// Rebalancer queues and runs topology changes. It is safe for concurrent use, but
+// Rebalancer queues and runs topology changes. Rebalancer is safe for concurrent use, but
 // only one Run may be active at a time.
 type Rebalancer struct {
 	options  Options
@@ -33,16 +33,16 @@ type Rebalancer struct {
 	kv       *kv.Executor
 	metadata Metadata
 
-	wake     chan struct{} // capacity 1
-	polled   time.Time     // when migrate last read the store
-	reported time.Time     // when tendDisks last reported that an operator is needed
+	wake     chan struct{} // wake makes migrate look for work now, and has capacity 1.
+	polled   time.Time     // polled is when migrate last read the topology from the store.
+	reported time.Time     // reported is when tendDisks last returned an error.
 
-	keys   atomic.Int64 // copied
+	keys   atomic.Int64 // keys counts the copied keys.
 	bytes  atomic.Int64
-	copied atomic.Pointer[copied] // progress of the current migration, if this coordinator copies it
+	copied atomic.Pointer[copied] // copied is the progress of the last copy on this coordinator.
 
 	mu    sync.Mutex
-	stuck map[string]string // why a migration does not continue, by its id
+	stuck map[string]string // stuck maps a migration's id to the reason why the migration waits.
 }
 
 // New returns a Rebalancer that copies keys through x.
@@ -50,8 +50,8 @@ func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options)
 	return &Rebalancer{options: options, cluster: c, kv: x, metadata: metadata, wake: make(chan struct{}, 1)}
 }
 
-// Run runs the queued migrations and rebuilds older and damaged disks until ctx ends. One
-// coordinator is enough, but it is safe if several do it.
+// Run runs the queued migrations and rebuilds older and damaged disks until ctx ends.
+// One coordinator is enough, but several may safely run at once.
 func (r *Rebalancer) Run(ctx context.Context) {
 	var disks sync.WaitGroup
 	disks.Go(func() { r.watchDisks(ctx) })
@@ -63,7 +63,7 @@ func (r *Rebalancer) Run(ctx context.Context) {
 // Stats counts what a Rebalancer has copied since the start.
 type Stats struct {
 	Keys  int64
-	Bytes int64 // of values
+	Bytes int64 // Bytes is the size of the copied values.
 }
 
 // Stats returns the totals.

@@ -20,7 +20,7 @@ type streaming struct {
 	r        *Rebalancer
 	v        *cluster.View
 	m        *coord.Migration
-	keyspace string // of the only tenant that moves; empty: all tenants move
+	keyspace string // keyspace is set if only one tenant moves.
 	factors  []int
 	window   int
 	throttle *rate.Limiter
@@ -65,7 +65,7 @@ func (cp *streaming) run(ctx context.Context) error {
 			}
 			cp.r.cluster.InFlight.Yield(ctx, time.Since(began))
 			more = after != nil
-			// The remaining keys of the span come after this position.
+			// The checkpoint records the position after which the copy continues.
 			cp.After = after
 			if !more {
 				cp.After = &coord.Position{Token: s.Last, Keyspace: lastKeyspace}
@@ -75,14 +75,14 @@ func (cp *streaming) run(ctx context.Context) error {
 				return err
 			}
 			if cp.r.cluster.View().Topology.Epoch != cp.v.Topology.Epoch {
-				return nil // the migration was cancelled, finished, or got other rules
+				return nil // The migration has ended or restarted.
 			}
 		}
 	}
 	return nil
 }
 
-// lastKeyspace is higher than every tenant in the order of positions.
+// lastKeyspace sorts after every real keyspace, so a position with lastKeyspace follows all keys of a token.
 const lastKeyspace = "\U0010ffff"
 
 func (cp *streaming) prepare(ctx context.Context) (err error) {
@@ -103,14 +103,13 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 		return errTenantGone
 	}
 	if err == nil && m.Keyspace != tenant.Keyspace {
-		return errTenantGone // another tenant now has the id
+		return errTenantGone // A new tenant has the same id.
 	}
 	cp.keyspace, cp.factors = tenant.Keyspace, []int{m.From}
 	return err
 }
 
-// page copies the next keys of a span. It returns the position after which the
-// copy continues, or nil at the end of the span.
+// page copies the next keys of a span, and returns the position after which the copy continues, or nil at the end.
 func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Position) (*coord.Position, error) {
 	req := coord.ScanRequest{Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: cluster.ScanPage, ValueBytes: scanValueBytes}
 	offerer := cluster.NewOfferer(cp.v, s.new)
@@ -124,8 +123,8 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	found, next := cluster.MergeScans(responses)
 	var keys []kv.Key
 	offers := make([]cluster.Offer, 0, len(found))
-	var offered []kv.Key // for each offer
-	var unused int64     // bytes of values that the scan has moved in vain
+	var offered []kv.Key // offered[i] is the key of offers[i].
+	var unused int64     // unused is the size of the scanned values that need no copy.
 	for i := range found {
 		k := &found[i]
 		tenant, err := cp.r.cluster.Tenants.OfKeyspace(ctx, cp.v, k.Keyspace)
@@ -142,8 +141,8 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		case !k.Lacking(pending):
 			unused += int64(len(k.Value))
 		case k.Valued && (where.IsMajority(k.Holders) || mutant.Planted == mutant.MinorityIsCopied):
-			// Until the change ends, every prepare asks a quorum of the old replicas and finds this version.
-			// So it may pass promises, like any committed one.
+			// Until the migration ends, every Paxos prepare asks a quorum of the old replicas and finds this version.
+			// So the version counts as committed, and may be stored in spite of a higher promise.
 			lacking := slices.DeleteFunc(slices.Clone(pending), func(p *cluster.Peer) bool { return cluster.Contains(k.Holders, p) })
 			offers = append(offers, cluster.Offer{Position: k.Position, Version: coord.Version{Head: k.Newest, Value: k.Value}, Intent: coord.IntentRepair, To: lacking})
 			offered = append(offered, key)
@@ -182,11 +181,11 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 // scanValueBytes limits the values in a node's response to one scan.
 const scanValueBytes = 1 << 20
 
-// offersPerRead is how many offers take the place of one quorum read in a window. Their values are short,
-// and each needs one call.
+// offersPerRead is how many offers take the place of one quorum read in a window.
+// An offer is cheaper, with a short value and a single round.
 const offersPerRead = 4
 
-// inWindows copies a number of keys, a window times scale at once, at the pace that the nodes and the throttle allow.
+// inWindows calls copyKeys for batches of scale times cp.window keys, as fast as the nodes and the throttle allow.
 func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale int, copyKeys func(from, to int) (copied int, bytes int64, err error)) error {
 	for from := 0; from < keys; {
 		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Clock.Now()
@@ -206,8 +205,8 @@ func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale in
 	return nil
 }
 
-// fences is satisfied by nodes that fence all the spans. If the migration accepts data loss, it
-// never is, because a slow node may have the last copy.
+// fences returns an Enough that is satisfied once every span is fenced (see rangeMove.fenced). A migration that
+// accepts data loss waits for all nodes instead, because a slow node may have the last copy of a key.
 func (cp *streaming) fences(moves ...rangeMove) cluster.Enough {
 	return func(peers []*cluster.Peer) bool {
 		responded := func(p *cluster.Peer) bool { return cluster.Contains(peers, p) }
@@ -215,8 +214,8 @@ func (cp *streaming) fences(moves ...rangeMove) cluster.Enough {
 	}
 }
 
-// adapt doubles the window while nodes respond quickly, and halves it when they
-// slow down, because client requests take precedence.
+// adapt doubles the window while nodes respond quickly, and halves the window when nodes slow down, because
+// client requests take precedence.
 func (cp *streaming) adapt(took time.Duration, s *rangeMove) {
 	limit := time.Duration(0)
 	for _, p := range s.new {
@@ -237,13 +236,12 @@ func (cp *streaming) checkpoint(ctx context.Context, last bool) error {
 	return cp.r.saveProgress(ctx, cp.m, &cp.MigrationProgress)
 }
 
-// count estimates the number of keys to examine. It returns 0 if a node does
-// not respond.
+// count estimates the number of keys to examine, or returns 0 if a node does not respond.
 func (cp *streaming) count(ctx context.Context, moves []rangeMove) (keys int64) {
 	var replicaRanges []cluster.ReplicaRange
 	for i := range moves {
 		for _, p := range moves[i].asked(cp.m) {
-			if p.Unavailable() == nil && !p.Lagging() && !moves[i].lost(cp.m, p) { // a replaced disk is empty
+			if p.Unavailable() == nil && !p.Lagging() && !moves[i].lost(cp.m, p) { // A replaced disk is empty, and would count too few keys.
 				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: moves[i].Span, Replicas: []*cluster.Peer{p}})
 				break
 			}

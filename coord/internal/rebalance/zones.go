@@ -8,9 +8,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// ApplyZones starts to spread the replicas of all keys over the recorded zones
-// of the storage nodes. The returned migration has no id if placement uses these
-// zones already.
+// ApplyZones starts to spread the replicas of all keys over the recorded zones of the storage nodes.
+// The returned migration has no id if placement already uses the recorded zones.
 func (r *Rebalancer) ApplyZones(ctx context.Context) (begun coord.Migration, err error) {
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		begun = coord.Migration{}

@@ -15,13 +15,13 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// comparison is one comparison of replicas in one view.
+// comparison is one round of anti-entropy, within one view.
 type comparison struct {
 	r        *Repairer
 	v        *cluster.View
-	keyspace string // empty: all tenants
+	keyspace string // keyspace restricts the comparison to one tenant, unless empty.
 	progress *coord.RepairProgress
-	silent   map[*cluster.Peer]bool // replicas that did not respond to every call
+	silent   map[*cluster.Peer]bool // silent contains the replicas that did not respond to every call.
 	throttle *rate.Limiter
 }
 
@@ -29,7 +29,7 @@ func newComparison(r *Repairer, v *cluster.View, progress *coord.RepairProgress)
 	return &comparison{r: r, v: v, progress: progress, silent: map[*cluster.Peer]bool{}}
 }
 
-// compare finds the ranges whose replicas differ, and repairs them.
+// compare repairs the ranges of a batch whose replicas have different checksums.
 func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) error {
 	for i, responded := range p.v.Checksums(ctx, batch, p.keyspace, p.silent) {
 		s := &batch[i]
@@ -45,7 +45,7 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 				return err
 			}
 			if tenant == nil {
-				continue // it was deleted, and its keys are being removed
+				continue // The tenant was deleted, and the keys are being purged.
 			}
 			replicas := cluster.First(s.Replicas, tenant.ReplicationFactor)
 			if keys, equal := cluster.CompareChecksums(responded, replicas, keyspace); !equal {
@@ -60,11 +60,10 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 	return nil
 }
 
-// narrow narrows down where replicas differ, and repairs the differences.
+// narrow splits a differing range recursively until the differing parts are small enough to reconcile.
 func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, keys int64) error {
 	if keys <= leafKeys || s.Last-s.First < splitInto {
-		// Writes that were in flight during the first comparison have arrived
-		// by now.
+		// The checksums are compared again, because the difference may have been a write in flight.
 		for _, responded := range p.v.Checksums(ctx, []cluster.ReplicaRange{s}, t.Keyspace, p.silent) {
 			if _, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); equal && len(responded) == len(s.Replicas) {
 				return nil
@@ -76,7 +75,7 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 	step := (s.Last-s.First)/splitInto + 1
 	for at := s.First; ; at += step {
 		last := min(at+step-1, s.Last)
-		if last < at { // it has wrapped around
+		if last < at { // The sum has overflowed.
 			last = s.Last
 		}
 		parts = append(parts, cluster.ReplicaRange{Span: ring.Span{First: at, Last: last}, Replicas: s.Replicas})
@@ -94,8 +93,7 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 	return nil
 }
 
-// reconcile lists what the replicas hold of a tenant in a span. It writes the
-// newest version of each key to the replicas that lack it.
+// reconcile lists a tenant's keys in a span on all replicas, and repairs the keys whose versions differ.
 func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
 	for after := (*coord.Position)(nil); ; {
 		req := coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: cluster.ScanPage}
@@ -126,7 +124,7 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 	}
 }
 
-// repairKeys writes the newest versions of keys to the replicas that lack them.
+// repairKeys writes the newest version of each stale key to the replicas that lack the version.
 func (p *comparison) repairKeys(ctx context.Context, replicas []*cluster.Peer, t *coord.Tenant, stale []cluster.FoundKey) error {
 	keys := make([]kv.Key, len(stale))
 	for i := range stale {

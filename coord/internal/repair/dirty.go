@@ -18,8 +18,8 @@ func dirtySpan(r uint16) ring.Span {
 	return ring.Span{First: firstToken, Last: firstToken | (1<<width - 1)}
 }
 
-// repairDirty compares the ranges that are dirty for nodes, and removes the marks of
-// those that were compared with the node itself.
+// repairDirty repairs the ranges for which hints were lost. A node's range is marked as clean only if that node
+// has taken part in the comparison.
 func (r *Repairer) repairDirty(ctx context.Context) error {
 	if r.cluster.View().Migration != nil {
 		return nil
@@ -51,7 +51,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 			n++
 		}
 		v := r.cluster.View()
-		if p := v.Peers[node]; p != nil { // a node that is gone has no dirty ranges
+		if p := v.Peers[node]; p != nil { // The marks of a removed node are simply cleared.
 			if p.Unavailable() != nil || v.Migration != nil {
 				return nil
 			}
@@ -78,6 +78,5 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 	return nil
 }
 
-// dirtyBatch is the maximum number of dirty ranges that are compared
-// together.
+// dirtyBatch is the maximum number of dirty ranges that are compared together.
 const dirtyBatch = 256

@@ -1,12 +1,12 @@
 // Package repair implements anti-entropy (DeCandia et al., "Dynamo", 2007, section
-// 4.7): replicas converge even if no client reads their keys.
+// 4.7): the replicas of a key converge even if no client reads the key.
 //
-// A Repairer compares checksums of token ranges, and splits those that differ
-// until they are small enough to list, as with a Merkle tree. With one stale key
-// among 100,000 in a range, it splits the range into 16 twice, lists about 400
-// keys, and repairs one. Dirty ranges, whose hints were lost, come first.
+// A Repairer compares checksums of token ranges, and splits differing ranges until the parts
+// are small enough to list, as with a Merkle tree. With one stale key among 100,000 in a range,
+// the Repairer splits the range into 16 twice, lists about 400 keys, and repairs one key.
+// Dirty ranges, whose hints were lost, come first.
 //
-// The invariant: a repair is a quorum read that writes back to every replica, so it
+// The invariant: a repair is a quorum read that writes back to every replica, so a repair
 // never creates a version, and never overrules a Paxos promise with a version that
 // is not committed. Any number of coordinators may repair at once.
 package repair

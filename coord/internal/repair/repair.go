@@ -17,16 +17,15 @@ import (
 // Options configures a Repairer.
 type Options struct {
 	ReplicationFactors func(context.Context) ([]int, error)
-	// Hints stores the dirty ranges. It may be nil if Handoff has no store.
+	// Hints stores the dirty ranges, and may be nil if Handoff has no store.
 	Hints   coord.Hints
 	Handoff *handoff.Handoff
 
-	RepairInterval time.Duration // for one comparison of all replicas
-	CopyRate       int64         // bytes per second
+	RepairInterval time.Duration // RepairInterval is the time over which one comparison of all replicas is spread.
+	CopyRate       int64         // CopyRate limits repairs, in bytes per second.
 }
 
-// Repairer compares replicas and repairs their differences. It is safe for
-// concurrent use.
+// Repairer compares replicas and repairs the differences. Repairer is safe for concurrent use.
 type Repairer struct {
 	options Options
 	cluster *cluster.Cluster
@@ -54,8 +53,7 @@ func (r *Repairer) Stats() coord.RepairStats {
 }
 
 const (
-	// leafKeys is the maximum number of keys in a span that is listed. A
-	// larger one is split.
+	// leafKeys is the maximum number of keys in a span that is compared key by key. A larger span is split.
 	leafKeys = 512
 	// splitInto is the number of parts that a span is split into.
 	splitInto    = 16
@@ -72,13 +70,13 @@ func (r *Repairer) Run(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.Is(err, coord.ErrMigrationConflict): // the topology has changed; the next round uses the new one
+		case errors.Is(err, coord.ErrMigrationConflict): // The next round uses the new topology.
 		case err != nil:
 			r.cluster.Report(ctx, "compare replicas", err)
 		default:
 			r.rounds.Add(1)
 		}
-		// A few ranges are compared quickly.
+		// A round with few ranges ends early, so the rest of the interval is waited out here.
 		r.rest(ctx, r.options.RepairInterval-time.Since(began))
 	}
 }
@@ -98,9 +96,8 @@ func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 	}
 }
 
-// Repair compares replicas now, as fast as possible. It reports progress from
-// time to time, and once at the end. It fails with ErrMigrationConflict while
-// the topology changes.
+// Repair compares replicas now, as fast as possible. callback receives the progress from time to time, and once
+// at the end. Repair fails with ErrMigrationConflict while the topology changes.
 func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback func(coord.RepairProgress)) error {
 	if req.Tenant != "" {
 		if _, err := r.cluster.Tenants.Cached(ctx, req.Tenant, 0); err != nil {
@@ -113,14 +110,13 @@ func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback
 	return err
 }
 
-// round compares the replicas of a span once, in about the given time. It
-// returns the replicas that did not respond to every call, and so may still
-// differ.
+// round compares the replicas of a span once, spread over the duration in, or at full speed if in is 0.
+// silent contains the replicas that did not respond to every call, and so may still differ.
 func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, callback func()) (silent map[*cluster.Peer]bool, err error) {
 	v := r.cluster.View()
 	if v.Migration != nil {
 		if in > 0 {
-			return nil, nil // the copy takes precedence, and also compares
+			return nil, nil // The migration takes precedence, and compares the moving ranges anyway.
 		}
 		return nil, fmt.Errorf("%w: migration %s is in progress and compares what it moves; repair again when it has ended", coord.ErrMigrationConflict, v.Migration.ID)
 	}

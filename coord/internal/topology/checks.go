@@ -18,9 +18,8 @@ func CheckNode(n coord.StorageNode) error {
 	return nil
 }
 
-// CheckDescription compares a node's description of itself with its
-// registration and the other members. Replicas are counted by data directory,
-// so no directory may occur twice or under another id.
+// CheckDescription checks who, the description that node n has sent, against n's registration and the other
+// members. Replicas are counted by data directory, so no directory may occur twice or under another id.
 func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDescription) error {
 	if who.ID != n.ID {
 		return fmt.Errorf("%w: the node at %s is %q, not %q", coord.ErrNodeInUse, n.Address(), who.ID, n.ID)
@@ -31,8 +30,8 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 	if err := who.Supports.CheckEpoch(t.Epoch); err != nil {
 		return fmt.Errorf("%w: node %q: %w", coord.ErrMigrationConflict, n.ID, err)
 	}
-	// The cluster would adopt the node's epoch, and with it a version that nobody has checked.
-	// A disk of this cluster may be ahead, because the metadata store may have gone back in time.
+	// A foreign disk with a newer cluster version is refused, because the cluster would adopt the disk's epoch and
+	// so be upgraded unchecked. A disk of this cluster may be ahead, if the metadata store has gone back in time.
 	registered := t.Node(n.ID)
 	own := who.Cluster != "" || registered != nil && registered.UUID == who.UUID
 	if v := coord.ClusterVersionOf(who.Epoch); v > t.ClusterVersion() && !own {

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// NeedsCleanup reports whether any node may hold keys that it does not own.
+// NeedsCleanup reports whether any member may still hold keys that belong to other nodes.
 func NeedsCleanup(t *coord.Topology) bool {
 	for i := range t.Nodes {
 		if t.Nodes[i].CleanupEpoch != 0 && t.Nodes[i].Status != coord.NodeInactive {
@@ -28,8 +28,8 @@ func SettledSince(t *coord.Topology) (at time.Time) {
 	return at
 }
 
-// NodesToClean lists the nodes that a migration gives ranges to, and that may
-// still hold old keys of such ranges. They must be cleaned up before it begins.
+// NodesToClean lists the nodes that gain ranges in a migration and may still hold outdated keys of such ranges.
+// The listed nodes must be cleaned up before the migration begins.
 func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 	if mutant.Planted == mutant.JoinWithoutCleanup {
 		return nil
@@ -54,8 +54,7 @@ func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 	return nodes
 }
 
-// WithCleaned returns t with a node marked as cleaned up. It fails if the epoch is no
-// longer the one at which the node was cleaned up.
+// WithCleaned returns t with a node marked as cleaned up. epoch is the epoch of the cleanup, and must still be current.
 func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, error) {
 	n := t.Node(id)
 	if n == nil || t.Epoch != epoch {
@@ -66,7 +65,7 @@ func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, er
 	return WithNode(t, cleaned), nil
 }
 
-// markForCleanup records that nodes may hold keys that they do not own.
+// markForCleanup records that the members selected by which may hold keys that belong to other nodes.
 func markForCleanup(t *coord.Topology, which func(*coord.StorageNode) bool) {
 	for i := range t.Nodes {
 		if n := &t.Nodes[i]; which(n) && n.Status != coord.NodeInactive {

@@ -10,17 +10,17 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// A damaged span is rebuilt like a lost disk, except that the node keeps its other keys.
+// A damaged span is rebuilt like a lost disk, except that the node keeps all other keys.
 //
-//	epoch 5  joint, Discarding: the node has no vote in the span, and deletes it
+//	epoch 5  joint, Discarding: the node has no vote in the span, and deletes the span
 //	epoch 6  joint: the span is copied from the other replicas
 //	epoch 7  the node votes again
 //
-// The invariant: whatever the node has acknowledged before it deletes the span belongs to an
-// epoch before that of the copy, whose scans fence it. A request to delete that arrives late is
-// either rejected for its epoch, or finds a node that has done nothing in a later one.
+// The invariant: whatever the node has acknowledged before deleting the span belongs to an epoch before the epoch
+// of the copy, and the copy's scans fence off earlier epochs. A delayed request to delete is either rejected for
+// an old epoch, or finds a node that has done nothing in a later epoch.
 
-// LostAt is like Lost for one token, and includes damaged spans.
+// LostAt reports whether a migration treats a node's data for a token as lost, with the whole disk or by damage.
 func LostAt(m *coord.Migration, id string, token ring.Token) bool {
 	if m == nil || mutant.Planted == mutant.DiscardedRangeVotes && m.Partial {
 		return false
@@ -33,8 +33,8 @@ func LostAnywhere(m *coord.Migration, id string) bool {
 	return Lost(m, id) || m != nil && m.Damaged[id] != nil
 }
 
-// BeginHealing returns t after the first step of m, as a rebuild of the damaged spans of its node.
-// It never waits in the queue, where it would hold up other migrations.
+// BeginHealing returns t with m begun as a rebuild of the damaged spans of m.Node.
+// Such a rebuild never waits in the queue, so as not to hold up other migrations.
 func BeginHealing(t *coord.Topology, m coord.Migration, damaged []ring.Span, now time.Time) (coord.Topology, error) {
 	m.Kind, m.Partial, m.Joining = coord.MigrationReplace, true, new(*t.Node(m.Node))
 	m.Damaged, m.Discarding = map[string][]ring.Span{m.Node: damaged}, true
@@ -42,7 +42,7 @@ func BeginHealing(t *coord.Topology, m coord.Migration, damaged []ring.Span, now
 	if err != nil {
 		return coord.Topology{}, err
 	}
-	queued.Version = t.Version // both are one step
+	queued.Version = t.Version // Queue and Begin together count as one version.
 	return Begin(&queued, m.ID, now)
 }
 
@@ -58,7 +58,7 @@ func WithDamage(t *coord.Topology, id string, damaged []ring.Span) coord.Topolog
 	return next
 }
 
-// WithDiscarded returns t in the epoch in which the rebuild in progress copies.
+// WithDiscarded returns t in a new epoch, in which the rebuild stops deleting damaged spans and begins to copy.
 func WithDiscarded(t *coord.Topology) coord.Topology {
 	next := NextVersion(t)
 	next.Current().Discarding = false

@@ -1,5 +1,5 @@
-// Package topology computes the transitions of a coord.Topology. Its functions do
-// no I/O and never change their argument. They return the next version, which the
+// Package topology computes the transitions of a coord.Topology. The functions do
+// no I/O and never change an argument. A transition returns the next version, which the
 // caller stores by compare-and-set.
 //
 //	pending --Begin--> in progress --Finish--> completed

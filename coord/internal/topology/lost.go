@@ -24,15 +24,15 @@ func Lost(m *coord.Migration, id string) bool {
 	return m != nil && Rebuilds(m) && (m.Node == id && !m.Partial || slices.Contains(m.AlsoLost, id))
 }
 
-// seat gives a member's place to the data directory that replaces its own.
-func seat(t *coord.Topology, joining *coord.StorageNode) {
+// installDisk replaces a member's data directory, address and zone with the values of joining.
+func installDisk(t *coord.Topology, joining *coord.StorageNode) {
 	n := t.Node(joining.ID)
 	n.UUID, n.Host, n.Port, n.CleanupEpoch = joining.UUID, joining.Host, joining.Port, 0
 	n.Generation, n.Zone = 0, cmp.Or(joining.Zone, n.Zone)
 }
 
-// restart gives the migration in progress a new epoch, so that no phase of an operation
-// counts responses by two rules, and begins its copy again.
+// restart gives the migration in progress a new epoch, so that no phase of an operation counts responses by two
+// different quorum rules. The migration's copy begins again.
 func restart(t *coord.Topology) {
 	t.Epoch++
 	t.Current().Attempt = t.Version
@@ -43,30 +43,28 @@ func Replacement(t *coord.Topology, id string) *coord.Migration {
 	return Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Kind == coord.MigrationReplace })
 }
 
-// WithReplacement returns t with another address or another empty disk for a node whose
-// replacement has not ended.
+// WithReplacement returns t with another address or another empty disk for a node that is still being replaced.
 func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topology {
 	next := NextVersion(t)
 	m := Replacement(&next, joining.ID)
 	if m.Joining.UUID != joining.UUID {
-		m.Older = 0 // there is nothing to clear
+		m.Older = 0 // The new disk is empty, and need not be wiped.
 		if m.Partial {
-			m.Partial, m.AcceptLoss = false, false // any consent was for the damaged spans
+			m.Partial, m.AcceptLoss = false, false // Any consent to data loss covered only the damaged spans.
 		}
 	}
 	if m.Joining = &joining; Lost(next.Current(), joining.ID) {
-		seat(&next, &joining)
+		installDisk(&next, &joining)
 		restart(&next)
 	}
 	return next
 }
 
-// AcceptLostDisks returns t with consent that the rebuild of a node uses what is left.
+// AcceptLostDisks returns t with the operator's consent to rebuild a node from whichever replicas are left.
 //
-// A rebuild needs a survivor of every former quorum, and so waits for ever if another
-// member of a quorum has lost its disk too. It therefore takes over the replacements that
-// wait behind it, and fills their disks at the same time. If there are none, one replica of
-// each range is enough from now on.
+// A rebuild needs a survivor of every former quorum, and so waits forever if another member of a quorum has lost
+// a disk too. With consent, the rebuild takes over the replacements that wait in the queue, and fills all the new
+// disks at the same time. If no replacement waits, one replica of each range is enough from now on.
 func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.Topology, err error) {
 	own := Replacement(t, id)
 	switch current := t.Current(); {
@@ -88,7 +86,7 @@ func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.To
 	Unfinished(&next, func(waiting *coord.Migration) bool {
 		if mutant.Planted != mutant.RebuildsWaitForEachOther && waiting.Kind == coord.MigrationReplace && waiting.Older == 0 && !Lost(m, waiting.Node) {
 			m.AlsoLost = append(slices.Clip(m.AlsoLost), waiting.Node)
-			seat(&next, waiting.Joining)
+			installDisk(&next, waiting.Joining)
 		}
 		return false
 	})

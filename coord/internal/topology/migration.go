@@ -3,6 +3,7 @@ package topology
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -10,13 +11,13 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// NextVersion returns a copy of t with the next version, to be changed.
+// NextVersion returns a copy of t with the next version, which the caller may change.
 func NextVersion(t *coord.Topology) coord.Topology {
 	n := *t
 	n.Version++
 	if n.Cluster == "" {
-		// A new cluster has the oldest version. The store may be empty because it was lost, and
-		// an epoch of a newer version would upgrade the old cluster's nodes without any check.
+		// A new cluster starts at the oldest cluster version. The store may be empty because of data loss, and
+		// an epoch of a newer version would then upgrade the old cluster's nodes without any check.
 		n.Cluster, n.Epoch = uuid.NewString(), max(n.Epoch, coord.OldestClusterVersion.FirstEpoch())
 	}
 	n.Nodes = slices.Clone(t.Nodes)
@@ -25,18 +26,8 @@ func NextVersion(t *coord.Topology) coord.Topology {
 	return n
 }
 
-func compareNodeID(n coord.StorageNode, id string) int {
-	switch {
-	case n.ID < id:
-		return -1
-	case n.ID > id:
-		return 1
-	}
-	return 0
-}
-
 func setNode(t *coord.Topology, n coord.StorageNode) {
-	at, found := slices.BinarySearchFunc(t.Nodes, n.ID, compareNodeID)
+	at, found := slices.BinarySearchFunc(t.Nodes, n.ID, func(n coord.StorageNode, id string) int { return strings.Compare(n.ID, id) })
 	if found {
 		t.Nodes[at] = n
 	} else {
@@ -52,10 +43,9 @@ func dropNode(t *coord.Topology, id string) {
 	}
 }
 
-// WithMember returns t with another member, in one step and without a copy.
-// This is correct only while every tenant has more replicas than there are
-// members, and every quorum includes a member. Each key then only gains
-// replicas. Quorums depend on the replication factor, so they still intersect.
+// WithMember returns t with another member, in one step and without copying data. This is correct only while
+// every tenant's replication factor exceeds the number of members, and every quorum includes a member. Each key
+// then only gains replicas. Quorum sizes depend on the replication factor, so old and new quorums still intersect.
 func WithMember(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	next := NextVersion(t)
 	n.Status, n.PlacedZone = coord.NodeActive, zoneOfJoining(t, &n)
@@ -64,16 +54,14 @@ func WithMember(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	return next
 }
 
-// WithNode returns t with new information about a node (its address, its UUID,
-// or how far it was cleaned up) that operations do not depend on.
+// WithNode returns t with a node's new address, UUID or cleanup state. Quorums do not change, so the epoch stays.
 func WithNode(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	next := NextVersion(t)
 	setNode(&next, n)
 	return next
 }
 
-// Begin returns t after the first step of a migration. Now is
-// recorded as its start.
+// Begin returns t with a pending migration in progress, in a new, joint epoch. now is recorded as the start.
 func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) {
 	if c := t.Current(); c != nil {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s is in progress", coord.ErrMigrationConflict, c.ID)
@@ -94,14 +82,14 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 		n.Status = coord.NodeDraining
 	case coord.MigrationReplace:
 		if !m.Partial {
-			seat(&next, m.Joining)
+			installDisk(&next, m.Joining)
 		}
 	}
 	return next, nil
 }
 
-// Finish returns t after the second step of the migration in
-// progress. The Resize, unless nil, must be applied in the same transaction.
+// Finish returns t with the migration in progress completed, in a new epoch.
+// A Resize that is not nil must be stored in the same transaction.
 func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, error) {
 	next, m, err := endMigration(t, coord.MigrationCompleted, now)
 	if err != nil {
@@ -136,10 +124,8 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 	return next, resize, nil
 }
 
-// Cancel returns t with a migration cancelled. The migration is
-// waiting, or in progress and then ends as if it had not begun. A migration
-// cannot be cancelled if it has ended, if it was forced, or if it has begun to
-// rebuild a lost node's data.
+// Cancel returns t with a pending or running migration cancelled, and the former replicas in place. A migration
+// cannot be cancelled if it has ended, was forced, or has begun to rebuild a lost node's data.
 func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error) {
 	m := t.Migration(id)
 	if m == nil {
@@ -184,10 +170,8 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 	return next, nil
 }
 
-// AcceptLoss returns t with consent to data loss for a removal, which is forced
-// and can then continue with whichever replicas are left. This makes its quorums
-// smaller. If the migration is in progress, it gets a new epoch, so that no
-// phase of an operation counts responses by both rules.
+// AcceptLoss returns t with consent to data loss for a removal. The removal becomes forced, and continues with
+// whichever replicas are left. Quorums shrink, so a removal in progress gets a new epoch (see restart).
 func AcceptLoss(t *coord.Topology, id string) coord.Topology {
 	next := NextVersion(t)
 	m := next.Migration(id)
@@ -198,8 +182,7 @@ func AcceptLoss(t *coord.Topology, id string) coord.Topology {
 	return next
 }
 
-// Fail returns t with a waiting migration failed, because it cannot
-// begin.
+// Fail returns t with a pending migration marked as failed, for a migration that can never begin.
 func Fail(t *coord.Topology, id, reason string, now time.Time) (coord.Topology, error) {
 	next := NextVersion(t)
 	m := next.Migration(id)
@@ -214,8 +197,8 @@ func Fail(t *coord.Topology, id, reason string, now time.Time) (coord.Topology, 
 	return next, nil
 }
 
-// WithLostDisk returns t with a node whose data directory can never vote again, so that
-// nothing on it has to be cleaned up. It fails unless the node is being removed by force.
+// WithLostDisk returns t with a random UUID for a node, so that the node's data directory can never vote again
+// and needs no cleanup. WithLostDisk fails unless the node is being removed by force.
 func WithLostDisk(t *coord.Topology, id string) (coord.Topology, error) {
 	if Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Force }) == nil {
 		return coord.Topology{}, fmt.Errorf("%w: node %q is not removed by force", coord.ErrMigrationConflict, id)
@@ -234,7 +217,7 @@ func endMigration(t *coord.Topology, status coord.MigrationStatus, now time.Time
 	next.Epoch++
 	m.Status, m.EndedAt = status, now
 	ended := *m
-	m.Zones = nil // each node has its own by then
+	m.Zones = nil // The nodes' own records contain the zones.
 	m.Damaged = nil
 	return next, ended, nil
 }

@@ -7,8 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Next returns the migration that must begin next, or nil. This is
-// the oldest one of the highest urgency.
+// Next returns the oldest of the most urgent pending migrations, or nil.
 func Next(t *coord.Topology) (next *coord.Migration) {
 	for i := range t.Migrations {
 		m := &t.Migrations[i]
@@ -19,9 +18,9 @@ func Next(t *coord.Topology) (next *coord.Migration) {
 	return next
 }
 
-// urgency is higher for a migration that rebuilds a lost node's data. Until
-// then, keys have too few replicas, and others may wait for the lost node to be
-// cleaned up. A replacement is the most urgent one, because it waits for no cleanup.
+// urgency is higher for a migration that rebuilds a lost node's data. Until the rebuild, keys have too few
+// replicas, and other migrations may wait for the cleanup of the lost node. A replacement is the most urgent
+// migration, because a replacement waits for no cleanup.
 func urgency(m *coord.Migration) int {
 	switch {
 	case m.Kind == coord.MigrationReplace:
@@ -32,8 +31,7 @@ func urgency(m *coord.Migration) int {
 	return 0
 }
 
-// Unfinished returns the first migration that has not ended and for
-// which f returns true, or nil.
+// Unfinished returns the first pending or running migration for which f returns true, or nil.
 func Unfinished(t *coord.Topology, f func(*coord.Migration) bool) *coord.Migration {
 	for i := range t.Migrations {
 		m := &t.Migrations[i]
@@ -44,9 +42,8 @@ func Unfinished(t *coord.Topology, f func(*coord.Migration) bool) *coord.Migrati
 	return nil
 }
 
-// Queue returns t with a waiting migration. A node that it adds is
-// registered now. It fails with ErrMigrationConflict if another migration does
-// not allow it.
+// Queue returns t with m as a pending migration. A node that m adds is registered at once, as inactive.
+// Queue fails with ErrMigrationConflict if the queue is full, or has a migration of the same node or tenant.
 func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 	waiting := 0
 	other := Unfinished(t, func(u *coord.Migration) bool {
@@ -80,8 +77,7 @@ func targetOf(m *coord.Migration) string {
 	return "node"
 }
 
-// forgetEndedMigrations drops the oldest ended migrations beyond
-// keptMigrations.
+// forgetEndedMigrations drops the oldest ended migrations beyond keptMigrations.
 func forgetEndedMigrations(t *coord.Topology) {
 	ended := 0
 	for i := range t.Migrations {

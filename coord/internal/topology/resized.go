@@ -6,9 +6,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Resized returns a tenant that was read before t.TenantsEpoch, with the replication factor that
-// it has in t. It reports false unless each epoch since then began or ended a migration that t
-// remembers, because any other epoch may have changed the factor without a trace.
+// Resized updates a tenant that was read before t.TenantsEpoch to the replication factor in t. ok is false unless
+// each epoch since the read began or ended a migration that t remembers, because any other epoch may have changed
+// the factor without a trace.
 func Resized(t *coord.Topology, tenant coord.Tenant) (_ coord.Tenant, ok bool) {
 	for tenant.AsOf < t.TenantsEpoch {
 		at := slices.IndexFunc(t.Migrations, func(m coord.Migration) bool {

@@ -2,9 +2,8 @@ package topology
 
 import "github.com/pairdb/coordinator/coord"
 
-// Restored returns t as it is written back to a metadata store, with a version above the
-// given one. The copy of a migration in progress begins again, because it may have
-// consulted the store while that lacked tenants.
+// Restored returns t ready to be written back to a metadata store, with a version above the given version.
+// A migration in progress begins to copy again, because the copy may have skipped tenants that the store lacked.
 func Restored(t *coord.Topology, version uint64) coord.Topology {
 	next := NextVersion(t)
 	next.Version = max(next.Version, version+1)
@@ -14,11 +13,10 @@ func Restored(t *coord.Topology, version uint64) coord.Topology {
 	return next
 }
 
-// Reissued returns t with an epoch above the given one, so that it replaces every other
-// ring that was issued up to that epoch.
+// Reissued returns t with an epoch above the given epoch, so that t replaces every other ring up to that epoch.
 func Reissued(t *coord.Topology, epoch uint64) coord.Topology {
 	next := NextVersion(t)
 	next.Epoch = max(next.Epoch, epoch) + 1
-	next.TenantsEpoch = next.Epoch // the other ring may have had other replication factors
+	next.TenantsEpoch = next.Epoch // The other ring may have had other replication factors.
 	return next
 }

@@ -6,10 +6,10 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Upgraded returns t at the first epoch of a higher cluster version, with the same ring. It
-// fails with ErrUpgradeBlocked while a migration has not ended, because that may bring in a
-// node whose build is unknown, and has checkpoints in the older format. It also fails
-// without nodes, because the store may be a lost one whose cluster has the older version.
+// Upgraded returns t at the first epoch of a higher cluster version, with the same ring. Upgraded fails with
+// ErrUpgradeBlocked while a migration has not ended, because a migration may add a node with an unknown build, and
+// has checkpoints in the older format. Upgraded also fails without nodes, because the store may have lost the data
+// of a cluster with the older version.
 func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error) {
 	if len(t.Nodes) == 0 {
 		return coord.Topology{}, fmt.Errorf("%w: the cluster has no storage nodes; start them, or if the metadata store was lost, run: coordinator recover HOST:PORT",

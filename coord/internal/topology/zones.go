@@ -23,9 +23,8 @@ func RecordedZones(t *coord.Topology) map[string]string {
 	return zones
 }
 
-// zoneOfJoining returns the zone that placement uses for a new member. In a
-// cluster without zones, it would be the only node in its zone, and receive a
-// replica of every key.
+// zoneOfJoining returns the zone that placement uses for a new member. If no member is placed by zone, the result
+// is empty, because the only node of a second zone would receive a replica of every key.
 func zoneOfJoining(t *coord.Topology, n *coord.StorageNode) string {
 	members := 0
 	for i := range t.Nodes {

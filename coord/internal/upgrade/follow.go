@@ -13,8 +13,8 @@ const (
 	migrateRetry   = 5 * time.Second
 )
 
-// Follow calls migrate with the cluster version, and again whenever that rises, until ctx ends.
-// It repeats a call that fails.
+// Follow calls migrate with the cluster version, and again whenever the version rises, until ctx ends.
+// A failed call is retried.
 func Follow(ctx context.Context, c *cluster.Cluster, migrate func(context.Context, coord.ClusterVersion) error) {
 	for done := coord.ClusterVersion(0); ; {
 		v := c.View()

@@ -1,13 +1,13 @@
 // Package upgrade lists the builds of a cluster's processes, and raises the cluster version.
 //
-// The invariant: no process takes part in a cluster version that it does not support. It does
-// not depend on the checks of this package, because a process may be replaced just after it was
-// checked. It holds because the version is a part of the epoch (see coord.ClusterVersion).
-// The checks only keep the operator from locking out a process that is still needed.
+// The invariant: no process takes part in a cluster version that the process does not support. The invariant
+// holds because the version is a part of the epoch (see coord.ClusterVersion). The checks of this package cannot
+// ensure the invariant, because a process may be replaced just after a check. The checks only keep the operator
+// from locking out a process that is still needed.
 //
-// Coordinator A runs the old build, and is paused for so long that its record expires. B finishes
-// the upgrade with one compare-and-set. A continues: the nodes reject its calls for their epoch,
-// it asks for the newer topology, finds a version that it does not support, and exits.
+// Coordinator A runs the old build, and is paused for so long that A's record expires. B finishes the upgrade
+// with one compare-and-set. When A continues, the nodes reject A's calls for the old epoch. A asks for the newer
+// topology, finds an unsupported version, and exits.
 //
 // Installing a build and raising the version are separate steps, as with Kafka's metadata.version
 // (KIP-778) and CockroachDB's cluster version.
@@ -25,7 +25,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// Status asks all processes for their builds. It needs the metadata store.
+// Status reports the build of every coordinator and storage node. Status needs the metadata store.
 func Status(ctx context.Context, c *cluster.Cluster) (coord.Upgrade, error) {
 	if err := c.Refresh(ctx); err != nil {
 		return coord.Upgrade{}, err
@@ -33,10 +33,10 @@ func Status(ctx context.Context, c *cluster.Cluster) (coord.Upgrade, error) {
 	return survey(ctx, c, &c.View().Topology)
 }
 
-// Finish raises the cluster version to the newest that any process supports, and reports
-// whether it was lower. It fails with coord.ErrUpgradeBlocked, and changes nothing, if a process
-// is older or does not respond, or while a migration has not ended. After any other error the
-// version may have been raised, and Finish can be repeated.
+// Finish raises the cluster version to the newest that any process supports, and reports whether the version has
+// changed. Finish fails with coord.ErrUpgradeBlocked, and changes nothing, if a process is older or does not
+// respond, or while a migration has not ended. After any other error the version may have been raised, and
+// Finish can be repeated.
 func Finish(ctx context.Context, c *cluster.Cluster) (u coord.Upgrade, raised bool, err error) {
 	if err := c.Refresh(ctx); err != nil {
 		return u, false, err
@@ -61,14 +61,14 @@ func Finish(ctx context.Context, c *cluster.Cluster) (u coord.Upgrade, raised bo
 	return u, raised, nil
 }
 
-// survey returns the running coordinators and the nodes of a topology.
+// survey returns the builds of the running coordinators and of the nodes of t, and the highest version they support.
 func survey(ctx context.Context, c *cluster.Cluster, t *coord.Topology) (coord.Upgrade, error) {
 	coordinators, err := c.Coordinators(ctx)
 	if err != nil {
 		return coord.Upgrade{}, err
 	}
 	u := coord.Upgrade{Current: t.ClusterVersion(), Target: t.ClusterVersion()}
-	// The record of this coordinator may be missing, or that of its predecessor.
+	// The store may lack this coordinator's record, or still have the record of an earlier process with the same id.
 	self := c.Identity.Self()
 	coordinators = append(slices.DeleteFunc(coordinators, func(r coord.RunningCoordinator) bool { return r.Writer.ID == self.Writer.ID }), self)
 	for _, r := range coordinators {
@@ -92,7 +92,7 @@ func survey(ctx context.Context, c *cluster.Cluster, t *coord.Topology) (coord.U
 	return u, nil
 }
 
-// nodeProcess describes a registered node. One without a UUID may belong to another cluster.
+// nodeProcess describes a registered node. A node without a UUID blocks an upgrade: it may belong to another cluster.
 func nodeProcess(n coord.StorageNode, states []coord.NodeState) coord.Process {
 	at := slices.IndexFunc(states, func(s coord.NodeState) bool { return s.ID == n.ID && s.UUID == n.UUID })
 	if at < 0 || n.UUID == "" {

@@ -1,17 +1,17 @@
 // Package watch streams the changes of a tenant's keys to clients.
 //
-// Each storage node logs the keys of which it has stored new versions. A watch
+// Each storage node logs the keys of which the node has stored new versions. A watch
 // follows the logs of all nodes, reads each reported key at quorum, and sends the
-// result. The resume token is its position in each log.
+// result. The resume token is the watch's position in each log.
 //
-// The invariant: a token is sent only after, for each change before it, that version
-// or a higher one was sent. A committed version is in the logs of a quorum, so
+// The invariant: a token is sent only after, for each change before the token, that version
+// or a higher version was sent. A committed version is in the logs of a quorum, so
 // a minority of logs may be unreachable. If A and B log version 5 of a key and a
-// client overwrites it with 6 before the read, the watch sends only 6. If the logs
-// may have a gap, the watch lists all keys again.
+// client writes version 6 before the read, the watch sends only 6. If the logs
+// may have a gap, the watch lists all keys again (a resync).
 //
-// A locked key is sent with the value under its lock. The token stays before it until the
-// lock is gone.
+// A key that a transaction has locked is sent with the value from before the transaction.
+// The token does not pass the key's change until the lock is gone.
 //
-// The watches of a keyspace share their reads, and a slow client delays only itself.
+// The watches of a keyspace share reads, and a slow client delays no other client.
 package watch

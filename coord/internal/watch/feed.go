@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// tailWait is how long a storage node may wait for a change before it responds.
+	// tailWait is how long a storage node may hold a request for changes open while there are none.
 	tailWait = coord.WatchLag / 2
-	// maxTail limits the changes of a log that are kept in memory for its watches.
+	// maxTail limits how many changes of one node's log a feed keeps in memory.
 	maxTail = 4 * cluster.ChangesPage
 	// maxReads and maxReadBytes limit the finished reads that are kept for other watches.
 	maxReads     = 1024
@@ -35,12 +35,12 @@ type feed struct {
 	stop     context.CancelFunc
 
 	mu       sync.Mutex
-	version  uint64 // of the topology whose logs are followed
+	version  uint64 // version is the version of the topology whose nodes are followed.
 	watches  map[*watch]struct{}
-	tails    map[uint64]*tail    // by diskKey
-	reads    map[string]*keyRead // by key
-	finished []*keyRead          // oldest first
-	bytes    int                 // of their values
+	tails    map[uint64]*tail    // tails is indexed by diskKey.
+	reads    map[string]*keyRead // reads is indexed by key.
+	finished []*keyRead          // finished contains the finished reads, oldest first.
+	bytes    int                 // bytes is the size of the values in finished.
 	reading  int
 }
 
@@ -50,7 +50,7 @@ func (f *feed) wake() {
 	f.wakeAll()
 }
 
-// wakeAll tells all watches that there is something new. mu is held.
+// wakeAll tells all watches that there is something new. The caller holds mu.
 func (f *feed) wakeAll() {
 	for w := range f.watches {
 		select {
@@ -60,12 +60,12 @@ func (f *feed) wakeAll() {
 	}
 }
 
-// follow makes the feed wait for changes of a view's nodes, and of no others.
+// follow starts a tail for each of the peers of a view, and stops all other tails.
 func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v.Topology.Version < f.version {
-		return // a slower watch must not bring an older view back
+		return // A slower watch must not bring an older view back.
 	}
 	f.version = v.Topology.Version
 	for id, t := range f.tails {
@@ -85,12 +85,12 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 	}
 }
 
-// read returns the changes of a log after a position. Next is 0 if there is nothing new. What is not in
-// memory is read from the node. If the other logs suffice, it does not wait for a silent one.
+// read returns the changes of a log after a position, from memory or else from the node. The page's Next is 0 if
+// the log cannot be read that far yet. If othersSuffice is set, read gives up on a silent node.
 func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
 	f.mu.Lock()
 	t := f.tails[id]
-	if t == nil || t.begin == 0 || after > t.end { // a watch that comes from elsewhere may be ahead
+	if t == nil || t.begin == 0 || after > t.end { // A watch that resumes from another coordinator may be ahead of the tail.
 		f.mu.Unlock()
 		return coord.ChangesPage{}, nil
 	}
@@ -107,8 +107,8 @@ func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (
 	return pages[0], errs[0]
 }
 
-// current reports whether a follower has read everything that committed changes can have reported
-// until a short while ago: any quorum includes a node whose log was read to its end.
+// current reports whether a follower has read all changes that were committed more than coord.WatchLag ago.
+// That is the case if every quorum includes a node whose log was read to the end.
 func (f *feed) current(logs map[uint64]*followedLog, quorum int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

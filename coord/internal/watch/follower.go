@@ -7,51 +7,49 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// follower decides which keys a watch must look at, and what it may forget. Like the state
-// machines of operations it does no I/O.
+// follower decides which keys a watch must read, and how far the resume token may advance. follower does no I/O.
 //
-// Each storage node has a log of the keys that it has stored new versions of. A committed
-// version was stored by a quorum, so it is in most logs of its replicas. The follower reads all
-// logs. For each change it wants a read of the key that finds this version or a higher one:
-// then the client has seen the change, or its successor. What a quorum read returns is
-// committed, and never older than what was returned before.
+// Each storage node has a log of the keys with newly stored versions. A committed version was stored by a quorum,
+// and so is in the logs of most of the key's replicas. The follower reads all logs. Each change requires a read of
+// the key that finds the changed version or a higher version: then the client has seen the change, or a successor.
+// The result of a quorum read is committed, and never older than an earlier result.
 type follower struct {
-	epoch   uint64                   // of the ring whose logs are followed
-	logs    map[uint64]*followedLog  // by diskKey
-	alone   bool                     // each key has one replica
-	pending map[string]pendingKey    // keys to look at
-	sent    [2]map[string]coord.Head // versions that were sent last, newest in the first map
-	locked  map[string]*lockedKey    // keys that were locked when they were read last
-	settled []byte                   // the token when no key was pending last
-	token   []byte                   // everything before it was sent; nil: there is no such position yet
+	epoch   uint64                   // epoch belongs to the ring whose nodes are followed.
+	logs    map[uint64]*followedLog  // logs is indexed by diskKey.
+	alone   bool                     // alone is set if one replica is a quorum.
+	pending map[string]pendingKey    // pending contains the keys that must be read.
+	sent    [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
+	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
+	settled []byte                   // settled is the resume token from the last time when no key was pending.
+	token   []byte                   // token is the resume token for the client, or nil if there is none yet.
 }
 
-// lockedKey holds the token back. Its transaction may have committed a change, which no log reports
-// until somebody finds the lock. So a watch that resumes must look at the key again.
+// lockedKey is a key whose lock holds the resume token back. The lock's transaction may have committed a change,
+// which no log reports until the lock is resolved. So a watch that resumes must read the key again.
 type lockedKey struct {
 	id              coord.TransactionID
-	token           []byte // before a report of the key; nil if only a listing has found it
+	token           []byte // token precedes the key's log entry, or is nil if only a listing found the key.
 	found, followed time.Time
 }
 
-// pendingKey is what is known of a key that a watch must look at.
+// pendingKey is what the logs have reported about a key that a watch must read.
 type pendingKey struct {
-	least    coord.Ballot // the version that must be found at least
-	reports  int          // logs that contain it
-	reported time.Time    // when a log last reported any version that was not sent
+	least    coord.Ballot // least is the lowest version that the read must find.
+	reports  int          // reports counts the logs that contain least.
+	reported time.Time    // reported is when a log last reported an unsent version of the key.
 }
 
 type followedLog struct {
-	at uint64 // the position up to which it was read
-	// leaving is set while a change of the ring removes the node. Done is set once everything that
-	// only this log reports was read: later versions are also on nodes that stay.
+	at uint64 // at is the position up to which the log was read.
+	// leaving is set while a migration removes the node. done is set once the log of a leaving node has been read up
+	// to the migration's epoch. Later versions are also on nodes that stay.
 	leaving, done bool
-	// joining is set while a change of the ring adds the node.
+	// joining is set while a migration adds the node.
 	joining bool
 }
 
-// maxSent limits how many versions a follower remembers in each of two maps. It only saves
-// work, because each change is in the logs of several nodes.
+// maxSent limits each of the two maps in follower.sent. The maps only save duplicate reads, which arise because
+// each change is in the logs of several nodes.
 const maxSent = 512
 
 // diskRole is what a storage node's disk does while the ring changes.
@@ -59,21 +57,20 @@ type diskRole uint8
 
 const (
 	diskStays diskRole = iota + 1
-	diskJoins          // it stores new versions, but no version depends on it yet
+	diskJoins          // A joining disk stores new versions, but no version depends on the disk yet.
 	diskLeaves
 )
 
 // followedRing is what a follower must know about a ring.
 type followedRing struct {
 	epoch  uint64
-	disks  map[uint64]diskRole // by diskKey
-	quorum int                 // the least number of replicas that store a committed version
+	disks  map[uint64]diskRole // disks is indexed by diskKey.
+	quorum int                 // quorum is the least number of replicas that store a committed version.
 }
 
-// follow continues with the logs of a ring. Ends are the ends of logs that are new to the
-// follower, from nodes that responded. It reports false if changes may have been missed. Then
-// the watch must begin again. It may begin while some nodes do not respond, but begins again when
-// they do.
+// follow switches to the logs of a ring. ends contains the current end of each log that is new to the follower and
+// whose node has responded. follow reports false if changes may have been missed, and the watch must then resync.
+// A watch may begin while some nodes do not respond, but resyncs when such a node responds again.
 func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bool {
 	begins := f.logs == nil
 	if begins {
@@ -83,11 +80,11 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	for id, l := range f.logs {
 		role, known := r.disks[id]
 		if l.joining && role != diskJoins && f.alone {
-			return false // a version that it stored before its log was followed can be committed without another
+			return false // The node alone may have committed a version before the log was followed.
 		}
 		l.joining = role == diskJoins
 		if !known && !l.done && mutant.Planted != mutant.GapsIgnored {
-			return false // it may have reported changes that no other log has
+			return false // The departed node may have logged changes that no other log has.
 		}
 		l.leaving = role == diskLeaves
 		l.done = l.done && l.leaving
@@ -103,7 +100,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		end, responded := ends[id]
 		switch {
 		case responded && !begins && role != diskJoins && mutant.Planted != mutant.GapsIgnored:
-			return false // what it has reported before may be in no other log after their positions
+			return false // The log's earlier changes may be missing from the unread parts of the other logs.
 		case responded:
 			f.logs[id] = &followedLog{at: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
 		case role != diskJoins:
@@ -114,7 +111,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	return !begins || absent < r.quorum
 }
 
-// read takes a page of a log into account. Wanted tells which keys the client watches.
+// read marks the keys in a page of a log as pending. wanted reports whether the client watches a key.
 func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key string) bool, now time.Time) {
 	l := f.logs[id]
 	for i := range page.Changes {
@@ -128,7 +125,7 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 	}
 }
 
-// markPending notes that a version of a key, or a higher one, must be sent.
+// markPending notes that version least of a key, or a higher version, must be sent.
 func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Ballot().Compare(least) >= 0 {
@@ -153,7 +150,7 @@ func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 func (f *follower) found(key string, version *coord.Head, now time.Time) (send bool) {
 	f.noteLock(key, version.Lock, now)
 	delete(f.pending, key)
-	// A key that was locked but never written has a tombstone without a change.
+	// A key that was locked but never written has a tombstone without a change id, and is not sent.
 	send = !version.Exists() || version.Change() != coord.ChangeID{}
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Change() == version.Change() {
@@ -168,7 +165,7 @@ func (f *follower) found(key string, version *coord.Head, now time.Time) (send b
 	return send
 }
 
-// noteLock records the lock of a pending key, which may be nil.
+// noteLock records the lock that a read has found on a pending key. lock is nil if the key is unlocked.
 func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
 	switch known := f.locked[key]; {
 	case lock == nil:
@@ -185,7 +182,7 @@ func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
 	}
 }
 
-// settle moves the token if everything that was read has been sent, but not past a lock.
+// settle advances the resume token if no key is pending, but not past a locked key.
 func (f *follower) settle(keyspace string) {
 	if len(f.pending) == 0 || mutant.Planted == mutant.TokenAhead {
 		f.settled = f.appendToken(nil, keyspace)

@@ -12,31 +12,31 @@ import (
 
 // Locks ends transactions whose coordinators have died.
 type Locks interface {
-	// Follow makes sure in the background that a lock goes away, and returns at once.
+	// Follow starts to resolve a lock in the background, and returns at once.
 	Follow(tenant, key string, lock coord.TransactionID)
 }
 
-// Hub serves the watches of one coordinator. It is safe for concurrent use.
+// Hub serves the watches of one coordinator. Hub is safe for concurrent use.
 type Hub struct {
 	cluster *cluster.Cluster
 	kv      *kv.Executor
 	locks   Locks
 
-	open    atomic.Int64 // watches
+	open    atomic.Int64 // open counts the open watches.
 	resyncs atomic.Uint64
 
-	mu sync.Mutex
-	of map[string]*feed // by keyspace
+	mu    sync.Mutex
+	feeds map[string]*feed // feeds is indexed by keyspace.
 
-	life     context.Context // of all feeds
+	life     context.Context // life is the parent context of all feeds.
 	stop     context.CancelFunc
-	spawning sync.Mutex // orders spawn and the end of life
+	spawning sync.Mutex // spawning keeps spawn from starting a goroutine after stop.
 	tails    sync.WaitGroup
 }
 
 // New returns a Hub that reads changed keys through x.
 func New(c *cluster.Cluster, x *kv.Executor, locks Locks) *Hub {
-	h := &Hub{cluster: c, kv: x, locks: locks, of: map[string]*feed{}}
+	h := &Hub{cluster: c, kv: x, locks: locks, feeds: map[string]*feed{}}
 	h.life, h.stop = context.WithCancel(context.Background())
 	return h
 }
@@ -61,8 +61,8 @@ func (h *Hub) spawn(f func()) {
 
 // Stats contains the figures of a Hub.
 type Stats struct {
-	Open    int64  // watches
-	Resyncs uint64 // since the start
+	Open    int64  // Open is the number of open watches.
+	Resyncs uint64 // Resyncs counts how often a watch has missed changes.
 }
 
 // Stats returns the current figures.
@@ -72,11 +72,11 @@ func (h *Hub) join(w *watch) *feed {
 	h.open.Add(1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	f := h.of[w.keyspace]
+	f := h.feeds[w.keyspace]
 	if f == nil {
 		f = &feed{hub: h, tenant: w.req.Tenant, keyspace: w.keyspace, watches: map[*watch]struct{}{}, tails: map[uint64]*tail{}, reads: map[string]*keyRead{}}
 		f.ctx, f.stop = context.WithCancel(h.life)
-		h.of[w.keyspace] = f
+		h.feeds[w.keyspace] = f
 	}
 	f.mu.Lock()
 	f.watches[w] = struct{}{}
@@ -94,6 +94,6 @@ func (h *Hub) leave(w *watch) {
 	delete(f.watches, w)
 	if len(f.watches) == 0 {
 		f.stop()
-		delete(h.of, f.keyspace)
+		delete(h.feeds, f.keyspace)
 	}
 }

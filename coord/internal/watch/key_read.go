@@ -15,27 +15,27 @@ type keyRead struct {
 	feed    *feed
 	key     string
 	began   time.Time
-	least   coord.Ballot // that is to be found
-	wanted  time.Time    // since when
-	tries   int          // that did not find it
+	least   coord.Ballot // least is the lowest version that the read must find.
+	wanted  time.Time    // wanted is when least was last raised.
+	tries   int          // tries counts the reads that have finished since then.
 	running bool
 	protocol.Transfer
 	err error
 }
 
-// covers reports whether the finished read has found all that a follower needs of a pending key.
+// covers reports whether the finished read is recent enough to be sent for a pending key.
 //
-// A reported version may never be found, because its node has lost it or is no replica any more.
-// So a read that all replicas responded to is enough, too, but only for earlier reports: the same
-// version, or a lower one, may reach the replicas after the read, and is then reported again.
+// A reported version may never be found, because the reporting node has lost the version or is no longer a replica.
+// So a read that all replicas responded to is enough too, but only for reports from before the read. The same or a
+// lower version may reach the replicas after the read, and is then reported again.
 func (l *keyRead) covers(pending pendingKey) bool {
 	return l.Version.Ballot().Compare(pending.least) >= 0 ||
 		l.Complete && (l.began.After(pending.reported) || mutant.Planted == mutant.ReadCoversLaterReports && l.least.Compare(pending.least) >= 0)
 }
 
-// newest returns the newest known version of a key, if that covers the reports. The read must have
-// begun after a time: a watch may have seen newer versions elsewhere before. Otherwise newest makes
-// sure that the key is being read, soon if the wanted version is not known to be committed.
+// newest returns the result of the last read of a key, if that read covers pending and did not begin before since.
+// (The client may already have seen newer versions than an earlier read.) Otherwise newest starts a read, unless a
+// read is running. The read is briefly delayed if the wanted version is not known to be committed.
 func (f *feed) newest(key string, pending pendingKey, committed bool, since time.Time) (found coord.Version, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]
@@ -70,7 +70,7 @@ func (f *feed) newest(key string, pending pendingKey, committed bool, since time
 	return coord.Version{}, false
 }
 
-// start begins to read the key. If the first read was not enough, the next one asks all replicas.
+// start begins to read the key. If the first read was not enough, further reads ask all replicas.
 func (l *keyRead) start() {
 	f, mode := l.feed, protocol.ModeRead
 	if l.tries > 0 {
@@ -79,11 +79,11 @@ func (l *keyRead) start() {
 	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, mode, &l.Transfer, l)
 }
 
-// pause returns how long a read waits after the first report of a version, or after a read that has not
-// found it. Usually the other replicas are about to store it.
+// pause returns how long to wait after the first report of a version, or after a read that has missed the version.
+// Usually the other replicas are about to store the version.
 func (l *keyRead) pause() time.Duration { return readPause << min(l.tries, 10) }
 
-// Written implements coord.Waiter. It is never called.
+// Written implements coord.Waiter, and is never called for a read.
 func (l *keyRead) Written(coord.WriteResult, error) {}
 
 // Found implements coord.Waiter.
@@ -110,7 +110,7 @@ func (l *keyRead) Found(_ coord.ReadResult, err error) {
 	}
 }
 
-// forget removes a read from the finished ones. mu is held.
+// forget removes a read from f.finished. The caller holds mu.
 func (f *feed) forget(l *keyRead) {
 	if i := slices.Index(f.finished, l); i >= 0 {
 		f.finished = slices.Delete(f.finished, i, i+1)

@@ -28,7 +28,7 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, diskKey(keyspace))
 	dst = binary.AppendUvarint(dst, f.epoch)
 	logs := f.logs
-	if f.alone { // see follow
+	if f.alone { // With a quorum of one, a joining log cannot be resumed (see follower.follow).
 		logs = maps.Clone(logs)
 		maps.DeleteFunc(logs, func(_ uint64, l *followedLog) bool { return l.joining })
 	}
@@ -47,8 +47,8 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 
 var errToken = errors.New("it was not returned by a watch")
 
-// resume returns a follower that continues after a token, or nil if the token belongs to
-// another keyspace: that of a deleted tenant with the same id.
+// resume returns a follower that continues after a token. The follower is nil if the token belongs to the keyspace
+// of a deleted tenant with the same id.
 func resume(token []byte, keyspace string) (*follower, error) {
 	fault := fmt.Errorf("%w: resume token: %w", coord.ErrInvalidRequest, errToken)
 	if len(token) < 9 || token[0] != tokenFormat {

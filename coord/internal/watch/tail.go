@@ -12,19 +12,19 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// tail has the newest changes of one log.
+// tail keeps the newest changes of one node's log in memory.
 type tail struct {
 	feed        *feed
 	peer        *cluster.Peer
 	stop        context.CancelFunc
-	begin       uint64 // changes after it are here; 0: the end is not known yet
+	begin       uint64 // news contains the changes after begin. begin is 0 until the node has responded.
 	end         uint64
-	epoch       uint64 // of the last response
+	epoch       uint64 // epoch is the node's epoch when the log was last read to the end.
 	respondedAt time.Time
 	news        []coord.KeyChange
 }
 
-// run waits for changes until ctx ends.
+// run fetches new changes from the node until ctx ends.
 func (t *tail) run(ctx context.Context) {
 	f := t.feed
 	for {
@@ -33,7 +33,7 @@ func (t *tail) run(ctx context.Context) {
 		f.mu.Unlock()
 		page, err := t.peer.Changes(ctx, f.keyspace, end, tailWait)
 		again := err != nil
-		if errors.Is(err, coord.ErrChangesForgotten) { // the watches find out when they read
+		if errors.Is(err, coord.ErrChangesForgotten) { // The tail skips to the log's end. Each watch notices the gap when reading.
 			page, err = t.peer.Changes(ctx, f.keyspace, 0, 0)
 			end = 0
 		}
@@ -60,7 +60,7 @@ func (t *tail) run(ctx context.Context) {
 	}
 }
 
-// add appends a page. mu is held.
+// add appends a page of changes to the tail. The caller holds feed.mu.
 func (t *tail) add(page *coord.ChangesPage) {
 	if len(page.Changes) > 0 || page.Epoch != t.epoch {
 		t.feed.wakeAll()

@@ -18,39 +18,39 @@ import (
 const (
 	// watchIdle is how often a watch sends an update though nothing has changed.
 	watchIdle = 15 * time.Second
-	// watchRetry is how soon a watch looks again for what it could not read.
+	// watchRetry is how soon a watch tries again while keys are pending or being listed.
 	watchRetry = 50 * time.Millisecond
-	// watchComplete is how soon a watch asks again for logs that it could not reach.
+	// watchComplete is how soon a watch tries again to reach a log or to resolve a lock.
 	watchComplete = time.Second
-	// maxPending limits the keys that a watch has to look at. More changes stay in the logs.
+	// maxPending limits the keys that a watch has yet to read. Further changes stay in the logs.
 	maxPending = 4096
-	// updateBytes is the size of values from which on an update is sent.
+	// updateBytes is the size of keys and values at which an update is full and is sent.
 	updateBytes = 1 << 20
 )
 
-// watch is one client's watch. Its goroutine does everything, so a slow client delays only
-// itself: what it has not received yet is in the logs of the storage nodes.
+// watch is one client's watch. One goroutine does all the work of a watch, so a slow client delays no other
+// client. Changes that the client has not received yet wait in the logs of the storage nodes.
 type watch struct {
 	hub      *Hub
 	req      coord.WatchRequest
 	send     func(coord.WatchUpdate) error
 	keyspace string
-	began    time.Time // reads from before do not count
+	began    time.Time // Shared reads that started before began are too old for this watch.
 	feed     *feed
-	wake     chan struct{} // capacity 1
+	wake     chan struct{} // wake signals news in the feed, and has capacity 1.
 
 	follower   *follower
-	view       *cluster.View // whose logs are followed
-	quorum     int           // see followedRing
-	incomplete bool          // some of them could not be reached
+	view       *cluster.View // view contains the nodes whose logs are followed.
+	quorum     int           // quorum is the least number of replicas that store a committed version.
+	incomplete bool          // incomplete is set if some logs could not be reached.
 	checked    time.Time
-	unread     int // logs whose last read failed
+	unread     int // unread counts the logs whose last read failed.
 
-	listing  bool            // the existing keys are being sent
-	after    *coord.Position // the next of them
-	listed   bool            // there are no more
-	inResync bool            // the last update was part of a resync, so the client does not know that it has ended
-	due      bool            // an empty update must be sent, once nothing is missing
+	listing  bool            // listing is set while the existing keys are being sent.
+	after    *coord.Position // after is the position after which the listing continues.
+	listed   bool            // listed is set once the listing has returned the last key.
+	inResync bool            // inResync is set until the client has been told that the listing has ended.
+	due      bool            // due is set if an empty update must be sent once the watch has caught up.
 }
 
 // Watch sends the newest state of each key that changes, until ctx ends, send fails, or the tenant
@@ -74,15 +74,15 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	return w.run(ctx)
 }
 
-// restart begins again, with all existing keys unless the watch is new and does not want them.
+// restart forgets all log positions. The watch then sends all existing keys, unless fromNow is set.
 func (w *watch) restart(fromNow bool) {
 	w.follower, w.view = new(follower), nil
 	w.listing, w.after, w.listed = !fromNow, nil, false
 }
 
-// again restarts a watch that has missed changes. The client cannot know that an unfinished
-// listing begins again. So such a watch ends, and the client begins a new one.
-func (w *watch) again() error {
+// resync restarts a watch that has missed changes. If a listing is unfinished, resync fails instead, because the
+// client could not tell that the listing begins again. The client then opens a new watch.
+func (w *watch) resync() error {
 	w.hub.resyncs.Add(1)
 	if w.listing || w.inResync {
 		return fmt.Errorf("%w: watch: changes were forgotten before all keys were sent: begin again", coord.ErrReplicaUnavailable)
@@ -122,7 +122,7 @@ func (w *watch) run(ctx context.Context) error {
 	}
 }
 
-// step sends what is new.
+// step reads the logs and sends the new changes to the client.
 func (w *watch) step(ctx context.Context) error {
 	if w.hub.cluster.InFlight.Draining() {
 		return coord.ErrShuttingDown
@@ -132,7 +132,7 @@ func (w *watch) step(ctx context.Context) error {
 	}
 	switch err := w.read(ctx); {
 	case errors.Is(err, coord.ErrChangesForgotten):
-		if err := w.again(); err != nil {
+		if err := w.resync(); err != nil {
 			return err
 		}
 		return w.follow(ctx)
@@ -184,14 +184,14 @@ func (w *watch) follow(ctx context.Context) error {
 		}
 		continues := w.follower.logs != nil
 		if !continues {
-			// Earlier reads, of other watches, may lack changes that the logs had reported by now.
+			// Earlier reads by other watches may lack changes that precede the log positions just fetched.
 			w.began = time.Now()
 		}
 		if !w.follower.follow(&ring, ends) {
 			if !continues {
 				return fmt.Errorf("%w: watch: %w", coord.ErrNoQuorum, errors.Join(errs...))
 			}
-			if err := w.again(); err != nil {
+			if err := w.resync(); err != nil {
 				return err
 			}
 			continue
@@ -226,7 +226,7 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 			peers[id] = p
 			if r.disks[id] == 0 {
 				r.disks[id] = role
-			} else { // before and after the change
+			} else { // The node is a member both before and after the migration.
 				r.disks[id] = diskStays
 			}
 		}
@@ -242,13 +242,13 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 	}
 	for _, p := range v.Members {
 		if topology.Lost(v.Migration, p.Node.ID) && r.disks[diskKey(p.Node.UUID)] != 0 {
-			r.disks[diskKey(p.Node.UUID)] = diskJoins // empty, until it is rebuilt
+			r.disks[diskKey(p.Node.UUID)] = diskJoins // A replaced disk is empty until the rebuild ends.
 		}
 	}
 	return r, peers
 }
 
-// read reads the logs as far as they are known, up to a number of changes.
+// read passes new changes from the logs to the follower, until maxPending keys are pending.
 func (w *watch) read(ctx context.Context) error {
 	wanted := func(key string) bool {
 		return strings.HasPrefix(key, w.req.Prefix) && !coord.IsInternalKey(key) && keyname.Database(key) == 0
@@ -264,7 +264,7 @@ func (w *watch) read(ctx context.Context) error {
 				w.unread++
 			}
 			if err != nil || page.Next == 0 {
-				break // the node is away, or there is nothing new
+				break // The node is unreachable, or there is nothing new.
 			}
 			w.follower.read(id, &page, wanted, time.Now())
 			if !page.More {
@@ -275,7 +275,7 @@ func (w *watch) read(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// list adds more of the existing keys, if they are wanted.
+// list marks the next page of existing keys as pending, while a listing is in progress.
 func (w *watch) list(ctx context.Context) error {
 	if !w.listing || w.listed || len(w.follower.pending) > maxPending/2 {
 		return nil
@@ -313,7 +313,7 @@ func (w *watch) update() error {
 	f.settle(w.keyspace)
 	overdue := w.followLocks()
 	if w.listing && w.listed && len(f.pending) == 0 && f.token != nil {
-		if err := w.emit(keys); err != nil { // even without keys, so that the client forgets those that it knew
+		if err := w.emit(keys); err != nil { // Even an empty listing is sent, so that the client forgets stale keys.
 			return err
 		}
 		keys, w.listing, w.due = nil, false, true
@@ -330,8 +330,8 @@ func (w *watch) update() error {
 	return w.emit(nil)
 }
 
-// followLocks has the locks resolved that the watch has found, again and again in case that fails. It
-// reports whether one has lasted so long that it may hide a change from an empty update.
+// followLocks starts to resolve the locks that the watch has found, and retries at an interval. overdue is true
+// if a lock has lasted so long that an empty update might wrongly claim that nothing has changed.
 func (w *watch) followLocks() (overdue bool) {
 	for key, l := range w.follower.locked {
 		if time.Since(l.followed) >= watchComplete {
