@@ -1,21 +1,17 @@
-// Package protocol decides what an operation on one key does next. Its state
-// machines, Write, Read and Update, do no I/O and start no goroutines: a driver
-// passes in responses and the time, and dispatches the Effects that come out.
-// Package kv drives them over real replicas, and the simulator from a seed. A
-// machine is not safe for concurrent use.
+// Package protocol decides what an operation on one key does next. The state machines Write, Read and Update do
+// no I/O and start no goroutines: a driver passes in responses and the time, and dispatches the Effects that come
+// out. Package kv drives the machines over real replicas, and the simulator drives them from a seed. A machine is
+// not safe for concurrent use.
 //
 // # Reads and writes
 //
-// A key is a multi-writer atomic register (Attiya, Bar-Noy and Dolev, "Sharing
-// Memory Robustly in Message-Passing Systems", 1995; Lynch and Shvartsman, 1997).
-// The invariant: a quorum operation responds only when a majority holds its
-// version or a higher one. Any two majorities intersect, so no later operation
-// finds less.
+// A key is a multi-writer atomic register (Attiya, Bar-Noy and Dolev, "Sharing Memory Robustly in Message-Passing
+// Systems", 1995; Lynch and Shvartsman, 1997). The invariant: a quorum operation responds only when a majority holds
+// the operation's version or a higher version. Any two majorities intersect, so no later operation finds less.
 //
-// A write reads the heads of a majority, issues a higher version (HLC), and sends
-// it to all replicas. If A and B hold 1 and 2, it sends at least 3, which is above
-// every write that has responded. A read that finds replicas in disagreement
-// writes the highest version back before it responds:
+// A write reads the heads (versions without values) of a majority, issues a higher version (HLC), and sends that
+// version to all replicas. If A and B hold 1 and 2, the write sends at least 3, which is above every write that has
+// responded. A read that finds replicas in disagreement writes the highest version back before responding:
 //
 //	A  B  C
 //	2  1  1   the writer of version 2 has died
@@ -24,50 +20,47 @@
 //
 // # Conditional writes
 //
-// An Update runs single-decree Paxos on the key, with the version as its ballot.
-// The comment of proposer explains it. A Write or Read that a replica rejects
-// because of a promise continues as a proposer, so all three are linearizable
-// together.
+// An Update runs single-decree Paxos on the key, with the version as the ballot (see type proposer). If a replica
+// rejects a Write or Read because of a promise, that operation continues as a proposer. So all three kinds of
+// operation are linearizable together.
 //
 // # Expiry
 //
-// A value expires without a write. An update that found it live may still be
-// extending it, or may have left its proposal on a minority, where a later
-// operation adopts it. The invariant: once an operation has responded that a
-// value has expired, no update that found it live earlier takes effect.
+// A value expires without a write. An update that found the value live may still be extending the lifetime, or may
+// have left a proposal on a minority, where a later operation adopts the proposal. The invariant: once an operation
+// has responded that a value has expired, no update that found the value live earlier takes effect.
 //
-// A majority has promised the ballot of such an update, so every quorum contains a
-// replica that reports it as undecided. The operation then runs a round of Paxos,
-// which commits either the extension or the expired value under a higher ballot:
+// A majority has promised the ballot of such an update, so every quorum contains a replica that reports the ballot
+// as undecided. The operation then runs a round of Paxos, which commits either the extension or the expired value
+// under a higher ballot:
 //
 //	A   B   C
 //	1   1   2   an update extends version 1 as 2; A and B have only promised 2
 //	3   3   3   a read asks A and B, finds 1 expired, and proposes it again as 3
 //
-// Without an undecided ballot, a read responds after one round trip. The ballots of
-// reads are never undecided, or the reads of one key would keep each other busy.
-// An update whose clock is behind may still find the value live later.
+// Without an undecided ballot, a read responds after one round trip. The ballots of reads are never undecided, or
+// the reads of one key would keep each other busy. An update whose clock is behind may still find the value live later.
 //
 // # Idempotency keys
 //
-// The invariant: no replica receives a version before the request's idempotency
-// record contains it. If coordinator 1 assigns version 7 and dies, a retry through
-// coordinator 2 finds 7 in the record and sends that same version. Replicas keep
-// the higher version, so the repeat changes nothing, even after another write. The
-// record has the role of a completion record in RIFL (Lee et al., "Implementing
-// Linearizability at Large Scale and Low Latency", 2015).
+// The invariant: no replica receives a version before the request's idempotency record contains that version. If
+// coordinator 1 assigns version 7 and dies, a retry through coordinator 2 finds 7 in the record and sends that same
+// version. Replicas keep the higher version, so the repeat changes nothing, even after another write. The record has
+// the role of a completion record in RIFL (Lee et al., "Implementing Linearizability at Large Scale and Low
+// Latency", 2015).
 //
 // # Locks
 //
-// A version may carry the lock of a transaction (package txn). Only an Update sets or removes it,
-// by proposing the version that it has found with another lock. Other updates are blocked
-// meanwhile, after their earlier attempts are settled. Copies keep the lock, and plain writes replace it.
+// A version may carry the lock of a transaction (package txn). Only an Update sets or removes a lock, by proposing
+// the version that it has found with another lock. Other updates of a locked key are blocked, after their earlier
+// attempts are settled. Copies of a version keep the lock, and plain writes replace the lock.
 //
 // # Topology changes
 //
-// While a key moves, its ReplicaPlan has a current and a pending ReplicaSet, and
-// every phase needs a quorum of each, all at one epoch. This is joint consensus
-// (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 4.3). When
-// {A,B,C} becomes {B,C,D}, responses from A and B are not enough: a later read
-// of C and D would miss the write.
+// While a key moves, the key's ReplicaPlan has a current and a pending ReplicaSet, and every phase needs a quorum of
+// each set, all at one epoch. This is joint consensus (Ongaro, "Consensus: Bridging Theory and Practice", 2014,
+// section 4.3). When {A,B,C} becomes {B,C,D}, responses from A and B are not enough: a later read of C and D would
+// miss the write.
+//
+// The command "go test ./coord/internal/protocol ./coord/internal/sim" tests this package.
 package protocol

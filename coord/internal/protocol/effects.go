@@ -11,28 +11,28 @@ import (
 type Phase uint8
 
 const (
-	PhaseClocks  Phase = iota + 1 // a write asks what replicas hold
-	PhaseSend                     // a write sends its version
-	phaseRead                     // a read asks for versions
-	phaseFetch                    // a read asks for the value of the highest version
-	PhaseRepair                   // a read writes the highest version back
-	PhasePrepare                  // a round asks for the promise of its ballot
-	phaseFound                    // a round asks for the value that it found
-	PhasePropose                  // a round proposes a version
-	phaseRelease                  // a round gives up its ballot
+	PhaseClocks  Phase = iota + 1 // A write asks which versions the replicas hold.
+	PhaseSend                     // A write sends the new version.
+	phaseRead                     // A read asks for versions.
+	phaseFetch                    // A read asks for the value of the highest version.
+	PhaseRepair                   // A read writes the highest version back.
+	PhasePrepare                  // A Paxos round asks replicas to promise its ballot.
+	phaseFound                    // A Paxos round asks for the value of the highest version.
+	PhasePropose                  // A Paxos round proposes a version.
+	phaseRelease                  // A Paxos round gives up its ballot.
 )
 
 func (p Phase) String() string {
 	return [...]string{"none", "clocks", "send", "read", "fetch", "repair", "prepare", "found", "propose", "release"}[p]
 }
 
-// Send is a call to make. Effects.FillCall provides its content.
+// Send is a call that the driver must make to a replica. Effects.FillCall provides the call's content.
 type Send struct {
 	kind   coord.CallKind
 	intent coord.Intent
 	Phase  Phase
 	Target uint8
-	Hedge  bool // in addition to the calls that the operation needs
+	Hedge  bool // Hedge marks an extra call that is made because another replica is slow.
 }
 
 // StoreStep is a step on the idempotency record of an operation.
@@ -51,41 +51,38 @@ func (s StoreStep) String() string {
 	return [...]string{"none", "reserve", "assign", "complete", "release", "retract"}[s]
 }
 
-// Effects are what an operation must do after an event. An event causes at
-// most one store step and two calls per target.
+// Effects are what a driver must do after an event. An event causes at most one store step and two calls per target.
 type Effects struct {
 	sends   [2 * MaxTargets]Send
 	n       int
 	Store   StoreStep
-	Respond bool // the operation's result is known
-	// missed are targets that need a hint for a version. committed is set if a quorum has
-	// accepted it.
+	Respond bool // Respond is set if the operation's result is now known.
+	// missed are the targets that need a hint for version. committed is set if a quorum has accepted version.
 	missed    Set
 	version   *coord.Version
 	committed bool
-	hold      time.Duration // how long a replica keeps a prepared key for this operation
-	repeats   bool          // see coord.Call.Repeats
+	hold      time.Duration // hold is how long a replica reserves a prepared key for this operation.
+	repeats   bool          // repeats becomes coord.Call.Repeats.
 }
 
 // Sends returns the calls to make. The slice is valid until Reset.
 func (fx *Effects) Sends() []Send { return fx.sends[:fx.n] }
 
-// FillCall sets the fields of a zero call that machine m has decided on. It must be
-// called before the next event of m. It reports whether the call carries a version or a
-// ballot, and so can change the replica.
+// FillCall sets the fields of a zero call that machine m has decided on. FillCall must be called before the next
+// event of m. The result reports whether the call carries a version or a ballot, and so can change the replica.
 func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) {
 	plan := m.Plan()
 	call.Kind, call.Intent = s.kind, s.intent
 	call.Keyspace, call.Key, call.Token, call.Epoch = plan.keyspace, plan.key, plan.token, plan.Epoch
 	if s.kind != coord.CallApply && s.kind != coord.CallPrepare && s.kind != coord.CallRelease {
-		call.Priority, call.Hold = plan.claim, plan.claimFor
+		call.Priority, call.Hold = plan.priority, plan.priorityFor
 		return false
 	}
 	call.Version, call.Hold, call.Repeats = *m.outgoing(s.Phase), fx.hold, fx.repeats
 	return true
 }
 
-// Hints yields the targets that have missed a version, each with its hint. The driver
+// Hints yields the index of each target that has missed a version, and the hint for that target. The driver
 // sets Hint.Since. Hints must be called before the next event of the machine.
 func (fx *Effects) Hints(plan *ReplicaPlan) iter.Seq2[int, coord.Hint] {
 	return func(yield func(int, coord.Hint) bool) {

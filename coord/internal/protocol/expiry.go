@@ -2,16 +2,17 @@ package protocol
 
 import "github.com/pairdb/coordinator/coord/mutant"
 
-// mayReturn reports whether the read has found an expired value that an update may
-// have extended. The package comment explains it.
-func (r *Read) mayReturn() bool {
+// mayBeExtended reports whether the read has found an expired value whose lifetime an undecided update may have
+// extended. See "Expiry" in the package comment.
+func (r *Read) mayBeExtended() bool {
 	return r.undecided > r.best.Timestamp && r.best.Expired(r.wall) && r.mode == ModeRead && r.transfer == nil &&
 		mutant.Planted != mutant.ExpiryUnsettledByRead
 }
 
-// mayReturn does the same for a round that changes nothing. If the value has expired during the
-// round, even an update that began after the promises may have found it live.
-func (c *proposer) mayReturn() bool {
+// mayBeExtended reports whether a round that changes nothing has found an expired value whose lifetime an undecided
+// update may have extended. If the value has expired during the round, even an update that began after the
+// promises may have found the value live.
+func (c *proposer) mayBeExtended() bool {
 	if c.found.Expires == 0 || c.applied >= 0 || !c.found.Expired(c.hlc.wall()) && !(c.repeats && c.found.Expired(c.judged)) {
 		return false
 	}

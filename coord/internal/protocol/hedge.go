@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// hedgeBudget limits hedged calls to 5 % of all operations, so that slow
-// replicas do not lead to more load on all of them. Each operation earns a
-// twentieth of a hedge. At most hedgeBurst can be saved up.
+// hedgeBudget limits hedged calls to 5 % of all operations, so that slow replicas do not cause more load on all
+// replicas. Each operation earns one credit, a hedge costs hedgeCost, and at most hedgeBurst credits can be saved up.
 type hedgeBudget struct{ credit atomic.Int64 }
 
 const (
@@ -17,7 +16,7 @@ const (
 	hedgeBurst = MaxHedges * hedgeCost
 )
 
-// newHedgeBudget returns a budget with hedges saved up. It is safe for concurrent use.
+// newHedgeBudget returns a budget with the given number of hedges saved up. The budget is safe for concurrent use.
 func newHedgeBudget(hedges int) *hedgeBudget {
 	b := new(hedgeBudget)
 	b.credit.Store(int64(hedges) * hedgeCost)
@@ -39,33 +38,32 @@ func (b *hedgeBudget) take() bool {
 	return true
 }
 
-// A silent replica must cost little more than one that refuses connections. So every phase
-// hedges until it has enough responses (Dean and Barroso, "The Tail at Scale", 2013), and
-// waits only for a limited time for replicas that its quorum does not need.
+// A silent replica must cost little more than a replica that refuses connections. So every phase hedges (asks a
+// further replica) until enough replicas have responded (Dean and Barroso, "The Tail at Scale", 2013). A phase waits
+// only for a limited time for replicas that the quorum does not need.
 const (
-	// SilentAfter is how long a replica with calls in flight may send nothing
-	// before others are asked instead.
+	// SilentAfter is how long a replica with calls in flight may send nothing before other replicas are asked instead.
 	SilentAfter = 20 * time.Millisecond
-	// preemptedWait is how long a phase that a replica has preempted waits for the other
-	// replicas, before it competes for a ballot.
+	// preemptedWait is how long a phase waits for the other replicas after one replica has rejected the phase's
+	// version because of a Paxos promise. Then the operation stops waiting, and deals with the competing update.
 	preemptedWait = 100 * time.Millisecond
-	// RequestStragglerWait is how long a client's request waits for nodes that it can do without.
+	// RequestStragglerWait is how long a client's request waits for nodes whose responses are not essential.
 	RequestStragglerWait = 400 * time.Millisecond
-	// MaintenanceStragglerWait is the same for repairs and migrations, which should not
-	// leave out a node that is only slow.
+	// MaintenanceStragglerWait is how long repairs and migrations wait for nodes whose responses are not essential.
+	// Such work should not leave out a node that is only slow.
 	MaintenanceStragglerWait = time.Second
 )
 
-// nextHedge returns when a phase that has just hedged does so again. The replicas that it
-// waits for count as silent by then, so that hedge needs no budget.
+// nextHedge returns when a phase that has just hedged asks a further replica. The outstanding replicas count as
+// silent by then, so that hedge needs no budget.
 func nextHedge(now Instant, hedgeAfter time.Duration) Instant {
 	return now.Add(max(hedgeAfter, SilentAfter))
 }
 
-// countdown is the end of a wait. It is 0 while nothing waits.
+// countdown is the instant at which a wait ends, or 0 while nothing waits.
 type countdown Instant
 
-// lasts starts a wait of length d unless one has begun, and reports whether it goes on.
+// lasts starts a wait of length d unless a wait has begun, and reports whether the wait goes on.
 func (c *countdown) lasts(now Instant, d time.Duration) bool {
 	if *c == 0 {
 		*c = countdown(now.Add(d))

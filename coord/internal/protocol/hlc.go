@@ -12,44 +12,40 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// HLC issues the versions of one coordinator. Their timestamps come from a
-// hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014),
-// which needs no separate logical part because nanoseconds leave enough room.
-// The HLC also remembers the highest counter of each recently written key.
+// HLC issues the versions of one coordinator. The timestamps come from a hybrid logical clock (Kulkarni et al.,
+// "Logical Physical Clocks", 2014), which needs no separate logical part because nanoseconds leave enough room.
+// The HLC also remembers the highest vector clock counter of each recently written key.
 //
-// The invariant: a version's timestamp is above that of every version that its
-// writer has seen or issued for the key, so the order agrees with causality.
+// The invariant: a version's timestamp is above the timestamp of every version that the writer has seen or issued
+// for the key, so the order agrees with causality.
 //
-// A timestamp is the wall clock, or one more than every timestamp seen or
-// issued, whichever is later. If the wall clock reads 100 and a replica holds
-// 105, the next two timestamps are 106 and 107. Once it reads 110, the next is 110.
+// A timestamp is the wall clock, or one more than every timestamp seen or issued, whichever is later. If the wall
+// clock reads 100 and a replica holds 105, the next two timestamps are 106 and 107. Once the wall clock reads 110,
+// the next timestamp is 110.
 //
-// There is one exception, which keeps a broken clock elsewhere from spreading.
-// If a key's version is further ahead of the wall clock than maxOffset, only the
-// next timestamp of that key is raised above it.
+// One exception keeps a broken clock elsewhere from spreading. If a key's version is further ahead of the wall clock
+// than maxOffset, only the next timestamp of that key is raised above the version.
 type HLC struct {
 	writer    coord.Writer
 	wall      func() time.Time
 	maxOffset time.Duration
-	last      atomic.Int64 // highest timestamp issued by the process clock
-	// Stuck receives a token when this incarnation has issued a timestamp that is
-	// further ahead of the wall clock than replicas accept. Capacity 1.
+	last      atomic.Int64 // last is the process clock: the highest timestamp that tick has issued.
+	// Stuck receives a token when this incarnation has issued a timestamp that is further ahead of the wall clock
+	// than replicas accept. The capacity is 1.
 	Stuck  chan struct{}
 	seed   maphash.Seed
 	shards [hlcShards]hlcShard
 }
 
-// NewHLC returns the clock of a writer. It is safe for concurrent use.
+// NewHLC returns the clock of a writer. The clock is safe for concurrent use.
 func NewHLC(writer coord.Writer, wall func() time.Time, maxOffset time.Duration) *HLC {
 	return &HLC{writer: writer, wall: wall, maxOffset: maxOffset, Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed()}
 }
 
-// A shard remembers at least the last hlcShardKeys written keys, by token.
-// If two keys have the same token, it remembers the one written last. A
-// forgotten key may get the same counter twice. This is harmless, because
-// timestamp and writer identify a version. Forgotten keys leave their highest
-// timestamp behind (forgotten). It is needed for timestamps that are far
-// ahead, because those do not come from the process clock.
+// A shard remembers at least the last hlcShardKeys written keys, by token. If two keys have the same token, the
+// shard remembers the key that was written last. A forgotten key may get the same counter twice. This is harmless,
+// because timestamp and writer identify a version. hlcShard.forgotten keeps the highest timestamp of all forgotten
+// keys, because the process clock does not cover timestamps that are far ahead.
 const (
 	hlcShards    = 64
 	hlcShardKeys = 256
@@ -59,22 +55,20 @@ type hlcShard struct {
 	mu        sync.Mutex
 	recent    map[ring.Token]issued
 	older     map[ring.Token]issued
-	forgotten int64 // highest timestamp issued for any forgotten key
+	forgotten int64 // forgotten is the highest timestamp issued for any forgotten key.
 	_         [64]byte
 }
 
-// issued is what the HLC remembers about a key. It contains no pointers, so
-// it does not keep the memory of requests alive.
+// issued is what the HLC remembers about a key. The type has no pointers, which would keep requests in memory.
 type issued struct {
-	name    uint64 // hash of tenant and key, to distinguish keys with the same token
-	counter int64  // highest one issued for the key
-	last    int64  // highest timestamp issued for the key
+	name    uint64 // name is a hash of tenant and key, which distinguishes keys with the same token.
+	counter int64  // counter is the highest vector clock counter issued for the key.
+	last    int64  // last is the highest timestamp issued for the key.
 }
 
-// issue returns the head of a new version of a key. Seen is the highest
-// timestamp of the versions that it replaces, and clock is the join of their
-// clocks. The intent is IntentWrite, so that replicas check this process's clock,
-// or IntentPropose if the timestamp is far ahead only because a replica's was.
+// issue returns the head of a new version of a key. seen is the highest timestamp of the versions that the new
+// version replaces, and clock is the join of their vector clocks. The intent is IntentWrite, so that replicas check
+// this process's clock, or IntentPropose if the timestamp is far ahead only because a replica's version was.
 func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool) (coord.Head, coord.Intent) {
 	shard := &s.shards[token%hlcShards]
 	shard.mu.Lock()
@@ -92,15 +86,15 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 		above = seen
 	}
 	if above-wall > int64(s.maxOffset) && mutant.Planted != mutant.ProcessClock {
-		if mine.last-wall <= int64(s.maxOffset) { // the key may have been forgotten
+		if mine.last-wall <= int64(s.maxOffset) { // The shard may have forgotten the key.
 			above = max(above, shard.forgotten)
 		}
 		timestamp = above + 1
 		if s.last.Load()-wall <= int64(s.maxOffset) {
 			intent = coord.IntentPropose
 		} else if timestamp-seen > int64(time.Second) {
-			// Replicas accept only a version just above theirs. What this
-			// process has issued beyond that was rejected.
+			// Replicas accept a version that is far ahead only if it is just above the version that they hold.
+			// Replicas have rejected the higher timestamps that this process has issued.
 			s.signal()
 		}
 	} else {
@@ -117,8 +111,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	}, intent
 }
 
-// tick advances the process clock to the wall clock, or just above the given timestamp and
-// everything it has issued.
+// tick advances the process clock to the highest of wall, above+1 and the last issued timestamp plus 1.
 func (s *HLC) tick(wall, above int64) int64 {
 	for {
 		last := s.last.Load()
@@ -135,7 +128,7 @@ func (s *HLC) tick(wall, above int64) int64 {
 	}
 }
 
-// signal reports that replicas reject what this incarnation issues.
+// signal reports on Stuck that replicas reject the timestamps of this incarnation.
 func (s *HLC) signal() {
 	select {
 	case s.Stuck <- struct{}{}:
@@ -143,8 +136,8 @@ func (s *HLC) signal() {
 	}
 }
 
-// Reincarnate continues with another incarnation, like a restarted process: it
-// forgets all keys, and its clock is the wall clock.
+// Reincarnate makes the HLC continue as another incarnation, like a restarted process: all keys are forgotten,
+// and the process clock returns to the wall clock.
 func (s *HLC) Reincarnate(w coord.Writer) {
 	for i := range s.shards {
 		s.shards[i].mu.Lock()
@@ -152,7 +145,7 @@ func (s *HLC) Reincarnate(w coord.Writer) {
 	s.writer = w
 	s.last.Store(0)
 	select {
-	case <-s.Stuck: // by the previous incarnation
+	case <-s.Stuck: // The token was for the previous incarnation.
 	default:
 	}
 	for i := range s.shards {
@@ -163,15 +156,13 @@ func (s *HLC) Reincarnate(w coord.Writer) {
 	}
 }
 
-// name returns a hash of a key's full name. If two keys have the same hash and
-// the same token, their counters and timestamps are only higher than
-// necessary.
+// name returns a hash of a key's full name. If two keys have the same hash and the same token, the only effect is
+// that counters and timestamps are higher than necessary.
 func (s *HLC) name(tenant, key string) uint64 {
 	return maphash.String(s.seed, key) ^ bits.RotateLeft64(maphash.String(s.seed, tenant), 1)
 }
 
-// find returns what is remembered about a key. The caller updates it and
-// stores it in recent. mu is held.
+// find returns what the shard remembers about a key. The caller holds mu, and stores the updated entry in recent.
 func (s *hlcShard) find(token ring.Token, name uint64) issued {
 	e, ok := s.recent[token]
 	if !ok {

@@ -2,8 +2,7 @@ package protocol
 
 import "time"
 
-// Instant is a time on the engine's monotonic clock, in nanoseconds since its
-// start.
+// Instant is a time on the engine's monotonic clock, in nanoseconds since the engine's start.
 type Instant int64
 
 // Add returns the instant d after t.

@@ -7,30 +7,27 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Machine is the state machine of an operation. It does no I/O. Its methods take events
-// and return effects.
+// Machine is the state machine of an operation, as a driver sees it. The methods take events and return effects.
 //
-// A driver reuses the memory of machines, so they are constructed in place: it assigns
-// NewReplicaPlan to the plan of a zero Write, Read or Update, calls Place, and then the
-// machine's Prepare with the deadline at which the operation fails. Once the machine
-// has responded, its method Response returns the result.
+// A driver reuses the memory of machines, so a machine is constructed in place: the driver assigns NewReplicaPlan to
+// the plan of a zero Write, Read or Update, calls Place, and then calls the machine's Prepare with the deadline at
+// which the operation fails. Once the machine has responded, the machine's method Response returns the result.
 type Machine interface {
-	// Plan returns the key and its replicas, which the driver fills in.
+	// Plan returns the key and the key's replicas, which the driver fills in.
 	Plan() *ReplicaPlan
 	// Start requests the first calls.
 	Start(now Instant, fx *Effects)
-	// Restart continues with the replicas of a newer ring, which are already in the
-	// replica plan.
+	// Restart continues with the replicas of a newer ring, which are already in the replica plan.
 	Restart(now Instant, fx *Effects)
 	// Reply processes the response of target i to a call of a phase.
 	Reply(p Phase, i int, a Response, now Instant, fx *Effects)
 	// WakeAt returns when Wake must be called next.
 	WakeAt() Instant
-	// Wake tells the machine that time has passed. It may be called early.
+	// Wake tells the machine that time has passed. The driver may call Wake before WakeAt.
 	Wake(now Instant, fx *Effects)
 	// Responded reports whether the result is known. Calls may still be in flight.
 	Responded() bool
-	// Cancel ends the operation with an error, because nobody can continue it.
+	// Cancel ends the operation with an error, because the driver cannot continue the operation.
 	Cancel(err error, fx *Effects)
 
 	// outgoing returns the version that a call of a phase carries.
@@ -39,7 +36,7 @@ type Machine interface {
 
 // Recorder is a machine that may use an idempotency record.
 type Recorder interface {
-	// RecordArguments returns the arguments of a step. They do not change during it.
+	// RecordArguments returns the arguments of a step on the record. The arguments do not change during the step.
 	RecordArguments() RecordArguments
 	// Recorded processes the result of a step to reserve, assign or retract a record.
 	Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects)
@@ -54,28 +51,27 @@ type RecordArguments struct {
 	Level       coord.Level
 }
 
-// Response is a replica's response to a call.
+// Response is a replica's response to a call. The fields up to Err are copies of the results in coord.Call.
 type Response struct {
 	Held         *coord.Version
-	Valued       bool           // see coord.Call.Valued
-	Age          time.Duration  // see coord.Call.Age
-	LowWaterMark int64          // see coord.Call.LowWaterMark
-	Undecided    int64          // see coord.Call.Undecided
-	Priority     coord.Priority // see coord.Call.OldestPriority
+	Valued       bool
+	Age          time.Duration
+	LowWaterMark int64
+	Undecided    int64
+	Priority     coord.Priority // Priority is coord.Call.OldestPriority.
 	Err          error
-	Sent         coord.Ballot // of the version in the call
+	Sent         coord.Ballot // Sent is the ballot of the version that the call carried.
 }
 
-// ResponseTo returns the response in a finished call. It refers to the call.
+// ResponseTo returns the response in a finished call. The response refers to the call's memory.
 func ResponseTo(call *coord.Call) Response {
 	return Response{&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided, call.OldestPriority, call.Err, call.Version.Ballot()}
 }
 
-// NewerEpoch returns the epoch of a replica that rejected a call because its
-// epoch was lower. It returns 0 for every other error and for nil.
+// NewerEpoch returns the replica's epoch if err says that a call had a lower epoch, and otherwise 0.
 func NewerEpoch(err error) uint64 {
 	if err == nil {
-		return 0 // avoids an allocation
+		return 0 // The early return avoids an allocation.
 	}
 	stale := (*coord.StaleRingError)(nil)
 	if !errors.As(err, &stale) {
@@ -84,14 +80,13 @@ func NewerEpoch(err error) uint64 {
 	return stale.Epoch
 }
 
-// Environment is what the machines of one coordinator share. It is safe for
-// concurrent use.
+// Environment is what the machines of one coordinator share. An Environment is safe for concurrent use.
 type Environment struct {
 	hlc    *HLC
 	hedges *hedgeBudget
 }
 
-// NewEnvironment returns an environment with at most MaxHedges hedges saved up.
+// NewEnvironment returns an environment that starts with the given number of hedges, at most MaxHedges.
 func NewEnvironment(hlc *HLC, hedges int) Environment {
 	return Environment{hlc: hlc, hedges: newHedgeBudget(hedges)}
 }

@@ -7,23 +7,22 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// proposer changes a key depending on what it finds, or makes sure that what it finds
-// is committed. It is a part of three state machines: updates, writes that were preempted by
-// an update, and reads that were. Like them it does no I/O.
+// proposer changes a key depending on the key's current version, or makes sure that the current version is
+// committed. Every Update contains a proposer. A Write or Read creates a proposer after an update has preempted the
+// operation. A proposer does no I/O.
 //
 //	preparing -> [fetching ->] proposing -> ended
 //	    ^------------ paused <------'
 //
-// Each key is an instance of Paxos without a leader (Lamport, "Paxos Made Simple", 2001).
-// A round picks a ballot, which a majority promises to defend against lower ones. The
-// replicas return what they hold. The round proposes one version under its ballot: a
-// changed one, or the one that it found. If others are faster, another round follows.
-// As in CASPaxos (Rystsov, 2018), there is no log: the register is the state.
+// Each key is an instance of Paxos without a leader (Lamport, "Paxos Made Simple", 2001). A round picks a ballot,
+// and a majority promises to reject lower ballots. Each of these replicas returns the version that it holds. The
+// round proposes one version under the ballot: a changed version, or the highest version found. If other proposers
+// are faster, another round follows. As in CASPaxos (Rystsov, 2018), there is no log: the register is the state.
 //
-// The invariant: a change is accepted only on top of the version that its function saw.
-// If P (ballot 5) and Q (ballot 6) both find a counter at 10, a majority has promised 6
-// and rejects P's proposal. P's next round finds Q's 11, and proposes 12. Before that, P
-// looks for its earlier proposal in the version's history, because Q may have adopted it.
+// The invariant: a change is accepted only on top of the version that the change's function saw. If P (ballot 5) and
+// Q (ballot 6) both find a counter at 10, a majority has promised 6 and rejects P's proposal. P's next round finds
+// Q's 11, and proposes 12. Before that, P looks for its earlier proposal in the version's history, because Q may have
+// adopted that proposal.
 type proposer struct {
 	*ReplicaPlan
 	hlc     *HLC
@@ -31,58 +30,58 @@ type proposer struct {
 
 	stage     proposerStage
 	deadline  Instant
-	roundTrip time.Duration // how long a replica usually needs for a response at most
-	resumeAt  Instant       // when a pause ends, or a round that got no responses
-	silence   time.Duration // how long the next round waits for responses
+	roundTrip time.Duration // roundTrip is the longest time that a replica usually needs for a response.
+	resumeAt  Instant       // resumeAt is when a pause ends, or when a round stops waiting for responses.
+	silence   time.Duration // silence is how long a round waits for responses before another round begins.
 	hedged    bool
 
-	ballot coord.Head   // of the round, with the next counter of its writer
-	intent coord.Intent // of its prepares
-	above  int64        // the highest timestamp that the next ballot must exceed
+	ballot coord.Head   // ballot is the round's ballot, with the next vector clock counter of the writer.
+	intent coord.Intent // intent is sent with the round's prepare calls.
+	above  int64        // The next ballot must exceed the timestamp in above.
 	lead   time.Duration
-	lost   int // rounds that others have won
+	lost   int // lost counts the rounds that other proposers have won.
 
-	prepares  quorumCall
-	waiting   Set                    // replicas that have promised, and wait for the proposal
-	heads     [MaxTargets]coord.Head // what replicas have returned in this round
-	found     coord.Version          // the highest of these
-	valued    bool                   // the value of found is known
-	age       time.Duration          // how long a replica has held found
-	undecided int64                  // the highest that replicas have returned, see coord.Call.Undecided
-	claimed   coord.Priority         // the oldest that they have returned
-	began     time.Time              // the round, by the wall clock
-	fetches   quorumCall
-	proposals quorumCall
-	version   coord.Version // proposed in this round
-	earlier   coord.Version // proposed in the last round that proposed something
-	rejected  Set           // replicas that rejected it then
-	hinted    Set           // targets that a hint was created for
+	prepares       quorumCall
+	waiting        Set                    // waiting are the replicas that have promised, and wait for the proposal.
+	heads          [MaxTargets]coord.Head // heads are the versions that replicas have returned in this round.
+	found          coord.Version          // found is the highest version in heads.
+	valued         bool                   // valued is set if the value of found is known.
+	age            time.Duration          // age is the longest time for which a replica has held found.
+	undecided      int64                  // undecided is the highest coord.Call.Undecided in this round.
+	oldestPriority coord.Priority         // oldestPriority is the oldest priority that replicas have returned in this round.
+	began          time.Time              // began is when the round began, by the wall clock.
+	fetches        quorumCall
+	proposals      quorumCall
+	version        coord.Version // version is what this round has proposed.
+	earlier        coord.Version // earlier is the last version that an earlier round has proposed.
+	rejected       Set           // rejected are the replicas that did not accept earlier.
+	hinted         Set           // hinted are the targets that a hint was created for.
 
-	// seen is a version that a replica was seen to hold. It counts as one more response to each
-	// prepare, which Paxos allows. It may be the only copy of a write at level one.
+	// seen is a version that a replica held before the first round. The version counts as one more response to each
+	// prepare, which Paxos allows. That replica may have the only copy of a write at level one.
 	seen coord.Version
-	// restores is set if the chosen version comes from a backup. It keeps its clock, and
-	// with it its place among the changes of the key (see coord.Head.Origin).
+	// restores is set if the chosen version comes from a backup. Such a version keeps its vector clock, which
+	// determines the version's place among the changes of the key (see coord.Head.Origin).
 	restores bool
-	repeats  bool // the chooser never changes the key
-	// judged is when a read judges expiry. The clock may have been set back since.
+	repeats  bool // repeats is set if the chooser never changes the key.
+	// judged is the time at which a read judges expiry. The wall clock may have been set back since.
 	judged time.Time
 
 	// attempts are the changes that were sent and whose effect is unknown.
 	attempts []coord.Head
-	applied  int  // the index of the attempt that took effect, or -1
-	changes  bool // the round proposes a change, not what it found
+	applied  int  // applied is the index of the attempt that took effect, or -1.
+	changes  bool // changes is set if the round proposes a change rather than found again.
 
-	// hold is set if an idempotency record must contain a decision before it is carried
-	// out. The owner then calls proceed.
+	// hold is set if an idempotency record must contain each decision before the decision is carried out. The owning
+	// Update stores the decision, and then calls proceed.
 	hold    bool
-	next    coord.Version // to be proposed by proceed; it may not exist
-	cleared bool          // the record contains the decision
-	stale   bool          // the ring has changed since the decision
-	ending  bool          // the round makes sure that the attempts can never take effect
+	next    coord.Version // next is the version that proceed proposes, or zero if the decision changes nothing.
+	cleared bool          // cleared is set if the idempotency record contains the decision.
+	stale   bool          // stale is set if the ring has changed since the decision.
+	ending  bool          // ending is set if the round makes sure that the attempts can never take effect.
 
 	outcome coord.Outcome
-	err     error // why it has failed
+	err     error
 }
 
 type proposerStage uint8
@@ -93,8 +92,8 @@ const (
 	proposerPreparing
 	proposerFetching
 	proposerProposing
-	proposerDecided // and waits for proceed
-	proposerVoid    // the attempts can never take effect; the owner begins again
+	proposerDecided // The decision is made, and the proposer waits for proceed.
+	proposerVoid    // The attempts can never take effect, so the owning Update begins again.
 	proposerEnded
 )
 
@@ -102,7 +101,7 @@ const (
 type chooser interface {
 	// needsValue reports whether choose depends on the value that was found.
 	needsValue() bool
-	// choose decides what becomes of the key. Next has the content, history and lock that it should have.
+	// choose decides what becomes of the key. next has the content, history and lock that the key should have.
 	choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice)
 }
 
@@ -111,27 +110,26 @@ type choice uint8
 const (
 	keepVersion choice = iota
 	changeValue
-	// changeLock uses only the lock of the chosen version. The round proposes what it has found with
-	// that lock. It is no attempt, because repeating it does no harm.
+	// changeLock uses only the lock of the chosen version: the round proposes the found version with that lock.
+	// The proposal does not count as an attempt, because repeating a change of the lock does no harm.
 	changeLock
 )
 
 const (
-	// firstLead is how far a ballot is ahead after the first rejection. Plain writes could
-	// otherwise be faster again and again.
+	// firstLead is how far the next ballot's timestamp jumps ahead after the first rejection. Without a lead, plain
+	// writes could overtake the proposer again and again. The lead doubles up to maxLead.
 	firstLead = 2 * time.Millisecond
 	maxLead   = 100 * time.Millisecond
 	// maxBackoff limits pauses to 2^maxBackoff usual round trips.
 	maxBackoff = 5
-	// maxPause limits them further, unless a round takes about as long. An overloaded replica
+	// maxPause also limits the pauses between rounds, unless a round takes about as long. An overloaded replica
 	// makes round trips look long, and a few pauses would then use up the operation's time.
 	maxPause = 200 * time.Millisecond
-	// firstSilence is how many usual round trips a round waits for responses before
-	// another one begins.
+	// firstSilence is how many usual round trips the first round waits for responses before another round begins.
 	firstSilence = 8
-	// minRounds is how many usual round trips fit into the time of an operation at least.
+	// minRounds caps the estimate of a round trip, so that this many round trips fit into the operation's time.
 	minRounds = 8
-	// holdTrips is how many usual round trips a replica rejects other ballots as busy.
+	// holdTrips is for how many usual round trips a replica that has promised rejects other ballots as busy.
 	holdTrips   = 3
 	maxAttempts = 16
 )
@@ -149,18 +147,18 @@ func (c *proposer) begin(now Instant, fx *Effects) {
 func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	held, err := a.Held, a.Err
 	switch {
-	case p != phaseFound && a.Sent != c.ballot.Ballot(): // of an earlier round
+	case p != phaseFound && a.Sent != c.ballot.Ballot(): // The response belongs to an earlier round.
 	case p == PhasePrepare && c.stage == proposerPreparing:
 		if err != nil {
 			c.prepares.fail(i, err)
-			if c.prepares.contested() { // giving up a prepare is cheaper than waiting for a silent replica
+			if c.prepares.contested() { // Giving up a prepare is cheaper than waiting for a silent replica.
 				c.resumeAt = min(c.resumeAt, now.Add(2*c.roundTrip))
 			}
 			c.prepare(now, fx)
 			return
 		}
 		c.meet(i, held, a.Valued, a.Age)
-		c.undecided, c.claimed = max(c.undecided, a.Undecided), c.claimed.Older(a.Priority)
+		c.undecided, c.oldestPriority = max(c.undecided, a.Undecided), c.oldestPriority.Older(a.Priority)
 		c.prepares.tally.ack(i)
 		c.waiting = c.waiting.With(i)
 		if c.prepares.tally.verdict() == won {
@@ -172,13 +170,13 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 			c.found.TakeValue(held)
 			c.valued = true
 			c.decide(now, fx)
-		case err == nil: // it has a newer one by now
+		case err == nil: // The replica holds a newer version by now.
 			c.exceed(held.Timestamp, now, fx)
 		default:
 			c.fetches.fail(i, err)
 			c.fetch(now, fx)
 		}
-	case p == PhasePropose && c.stage >= proposerProposing: // a late failure still needs a hint
+	case p == PhasePropose && c.stage >= proposerProposing: // A late failure still needs a hint.
 		switch {
 		case err != nil:
 			c.proposals.fail(i, err)
@@ -201,7 +199,7 @@ func (c *proposer) outgoing(p Phase) *coord.Version {
 	return &coord.Version{Head: coord.Head{Timestamp: c.ballot.Timestamp, Writer: c.ballot.Writer}}
 }
 
-// fail ends the operation with an error. It is in doubt if a change was sent.
+// fail ends the operation with an error. The outcome is in doubt if a change was sent.
 func (c *proposer) fail(err error) {
 	c.stage, c.outcome, c.err = proposerEnded, coord.NotApplied, err
 	if len(c.attempts) > 0 {

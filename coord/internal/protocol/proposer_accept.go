@@ -5,9 +5,9 @@ import "github.com/pairdb/coordinator/coord"
 // propose sends a version under the ballot of the round.
 func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 	next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
-	c.proposals.open(c.Targets, c.at(max(c.level, coord.Quorum))) // one is not enough
+	c.proposals.open(c.Targets, c.at(max(c.level, coord.Quorum))) // Paxos needs a quorum even at level one.
 	if c.proposals.tally.verdict() == lost {
-		// Nothing is sent, because it could not succeed.
+		// Too few replicas are reachable, so the proposal is not sent.
 		c.stage, c.resumeAt = proposerPaused, c.deadline
 		c.lose(&c.proposals, "change", now, fx)
 		return
@@ -26,7 +26,7 @@ func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 	}
 }
 
-// conclude ends the round if its proposal is decided.
+// conclude ends the round once the proposal has won or lost.
 func (c *proposer) conclude(now Instant, fx *Effects) {
 	switch c.proposals.tally.verdict() {
 	case won:
@@ -36,7 +36,7 @@ func (c *proposer) conclude(now Instant, fx *Effects) {
 	}
 }
 
-// finish ends the operation, or leaves the rest to its owner.
+// finish ends a successful round. With an idempotency record, the owning Update may have to take the next step.
 func (c *proposer) finish() {
 	switch {
 	case c.ending:
@@ -48,7 +48,7 @@ func (c *proposer) finish() {
 	}
 }
 
-// proceed runs the decision that was held.
+// proceed carries out the decision, once the idempotency record contains the decision.
 func (c *proposer) proceed(now Instant, fx *Effects) {
 	c.cleared = true
 	next := c.next
@@ -71,8 +71,7 @@ func (c *proposer) result() *coord.Version {
 	return &c.found
 }
 
-// hint requests hints for the replicas that have missed the result of an operation that has
-// ended.
+// hint requests hints for the replicas that have missed the result of a successful operation.
 func (c *proposer) hint(fx *Effects) {
 	if c.err != nil {
 		return
@@ -83,7 +82,7 @@ func (c *proposer) hint(fx *Effects) {
 	}
 }
 
-// missed returns the replicas that may lack the result, if its value is known.
+// missed returns the replicas that may lack the result. The set is empty if the result's value is unknown.
 func (c *proposer) missed() (missed Set) {
 	switch {
 	case c.version.Exists():

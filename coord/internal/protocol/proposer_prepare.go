@@ -25,7 +25,7 @@ func (c *proposer) round(now Instant, fx *Effects) {
 	c.stage, c.hedged = proposerPreparing, false
 	c.heads, c.found, c.valued, c.age, c.version = [MaxTargets]coord.Head{}, coord.Version{}, true, 0, coord.Version{}
 	c.proposals, c.waiting, c.stale = quorumCall{}, 0, false
-	c.began, c.undecided, c.claimed = c.hlc.wall(), 0, coord.Priority{}
+	c.began, c.undecided, c.oldestPriority = c.hlc.wall(), 0, coord.Priority{}
 	c.prepares.open(c.Targets, c.at(coord.Quorum))
 	c.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
 	c.resumeAt = now.Add(c.roundTrip)
@@ -67,8 +67,7 @@ func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Durati
 	}
 }
 
-// committed reports whether as many replicas as the level needs, and at least a quorum, hold
-// exactly what was found.
+// committed reports whether as many replicas as the level needs, and at least a quorum, hold exactly c.found.
 func (c *proposer) committed() bool {
 	if mutant.Planted == mutant.RejectsUncommitted || !c.found.Exists() {
 		return true
@@ -82,7 +81,7 @@ func (c *proposer) committed() bool {
 	return t.verdict() == won
 }
 
-// decide acts on what a majority has returned.
+// decide chooses what the round proposes, after a majority has promised the ballot.
 func (c *proposer) decide(now Instant, fx *Effects) {
 	if c.found.Compare(&c.seen.Head) < 0 && mutant.Planted != mutant.LoserStays {
 		c.found, c.valued = c.seen, true
@@ -92,7 +91,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		c.valued = true
 	}
 	if c.found.Timestamp >= c.ballot.Timestamp && mutant.Planted != mutant.SameToken && mutant.Planted != mutant.BallotBelowHeld {
-		// Only the writers differ. The fencing token of a lease is a timestamp.
+		// A ballot that wins only by its writer is not enough: the fencing token of a lease is the timestamp alone.
 		c.exceed(c.found.Timestamp, now, fx)
 		return
 	}
@@ -108,7 +107,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	c.ending = c.hold && c.applied < 0 && len(c.attempts) > 0
 	if len(c.attempts) == 0 {
-		c.cleared = false // what the record contains was not sent
+		c.cleared = false // The decision in the idempotency record was never sent.
 	}
 	lock, relocks := c.found.Lock, false
 	if c.applied < 0 && !c.ending {
@@ -137,7 +136,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	// A lost attempt could still take effect, until a higher ballot is committed.
 	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RejectionKeepsProposal
-	if !relocks && settled && c.committed() && !c.mayReturn() {
+	if !relocks && settled && c.committed() && !c.mayBeExtended() {
 		c.finish()
 		c.release(fx)
 		return
@@ -165,8 +164,8 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	c.propose(again, now, fx)
 }
 
-// count returns the clock of the version to be proposed. A version that is sent again keeps
-// what its own clock counts.
+// count returns the vector clock of the version to be proposed. own is the clock that the version already has if
+// the version is sent again. The result includes own.
 func (c *proposer) count(own coord.Clock) coord.Clock {
 	id := c.ballot.Writer.ID
 	counter := max(c.ballot.Clock.Counter(id), c.found.Clock.Counter(id)+1, own.Counter(id))
@@ -184,7 +183,7 @@ func (c *proposer) fate(attempt *coord.Head) coord.Fate {
 	}
 }
 
-// fetch asks one holder of the version that was found for its value.
+// fetch asks one replica that holds c.found for the value.
 func (c *proposer) fetch(now Instant, fx *Effects) {
 	for i := range c.Targets {
 		if c.heads[i].Compare(&c.found.Head) == 0 && !c.fetches.asked.has(i) && !c.fetches.tally.no.has(i) {

@@ -19,21 +19,20 @@ func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
 		return
 	}
 	c.release(fx)
-	if !c.awaitsReplicas(q, now) { // otherwise the retry window wakes it
+	if !c.awaitsReplicas(q, now) { // An operation that waits for replicas is woken by the retry window.
 		c.fail(q.shortfall(what, c.ReplicaPlan))
 	}
 }
 
-// exceed ends a round whose ballot is not above a timestamp. The next one follows without a
-// pause, but as an event of its own, because all calls of one event carry the same ballot.
+// exceed ends a round whose ballot is not above a timestamp. The next round follows without a pause, but in a
+// separate event, because all calls of one event carry the same ballot.
 func (c *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
 	c.release(fx)
 	c.above = max(c.above, timestamp)
 	c.stage, c.resumeAt = proposerPaused, now
 }
 
-// backOff waits with exponential backoff and jitter, so that competing proposers do not
-// livelock.
+// backOff pauses with exponential backoff and jitter, so that competing proposers do not livelock.
 func (c *proposer) backOff(now Instant, fx *Effects) {
 	c.release(fx)
 	c.stage = proposerPaused
@@ -43,18 +42,17 @@ func (c *proposer) backOff(now Instant, fx *Effects) {
 	c.resumeAt = now.Add(time.Duration(spread) % longest)
 }
 
-// release lets others prepare the key at once.
+// release gives up the round's promises, so that other proposers can prepare the key at once.
 func (c *proposer) release(fx *Effects) {
 	for ; c.waiting != 0; c.waiting = c.waiting.without(c.waiting.first()) {
 		fx.call(coord.CallRelease, 0, phaseRelease, c.waiting.first())
 	}
 }
 
-// restart begins another round with the replicas of a newer ring, because both phases
-// must use the same ring.
+// restart begins another round with the replicas of a newer ring, because both phases must use the same ring.
 func (c *proposer) restart(now Instant, fx *Effects) {
 	c.stale = true
-	c.proposals, c.rejected, c.waiting = quorumCall{}, 0, 0 // they index the former targets
+	c.proposals, c.rejected, c.waiting = quorumCall{}, 0, 0 // These sets index the former targets.
 	if c.stage < proposerDecided && c.stage != proposerIdle {
 		c.round(now, fx)
 	}
@@ -79,7 +77,7 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 	case c.stage == proposerEnded:
 	case now >= c.deadline:
 		c.expire()
-	case c.outdated: // the newer ring may have other replicas
+	case c.outdated: // The proposer waits for the newer ring, which may have other replicas.
 	case c.retry.waits():
 		if c.retry.polls(now) {
 			c.round(now, fx)
@@ -93,13 +91,13 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 		c.lose(&c.proposals, "change", now, fx)
 	case c.stage == proposerPaused:
 		c.round(now, fx)
-	default: // too many replicas are silent
+	default: // Too many replicas are silent.
 		c.silence *= 2
 		c.round(now, fx)
 	}
 }
 
-// hedge asks one more replica for its promise, if there is one.
+// hedge asks one more replica for a promise, if an unasked replica is left.
 func (c *proposer) hedge(now Instant, fx *Effects) {
 	c.hedged = true
 	if i, ok := c.prepares.hedge(); ok {

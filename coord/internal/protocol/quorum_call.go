@@ -8,19 +8,17 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// quorumCall asks replicas in order of preference until enough have responded. It
-// first asks as many as are needed, then one more for each that fails, and one
-// more each time that a response is late.
+// quorumCall asks replicas in order of preference until enough have responded: first as many replicas as are
+// needed, then one more for each failure, and one more each time that a response is late.
 type quorumCall struct {
 	tally   tally
 	asked   Set
-	absent  Set // failed without having been reached, so they may be asked again
+	absent  Set // absent are the replicas that failed without being reached, and may be asked again.
 	errs    [MaxTargets]error
-	expired bool // the deadline has passed; replicas without a response count as failed
+	expired bool // expired is set after the deadline. Replicas without a response then count as failed.
 }
 
-// open starts a quorum call among the targets. Replicas that are known to be
-// unavailable count as failed.
+// open starts a quorum call among the targets. Replicas that are known to be unavailable count as failed.
 func (q *quorumCall) open(targets []Target, need groups) {
 	*q = quorumCall{tally: tally{groups: need}}
 	for i := range targets {
@@ -46,8 +44,7 @@ func (q *quorumCall) recoverable() bool {
 	return t.verdict() != lost
 }
 
-// readmit returns the absent replicas that can be reached again. From then on
-// they count as replicas that were never asked.
+// readmit returns the absent replicas that can be reached again, and marks these replicas as never asked.
 func (q *quorumCall) readmit(targets []Target) Set {
 	var back Set
 	for i := range targets {
@@ -62,9 +59,9 @@ func (q *quorumCall) readmit(targets []Target) Set {
 	return back
 }
 
-// preempted reports whether a replica has rejected a ballot, and whether one only waits for the
-// proposal of another operation. Enough replicas accept the next ballot if it is above a
-// timestamp. A single replica may want more, because its clock was wrong.
+// preempted reports whether a replica has rejected a ballot. busy is set if such a replica only waits for the
+// proposal of another operation. above is the timestamp that the next ballot must exceed for enough replicas to
+// accept. A single replica may demand more, because its clock was wrong.
 func (q *quorumCall) preempted() (preempted, busy bool, above int64) {
 	var wanted [MaxTargets]int64
 	for i := range q.errs {
@@ -87,16 +84,14 @@ func (q *quorumCall) preempted() (preempted, busy bool, above int64) {
 	return preempted, busy, above
 }
 
-// unasked returns the voters that were not asked and have neither agreed nor
-// failed.
+// unasked returns the voters that were not asked and have neither agreed nor failed.
 func (q *quorumCall) unasked() Set { return q.tally.voters() &^ q.asked &^ q.tally.yes &^ q.tally.no }
 
-// outstanding returns the replicas that were asked and have neither agreed nor
-// failed.
+// outstanding returns the replicas that were asked and have neither agreed nor failed.
 func (q *quorumCall) outstanding() Set { return q.asked &^ q.tally.yes &^ q.tally.no }
 
-// next chooses the next replica that must be asked, and marks it as asked. It
-// belongs to a group that would fall short even if all asked replicas agreed.
+// next chooses the next replica that must be asked, and marks the replica as asked. The replica belongs to a group
+// that would fall short even if all asked replicas agreed.
 func (q *quorumCall) next() (int, bool) {
 	var short Set
 	for _, g := range q.tally.groups {
@@ -107,7 +102,7 @@ func (q *quorumCall) next() (int, bool) {
 	return q.ask(short)
 }
 
-// spare chooses one more replica and marks it as asked.
+// spare chooses any unasked replica, and marks the replica as asked.
 func (q *quorumCall) spare() (int, bool) { return q.ask(q.tally.voters()) }
 
 // reserves returns the unasked voters of the groups that have not agreed yet.
@@ -120,11 +115,10 @@ func (q *quorumCall) reserves() (of Set) {
 	return of & q.unasked()
 }
 
-// hedge chooses one of the reserves and marks it as asked.
+// hedge chooses an unasked replica of a group that has not agreed yet, and marks the replica as asked.
 func (q *quorumCall) hedge() (int, bool) { return q.ask(q.reserves()) }
 
-// contested reports whether a replica has rejected a ballot. Unlike preempted, it does
-// not allocate.
+// contested reports whether a replica has rejected a ballot. Unlike preempted, contested does not allocate.
 func (q *quorumCall) contested() bool {
 	for left := q.tally.no &^ q.absent; left != 0; left = left.without(left.first()) {
 		if _, ok := errors.AsType[*coord.PreemptedError](q.errs[left.first()]); ok {
@@ -146,11 +140,10 @@ func (q *quorumCall) ask(of Set) (int, bool) {
 
 var errNoResponse = errors.New("no response in time")
 
-// shortfall returns the error of a quorum call that did not succeed. It describes
-// a group that falls short.
+// shortfall returns the error of a quorum call that did not succeed. The error describes a group that falls short.
 func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
 	at := -1
-	for i := range q.tally.groups { // preferably one that can no longer succeed
+	for i := range q.tally.groups { // A group that can no longer succeed is preferred.
 		g := &q.tally.groups[i]
 		switch short := (q.tally.yes & g.voters).size() < g.need; {
 		case short && (g.voters&^q.tally.no).size() < g.need:

@@ -8,56 +8,54 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Read is the state machine of a read. Like Write, it does no I/O.
+// Read is the state machine of a read.
 //
 //	asking -> [fetching ->] [writing back ->] [contending ->] responded [-> repairing]
 //	   ^----------- preempted ----'
 //
-// It asks the preferred replica for the whole version, and as many others as
-// the level needs for its head. If they agree, that is the response. If they do
-// not, the highest version must be on a majority before the read returns it.
-// Otherwise a later read might miss the version that this read has returned.
+// A read asks the preferred replica for the whole version, and as many further replicas as the level needs for the
+// head only. If the replicas agree, the read responds. Otherwise the highest version must be on a majority before
+// the read responds, or a later read might miss the version that this read has returned.
 type Read struct {
 	ReplicaPlan
 	hlc      *HLC
 	mode     ReadMode
-	wall     time.Time // when it began, by the wall clock; values that have expired by then are absent
+	wall     time.Time // wall is the time at which the read judges expiry, usually when the read began.
 	stage    readStage
-	began    Instant // the latest attempt
+	began    Instant // began is when the latest attempt began.
 	deadline Instant
 	hedgeAt  Instant
 	hedges   *hedgeBudget
-	overdue  bool // a replica is silent, so the next hedge needs no budget
-	// giveUp ends the stage's wait for silent replicas while it lacks its quorum, and
-	// linger the wait for the remaining ones once it has it.
+	overdue  bool // overdue is set if a replica is silent, so that the next hedge needs no budget.
+	// giveUp limits how long a stage without a quorum waits for silent replicas. linger limits how long a stage
+	// with a quorum waits for the remaining replicas.
 	giveUp, linger countdown
-	stragglers     Set // those that linger has waited for in vain
-	// awaitRepair makes the read wait until all stale replicas that it found
-	// are repaired, instead of a majority.
+	stragglers     Set // stragglers are the replicas that did not respond before linger ended.
+	// awaitRepair delays the response until all stale replicas that were found are repaired, instead of a majority.
 	awaitRepair bool
 	// transfer is set if the read exports or restores a version for a backup.
 	transfer *Transfer
 	headOnly bool
-	hurried  bool // stop waiting for more heads than the level needs, when restoring a version
+	hurried  bool // hurried is set once a restore stops waiting for more heads than the level needs.
 
 	asks   quorumCall
-	heads  [MaxTargets]coord.Head // what each replica holds at least
-	valued Set                    // asked for the value, and not failed yet
-	best   coord.Version          // the highest version found; its value only if value is set
-	value  bool                   // the value of best is known, or best is absent, a tombstone or stripped
+	heads  [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
+	valued Set                    // valued are the replicas that were asked for the value, and have not failed.
+	best   coord.Version          // best is the highest version found. best.Value is valid only if value is set.
+	value  bool                   // value is set if best.Value is known, or best is absent, a tombstone or stripped.
 	// passedOver is set if a higher version than best was reported too late to be considered.
-	passedOver bool
-	undecided  int64          // the highest that replicas have returned, see coord.Call.Undecided
-	claimed    coord.Priority // the oldest that they have returned
+	passedOver     bool
+	undecided      int64          // undecided is the highest coord.Call.Undecided that replicas have returned.
+	oldestPriority coord.Priority // oldestPriority is the oldest priority that replicas have returned.
 
-	fetches   quorumCall // who was asked for the value of best
-	repairs   quorumCall // who was sent best
-	sentLower Set        // those of repairs that were sent an earlier best
+	fetches   quorumCall // fetches tracks the replicas that were asked for the value of best.
+	repairs   quorumCall // repairs tracks the replicas that best was sent to.
+	sentLower Set        // sentLower are the replicas in repairs that were sent an earlier, lower best.
 	conflict  conflict
-	pending   int          // calls in flight, except those of proposer
-	rereads   int          // how often it began again because an update had preempted the write-back
-	preempted coord.Ballot // of the version that it had found before that
-	proposer  *proposer    // if beginning again did not help
+	pending   int          // pending counts the calls in flight, except the proposer's calls.
+	rereads   int          // rereads counts the restarts after an update had preempted the write-back.
+	preempted coord.Ballot // preempted identifies the version whose write-back was last preempted.
+	proposer  *proposer    // proposer is nil unless the read continues with rounds of Paxos.
 
 	result coord.ReadResult
 	err    error
@@ -69,34 +67,31 @@ const (
 	readAsking readStage = iota
 	readFetching
 	readWritingBack
-	readContending // as a part of a conditional operation
+	readContending // The read's proposer runs rounds of Paxos.
 	readResponded
 )
 
-// ReadOptions says what a read does besides returning a value. The zero value
-// is a client's read.
+// ReadOptions says what a read does besides returning a value. The zero value is a client's read.
 type ReadOptions struct {
 	Mode ReadMode
-	// AwaitRepair delays the response until all stale replicas that the read has
-	// found are repaired, instead of a majority.
+	// AwaitRepair delays the response until all stale replicas that were found are repaired, instead of a majority.
 	AwaitRepair bool
-	Transfer    *Transfer // may be nil
-	// HeadOnly omits the value, unless it must be written back.
+	Transfer    *Transfer // Transfer may be nil.
+	// HeadOnly omits the value, unless the version must be written back.
 	HeadOnly bool
-	// Priority is left on the replicas that are asked, for the time of ClaimFor.
+	// Priority asks younger requests to leave the key alone. The asked replicas remember Priority for PriorityFor.
 	Priority    coord.Priority
 	PriorityFor time.Duration
-	// At replaces the time at which the read judges expiry, unless it is zero.
+	// At is the time at which the read judges expiry. If At is zero, the read uses the time at which it began.
 	At time.Time
 }
 
-// Prepare sets up a zero read whose replica plan is filled in. Values that have
-// expired at wall are absent.
+// Prepare sets up a zero read whose replica plan is filled in. Values that have expired at wall count as absent.
 func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, options ReadOptions) {
 	env.hedges.earn()
 	r.hlc, r.hedges, r.deadline, r.wall = env.hlc, env.hedges, deadline, wall
 	r.mode, r.awaitRepair, r.transfer = options.Mode, options.AwaitRepair, options.Transfer
-	r.headOnly, r.claim, r.claimFor = options.HeadOnly, options.Priority, options.PriorityFor
+	r.headOnly, r.priority, r.priorityFor = options.HeadOnly, options.Priority, options.PriorityFor
 	if !options.At.IsZero() {
 		r.wall = options.At
 	}
@@ -105,7 +100,7 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 // Response returns the result of a read that has responded.
 func (r *Read) Response() (coord.ReadResult, error) { return r.result, r.err }
 
-// Decided implements Machine.
+// Decided returns the highest version found, and a pair of concurrent versions. Each result may be zero.
 func (r *Read) Decided() (version, winner, loser coord.Head) {
 	return r.best.Head, r.conflict.winner, r.conflict.loser
 }
@@ -131,20 +126,20 @@ func (r *Read) Start(now Instant, fx *Effects) {
 		if mutant.Planted == mutant.CopyFromOne {
 			r.asks.open(r.Targets, groups{{old.members, 1}})
 		}
-		// The old replicas have a vote, because they may have promised a higher ballot.
+		// The old replicas vote on the write-back, because an old replica may have promised a higher ballot.
 		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 	}
 	r.began, r.hedgeAt = now, now.Add(r.hedgeAfter)
-	r.value = true // the absent version has no value
+	r.value = true // best is still absent, so there is no value to fetch.
 	if r.restores() {
-		// The restored version is treated like one that a replica returned.
+		// The restored version is treated like a version that a replica returned.
 		r.best = *r.transfer.Restored
 	}
 	r.ask(now, fx)
 }
 
-// Restart starts again with the replicas in the replica plan, which may be those of a
-// newer ring. No response to an earlier call may follow.
+// Restart starts again with the replicas in the replica plan, which may come from a newer ring. The driver must
+// not pass in responses to earlier calls afterwards.
 func (r *Read) Restart(now Instant, fx *Effects) {
 	switch r.stage {
 	case readResponded:
@@ -164,7 +159,7 @@ func (r *Read) call(kind coord.CallKind, intent coord.Intent, p Phase, target in
 	fx.call(kind, intent, p, target)
 }
 
-// poll continues after a wait for replicas, which may be back.
+// poll continues after a wait for unreachable replicas, which may be back.
 func (r *Read) poll(now Instant, fx *Effects) {
 	r.asks.readmit(r.Targets)
 	r.fetches.readmit(r.Targets)
@@ -209,7 +204,7 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	if p >= PhasePrepare {
 		r.proposer.reply(p, i, a, now, fx)
 		r.conclude(fx)
-		if r.proposer.stage == proposerEnded { // what it has replaced may have left hints for an older version
+		if r.proposer.stage == proposerEnded { // Replicas that missed the result may have hints only for an older version.
 			r.proposer.hint(fx)
 		}
 		return
@@ -222,7 +217,7 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	switch p {
 	case phaseRead:
 		if err == nil {
-			r.undecided, r.claimed = max(r.undecided, a.Undecided), r.claimed.Older(a.Priority)
+			r.undecided, r.oldestPriority = max(r.undecided, a.Undecided), r.oldestPriority.Older(a.Priority)
 		}
 		r.readReply(i, held, err, now, fx)
 	case phaseFetch:
@@ -249,18 +244,17 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 		r.meet(i, held)
 		r.settleOnce(now, fx)
 	case readFetching:
-		// The response may still contain the value, even if a hedge or a fetch
-		// was faster.
+		// The response may still contain the value, even if a hedge or a fetch was faster.
 		if r.valued.has(i) && held.Compare(&r.best.Head) >= 0 {
 			r.meet(i, held)
 			r.settle(now, fx)
 			return
 		}
 		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
-		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter)) // it may replace a silent holder
+		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter)) // This replica may replace a silent holder of best.
 	case readWritingBack:
 		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
-		if r.mode != ModeRead { // include replicas whose response was not awaited
+		if r.mode != ModeRead { // Replicas that responded late are repaired, too.
 			r.repairStale(fx)
 		}
 	case readResponded:
@@ -269,8 +263,7 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 	}
 }
 
-// meet records a version that replica i holds. Its value is known if the
-// replica was asked for it.
+// meet records a version that replica i holds. The version includes the value if the replica was asked for the value.
 func (r *Read) meet(i int, held *coord.Version) {
 	r.conflict.note(&r.best.Head, &held.Head)
 	full := r.valued.has(i) || held.Tombstone || held.Stripped
@@ -286,8 +279,7 @@ func (r *Read) meet(i int, held *coord.Version) {
 	}
 }
 
-// holders returns the replicas that are known to hold best or a higher
-// version.
+// holders returns the replicas that are known to hold best or a higher version.
 func (r *Read) holders() Set {
 	var s Set
 	for i := range r.Targets {
@@ -301,8 +293,8 @@ func (r *Read) holders() Set {
 // stale returns the replicas that responded with less than best.
 func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
 
-// settleOnce settles a read as soon as its level is met. A read in another mode than ModeRead
-// waits for the other replicas first.
+// settleOnce calls settle as soon as enough replicas have responded for the level. A read in another mode than
+// ModeRead first waits for the other replicas.
 func (r *Read) settleOnce(now Instant, fx *Effects) {
 	if r.stage != readAsking || r.asks.tally.verdict() != won {
 		return
@@ -313,7 +305,7 @@ func (r *Read) settleOnce(now Instant, fx *Effects) {
 	r.settle(now, fx)
 }
 
-// settle takes the next step of a read whose level is met.
+// settle takes the next step after enough replicas have responded for the level.
 func (r *Read) settle(now Instant, fx *Effects) {
 	if !r.best.Exists() {
 		r.respond(fx)
@@ -323,12 +315,12 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.supersedes(&r.best.Head) {
-		// Only its ballot is higher, for example because it was restored, too.
+		// best is an older change than the restored version, but has a higher ballot, for example from another restore.
 		r.compete(0, now, fx)
 		return
 	}
-	if (r.restores() || r.headOnly && !r.mayReturn()) && r.stale() == 0 {
-		// Enough replicas hold it or a higher version, whatever its value is.
+	if (r.restores() || r.headOnly && !r.mayBeExtended()) && r.stale() == 0 {
+		// Enough replicas hold best or a higher version, and the value is not needed.
 		r.respond(fx)
 		return
 	}
@@ -342,7 +334,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.askRest(fx)
 		return
 	}
-	if r.mayReturn() {
+	if r.mayBeExtended() {
 		r.compete(0, now, fx)
 		return
 	}
@@ -354,7 +346,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.stale() == 0 {
-		// All replicas that responded hold it, and they are a majority.
+		// All replicas that responded hold best, and these replicas are a majority.
 		r.respond(fx)
 		return
 	}
@@ -363,14 +355,14 @@ func (r *Read) settle(now Instant, fx *Effects) {
 	r.writeBack(now, fx)
 }
 
-// enter begins a stage, with timers of its own.
+// enter begins a stage, and resets the timers.
 func (r *Read) enter(stage readStage, now Instant) {
 	r.stage, r.giveUp, r.linger = stage, 0, 0
 	r.hedgeAt = nextHedge(now, r.hedgeAfter)
 	r.overdue = true
 }
 
-// fetch asks one holder of best for its value.
+// fetch asks one replica that holds best for the value.
 func (r *Read) fetch(now Instant, fx *Effects) {
 	candidates := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no
 	if candidates == 0 {
@@ -407,7 +399,6 @@ func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx
 	}
 }
 
-// outgoing implements Machine.
 func (r *Read) outgoing(p Phase) *coord.Version {
 	if p >= PhasePrepare {
 		return r.proposer.outgoing(p)
@@ -433,7 +424,7 @@ func (r *Read) respond(fx *Effects) {
 	} else {
 		r.result, r.err = coord.ReadResult{Change: r.best.Change(), Now: r.wall}, coord.ErrKeyNotFound
 	}
-	r.result.Lock, r.result.Priority = r.best.Lock, r.claimed
+	r.result.Lock, r.result.Priority = r.best.Lock, r.oldestPriority
 	r.stage = readResponded
 	fx.Respond = true
 }
@@ -444,8 +435,7 @@ func (r *Read) fail(err error, fx *Effects) {
 	fx.Respond = true
 }
 
-// askRest asks the other replicas after a read at level one has responded, to
-// compare them.
+// askRest asks the remaining replicas after a read at level one has responded, in order to find stale replicas.
 func (r *Read) askRest(fx *Effects) {
 	for {
 		i, ok := r.asks.spare()
@@ -481,7 +471,7 @@ func (r *Read) Wake(now Instant, fx *Effects) {
 		r.conclude(fx)
 	case now >= r.deadline:
 		r.expire(fx)
-	case r.outdated: // the newer ring may have other replicas
+	case r.outdated: // The read waits for the newer ring, which may have other replicas.
 	case r.retry.waits():
 		if r.retry.polls(now) {
 			r.poll(now, fx)
@@ -502,7 +492,7 @@ func (r *Read) expire(fx *Effects) {
 		r.fail(r.fetches.shortfall("read", &r.ReplicaPlan), fx)
 	case readWritingBack:
 		if r.repairs.tally.verdict() == won {
-			r.respond(fx) // only awaitRepair has delayed it
+			r.respond(fx) // Only awaitRepair has delayed the response.
 			return
 		}
 		r.fail(r.repairs.shortfall("write back for read", &r.ReplicaPlan), fx)

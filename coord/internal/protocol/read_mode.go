@@ -2,15 +2,13 @@ package protocol
 
 import "github.com/pairdb/coordinator/coord"
 
-// Transfer carries a version from or to a read: the version to restore, or the
-// version that it found.
+// Transfer carries a version to restore into a read, and the version that was found out of the read.
 type Transfer struct {
-	Restored *coord.Version // nil for an export
+	Restored *coord.Version // Restored is the version to restore, or nil for an export.
 	Version  coord.Version
-	Sent     bool // to at least one replica
-	Complete bool // all replicas have responded, and none with a higher version
-	// Stale is set if a replica that has responded still lacks the version. A read succeeds
-	// with a quorum.
+	Sent     bool // Sent is set if the read has sent Version to a replica, or has run Paxos.
+	Complete bool // Complete is set if all replicas have responded, none with a higher version.
+	// Stale is set if a replica that has responded still lacks Version. The read succeeds anyway with a quorum.
 	Stale bool
 }
 
@@ -19,14 +17,14 @@ func (r *Read) fillTransfer() {
 	t := r.transfer
 	t.Version, t.Sent = r.best, r.repairs.asked != 0 || r.proposer != nil
 	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets)) && !r.passedOver
-	// A proposer leaves hints for the replicas that it misses.
+	// A proposer leaves hints for the replicas that miss the version.
 	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0
 }
 
 // restores reports whether the read restores a version.
 func (r *Read) restores() bool { return r.transfer != nil && r.transfer.Restored != nil }
 
-// supersedes reports whether the read restores a later change than that of a version.
+// supersedes reports whether the read restores a change that is later than the change in h.
 func (r *Read) supersedes(h *coord.Head) bool {
 	return r.restores() && h.Origin() < r.transfer.Restored.Origin()
 }
@@ -37,15 +35,12 @@ type ReadMode uint8
 const (
 	// ModeRead is a plain read.
 	ModeRead ReadMode = iota
-	// ModeCopy writes the highest version to a quorum of the future
-	// replicas, and to all others of them that respond. From the current
-	// replicas it needs only enough responses that every quorum includes one of
-	// them.
+	// ModeCopy writes the highest version to a quorum of the future replicas, and to every other future replica
+	// that responds. From the current replicas, the read needs only a set of responses that intersects every quorum.
 	ModeCopy
 	// ModeRepair writes the highest version to every replica that responds.
 	ModeRepair
-	// ModeRestore writes a version from a backup, or a higher one that
-	// replicas hold, to a quorum of the replicas and to all others that
-	// respond.
+	// ModeRestore writes a version from a backup, or a higher version that replicas hold, to a quorum of the
+	// replicas and to every other replica that responds.
 	ModeRestore
 )

@@ -7,9 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// writeBack sends best to the stale replicas, and also to the others if the
-// stale ones are not enough for a majority. The read responds when a majority
-// holds it.
+// writeBack sends best to the stale replicas, and also to further replicas if a majority needs more. The read
+// responds when a majority holds best.
 func (r *Read) writeBack(now Instant, fx *Effects) {
 	r.repairStale(fx)
 	for {
@@ -76,11 +75,11 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 	}
 }
 
-// committed reports whether so many replicas hold exactly best that it cannot disappear.
+// committed reports whether so many replicas hold exactly best that the version cannot be lost.
 func (r *Read) committed() bool {
 	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked &^ r.sentLower}
 	if r.mode == ModeCopy {
-		// Until the change ends, every prepare asks a quorum of the old replicas, and finds it.
+		// Until the topology change ends, every Paxos prepare asks a quorum of the old replicas, and so finds best.
 		t.groups = groups{{r.sets[0].members, r.sets[0].fence}}
 	}
 	for i := range r.Targets {
@@ -91,8 +90,7 @@ func (r *Read) committed() bool {
 	return t.verdict() == won
 }
 
-// insist sends best again to the replicas that rejected it because of a promise, once it is
-// known to be committed.
+// insist sends best again to the replicas that rejected best because of a promise, once best is known to be committed.
 func (r *Read) insist(fx *Effects) {
 	for i := range r.Targets {
 		if preempted := (*coord.PreemptedError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &preempted) && r.committed() {
@@ -103,25 +101,23 @@ func (r *Read) insist(fx *Effects) {
 }
 
 const (
-	// maxRereads is how often a read begins again before it competes with updates for a ballot.
+	// maxRereads is how often a preempted read begins again before competing with updates for a ballot.
 	maxRereads = 3
-	// rereadReserve is how many attempts like the last one must fit into the remaining
-	// time, so that enough is left to compete.
+	// rereadReserve keeps time for Paxos: a read begins again only if this many attempts like the last attempt fit
+	// into the remaining time.
 	rereadReserve = 16
 )
 
-// mayReread reports whether a preempted read may begin again. Only ModeRead may: in other modes
-// it must settle the version that it has found. If a read finds the same version
-// twice, nobody else is about to settle it.
+// mayReread reports whether a preempted read may begin again. Only ModeRead may, because the other modes must
+// commit the version that was found. If a read finds the same version twice, nobody else is about to commit that version.
 func (r *Read) mayReread(now Instant) bool {
 	return r.mode == ModeRead && r.pending == 0 && r.best.Ballot() != r.preempted &&
 		r.rereads < maxRereads && rereadReserve*(now-r.began) < r.deadline-now
 }
 
-// contend continues a read whose write-back was rejected because of a conditional change.
-// It reports false if that is not so. Usually the change is committed a moment later, so
-// the read begins again, which holds nobody up. As a last resort it becomes a conditional
-// operation that changes nothing.
+// contend continues a read whose write-back was rejected because of a conditional change, and reports false if
+// there was no such rejection. Usually the change is committed a moment later, so the read begins again, which
+// delays nobody else. As a last resort the read becomes a conditional operation that changes nothing.
 func (r *Read) contend(now Instant, fx *Effects) bool {
 	preempted, _, above := r.repairs.preempted()
 	if !preempted {
@@ -136,7 +132,7 @@ func (r *Read) contend(now Instant, fx *Effects) bool {
 	return true
 }
 
-// compete continues as a conditional operation whose ballots are above a timestamp.
+// compete continues the read with rounds of Paxos, whose ballots are above the given timestamp.
 func (r *Read) compete(above int64, now Instant, fx *Effects) {
 	r.stage = readContending
 	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r, deadline: r.deadline, roundTrip: r.hedgeAfter,
@@ -148,11 +144,10 @@ func (r *Read) compete(above int64, now Instant, fx *Effects) {
 	r.conclude(fx)
 }
 
-// needsValue implements chooser.
 func (r *Read) needsValue() bool { return true }
 
-// choose implements chooser. Only a version from a backup replaces what was found, if it is
-// newer. Under a lock that is unknown, because the transaction may have committed a change.
+// choose keeps the found version, unless the read restores a later change from a backup. A locked version is always
+// kept, because the lock's transaction may have committed an even later change.
 func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choice) {
 	if !r.supersedes(&found.Head) || found.Lock != nil && mutant.Planted != mutant.RestoreOverLock {
 		return coord.Version{}, keepVersion
@@ -162,7 +157,7 @@ func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choi
 	return restored, changeValue
 }
 
-// conclude ends the read if its conditional operation has ended.
+// conclude ends the read if the proposer has ended.
 func (r *Read) conclude(fx *Effects) {
 	c := r.proposer
 	switch {
@@ -175,8 +170,7 @@ func (r *Read) conclude(fx *Effects) {
 	}
 }
 
-// checkBackground repairs stale replicas after the response, once all replicas
-// that were asked have responded or failed.
+// checkBackground repairs stale replicas after the response, once all asked replicas have responded or failed.
 func (r *Read) checkBackground(fx *Effects) {
 	if r.stage != readResponded {
 		return

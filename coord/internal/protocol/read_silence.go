@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// hedge asks one more replica, so that the stage can end without the slow ones.
+// hedge asks one more replica, so that the stage can end without the slow replicas.
 func (r *Read) hedge(now Instant, fx *Effects) {
 	r.hedgeAt = Never
 	if r.stage == readAsking && r.restores() {
@@ -33,7 +33,7 @@ func (r *Read) hedge(now Instant, fx *Effects) {
 		return
 	}
 	if !r.overdue && !r.hedges.take() {
-		// As in Write.Wake, a silent replica needs no budget.
+		// The budget is used up. After SilentAfter the slow replica counts as silent, and the hedge needs no budget.
 		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
 		return
 	}
@@ -54,10 +54,9 @@ func (r *Read) askValue(i int, fx *Effects) {
 	r.call(coord.CallRead, 0, phaseRead, i, fx)
 }
 
-// bypassHolders continues a read whose holders of best have fallen silent before they sent its
-// value. It asks the other replicas. If these meet the level without having best, it
-// continues as if the responses of the holders had been lost. That is safe, because best was
-// neither returned nor sent to anybody.
+// bypassHolders continues a read after all replicas that hold best have fallen silent before sending the value.
+// The read asks the other replicas. If the other replicas meet the level without having best, the read continues as
+// if the holders' responses had been lost. That is safe, because best was neither returned nor sent to anybody.
 func (r *Read) bypassHolders(now Instant, fx *Effects) {
 	if !r.giveUp.lasts(now, RequestStragglerWait) {
 		others := r.asks.tally
@@ -73,7 +72,7 @@ func (r *Read) bypassHolders(now Instant, fx *Effects) {
 	}
 }
 
-// forgetHolders makes best the highest version of the replicas that do not hold it.
+// forgetHolders marks the replicas that hold best as failed, and makes best the highest version of the other replicas.
 func (r *Read) forgetHolders() {
 	silent := r.holders()
 	r.asks.tally.yes &^= silent
@@ -101,8 +100,8 @@ func (r *Read) stopWaiting(now Instant, fx *Effects) {
 	}
 }
 
-// lingers reports whether a stage that has its quorum still waits for the outstanding replicas.
-// Their calls take effect even if it does not.
+// lingers reports whether a stage that has a quorum still waits for the outstanding replicas. The outstanding
+// calls take effect even if the stage stops waiting.
 func (r *Read) lingers(outstanding Set, now Instant) bool {
 	if r.mode == ModeCopy && r.stage == readAsking && r.sets[0].lossy {
 		return outstanding != 0
@@ -128,8 +127,8 @@ func (r *Read) stragglerWait() time.Duration {
 	return RequestStragglerWait
 }
 
-// WaitedInVain returns how long the read has waited in vain for target i after it had its
-// quorum, or 0. The driver passes that to later reads as Target.Lag.
+// WaitedInVain returns how long the read has waited without success for target i after having a quorum, or 0.
+// The driver passes the duration to later reads as Target.Lag.
 func (r *Read) WaitedInVain(i int) time.Duration {
 	if !r.stragglers.has(i) {
 		return 0

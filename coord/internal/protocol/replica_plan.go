@@ -8,16 +8,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Target is one replica of an operation's key. Targets are in order of
-// preference.
+// Target is one replica of an operation's key. Targets are in order of preference.
 type Target struct {
 	Node string
-	Down error // why it should not be asked, or nil
-	// Lag is how long a recent read has waited for it in vain (see Read.WaitedInVain), or 0.
+	Down error // Down is why the replica should not be asked, or nil.
+	// Lag is how long a recent read has waited for the replica without success (see Read.WaitedInVain), or 0.
 	Lag time.Duration
 }
 
-// ReplicaPlan is the key of an operation, with the replicas that it may ask.
+// ReplicaPlan is the key of an operation, with the replicas that the operation may ask.
 type ReplicaPlan struct {
 	keyspace string
 	key      string
@@ -28,49 +27,48 @@ type ReplicaPlan struct {
 	Targets  []Target
 	// hedgeAfter is how long to wait for a response before one more replica is asked.
 	hedgeAfter time.Duration
-	// sets contains the key's replicas and, while a topology change moves the
-	// key, its future replicas. Otherwise the second set is empty.
+	// sets[0] holds the key's current replicas. sets[1] holds the future replicas while a topology change moves the
+	// key, and is empty otherwise.
 	sets     [2]ReplicaSet
-	outdated bool // a replica knows a newer ring
+	outdated bool // outdated is set if a replica knows a newer ring.
 	retry    retryWindow
-	// claim is sent with each read, and lasts for claimFor.
-	claim    coord.Priority
-	claimFor time.Duration
+	// priority is sent with each call that reads, and replicas remember the priority for priorityFor.
+	priority    coord.Priority
+	priorityFor time.Duration
 }
 
-// NewReplicaPlan returns a plan without replicas. The operation may wait for unreachable
-// replicas, but not beyond due, the time at which its caller wants the response.
+// NewReplicaPlan returns a plan without replicas. The operation may wait for unreachable replicas, but not beyond
+// due, the time at which the caller wants the response.
 func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, due Instant) ReplicaPlan {
 	return ReplicaPlan{keyspace: keyspace, key: key, token: token, level: level, retry: retryWindow{due: due}}
 }
 
-// Place sets the replicas of the ring of an epoch. The sets contain indexes of targets.
+// Place sets the replicas that the ring of an epoch has chosen. The sets contain indexes of targets.
 // One more replica is asked if a response takes longer than hedgeAfter.
 func (s *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
 	s.Epoch, s.rf, s.Targets, s.sets, s.hedgeAfter, s.outdated = epoch, rf, targets, sets, hedgeAfter, false
-	s.retry.pollAt = 0 // the pause was for other replicas
+	s.retry.pollAt = 0 // A pause for the former replicas ends.
 }
 
 // Outdate records that a replica knows a newer ring. The operation asks nothing new
 // until the driver calls Place and Machine.Restart.
 func (s *ReplicaPlan) Outdate() { s.outdated = true }
 
-// Waiting reports whether the operation waits for unreachable replicas. The driver
-// must then update the targets before it wakes the operation.
+// Waiting reports whether the operation waits for unreachable replicas. The driver must then update Targets before
+// waking the operation.
 func (s *ReplicaPlan) Waiting() bool { return s.retry.waits() && !s.outdated }
 
 // Waited reports whether the operation has ever waited for unreachable replicas.
 func (s *ReplicaPlan) Waited() bool { return s.retry.ends != 0 }
 
-// awaitsReplicas reports whether the operation waits for absent replicas, because a
-// quorum call has too few others. If not, the operation must fail.
+// awaitsReplicas reports whether the operation waits for absent replicas, without which q cannot succeed.
+// If the result is false, the operation must fail.
 func (s *ReplicaPlan) awaitsReplicas(q *quorumCall, now Instant) bool {
 	return q.recoverable() && s.retry.lasts(now)
 }
 
-// Counts reports whether the response to a call counts. The call was made with
-// ring number made, and the operation now uses ring number now. A phase counts
-// responses of one ring only.
+// Counts reports whether the driver may pass the response to a call to the machine, because a phase counts responses
+// of one ring only. The driver numbers the rings that an operation uses: made is the call's number, now the current.
 func (s *ReplicaPlan) Counts(made, now uint32) bool {
 	if mutant.Planted == mutant.MixedEpochs {
 		return true
@@ -81,8 +79,8 @@ func (s *ReplicaPlan) Counts(made, now uint32) bool {
 // joint reports whether the key's replicas are changing.
 func (s *ReplicaPlan) joint() bool { return s.sets[1].members != 0 }
 
-// at returns what a phase needs at a level. At one, a single response from the
-// current replicas is enough. At other levels, both sets must respond.
+// at returns the votes that a phase needs at a level. At level one, a single response from the current replicas is
+// enough. At other levels, both replica sets must respond.
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	for i := range s.sets {
 		set := &s.sets[i]

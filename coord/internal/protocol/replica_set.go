@@ -5,9 +5,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Needed returns how many of rf replicas a level requires. It depends on the
-// replication factor, not on the number of existing nodes: with too few nodes
-// a majority cannot be reached, instead of becoming smaller.
+// Needed returns how many of rf replicas a level requires. The result depends on the replication factor, not on the
+// number of existing nodes: with too few nodes a majority cannot be reached, instead of becoming smaller.
 func Needed(l coord.Level, rf int) int {
 	switch l {
 	case coord.One:
@@ -18,19 +17,17 @@ func Needed(l coord.Level, rf int) int {
 	return coord.Majority(rf)
 }
 
-// Fence returns the smallest number of a key's replicas that always includes a
-// member of every quorum. Members is the number of existing replicas, and rf
-// the replication factor. The result is 0 if there are too few members for a
-// quorum.
+// Fence returns the smallest number of a key's replicas that always includes a member of every quorum. members is the
+// number of existing replicas, and rf the replication factor. The result is 0 if there are too few members for a quorum.
 func Fence(members, rf int) int { return max(members-rf/2, 0) }
 
 // ReplicaSet is one replica set among an operation's targets.
 type ReplicaSet struct {
 	members Set
-	quorum  int  // how many of them an operation needs
-	all     int  // how many of them the level all needs
-	fence   int  // the smallest number of them that intersects every quorum
-	lossy   bool // quorums need not intersect, so each response may contain the only copy of a version
+	quorum  int  // quorum is how many members a quorum operation needs.
+	all     int  // all is how many members the level all needs.
+	fence   int  // fence is the smallest number of members that intersects every quorum.
+	lossy   bool // lossy is set if quorums need not intersect, so any member may hold the only copy of a version.
 }
 
 // NewReplicaSet returns the replica set of a key with rf replicas.
@@ -38,17 +35,15 @@ func NewReplicaSet(members Set, rf int) ReplicaSet {
 	return ReplicaSet{members: members, quorum: coord.Majority(rf), all: rf, fence: Fence(members.size(), rf)}
 }
 
-// AnyMember returns the set with quorums of one member, for a change that accepts
-// data loss.
+// AnyMember returns the set with quorums of one member, for a topology change that accepts data loss.
 func (s ReplicaSet) AnyMember() ReplicaSet {
 	s.quorum, s.lossy = min(1, s.members.size()), true
 	s.fence = s.quorum
 	return s
 }
 
-// Survivors returns the set after members were lost for good. Of is
-// the number of members before. Every version that a quorum of them held is on
-// at least one of as many survivors as the fence of the former members.
+// Survivors returns the set with the quorum that applies after members were lost for good. The argument "of" is the
+// former number of members. Any Fence(of, rf) survivors together hold every version that a former quorum held.
 func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {
 	s.quorum, s.all = min(Fence(of, rf), s.members.size()), s.members.size()
 	if mutant.Planted == mutant.SurvivorsTooFew {

@@ -2,31 +2,29 @@ package protocol
 
 import "time"
 
-// An operation waits for a moment if it fails only because replicas cannot be
-// reached. A restart of a node therefore costs time, and causes no errors. As
-// long as other replicas can respond, nothing waits.
+// An operation that would fail only because replicas cannot be reached waits for a moment. A restart of a node
+// therefore costs time, and causes no errors. As long as enough other replicas can respond, nothing waits.
 
 const (
-	// RetryLimit is how long one operation waits in total.
+	// RetryLimit is how long one operation waits for unreachable replicas in total.
 	RetryLimit = time.Second
-	// responseMargin is how long before its caller's deadline an operation stops
-	// waiting, so that the caller still receives the reason.
+	// responseMargin is how long before the caller's deadline an operation stops waiting for unreachable replicas, so
+	// that the caller still receives the reason for the failure.
 	responseMargin = 10 * time.Millisecond
-	// A waiting operation looks for its replicas after pollMin, and then after
-	// pauses that double up to PollMax.
+	// A waiting operation looks for unreachable replicas after pollMin, and then after pauses that double up to PollMax.
 	pollMin = 5 * time.Millisecond
 	PollMax = 50 * time.Millisecond
 )
 
-// retryWindow is how an operation waits for replicas.
+// retryWindow times an operation's wait for unreachable replicas.
 type retryWindow struct {
-	due    Instant // when the caller wants the response; 0: do not wait
-	ends   Instant // when the operation fails instead; 0: it has not waited yet
-	pollAt Instant // when it looks for the replicas again; 0: it does not wait
+	due    Instant // due is when the caller wants the response. With 0, the operation never waits.
+	ends   Instant // ends is when the operation stops waiting and fails, or 0 before the first wait.
+	pollAt Instant // pollAt is when the operation looks for the replicas again, or 0 between waits.
 	pause  time.Duration
 }
 
-// lasts reports whether the operation waits. Otherwise it must fail.
+// lasts reports whether the operation may go on waiting, and schedules the next poll. Otherwise the operation must fail.
 func (p *retryWindow) lasts(now Instant) bool {
 	if p.ends == 0 {
 		p.ends = min(now.Add(RetryLimit), p.due.Add(-responseMargin))
@@ -44,7 +42,7 @@ func (p *retryWindow) lasts(now Instant) bool {
 
 func (p *retryWindow) waits() bool { return p.pollAt != 0 }
 
-// polls ends the pause if it is over, and reports whether it is.
+// polls reports whether the pause is over, and if so clears the pause.
 func (p *retryWindow) polls(now Instant) bool {
 	if now < p.pollAt {
 		return false

@@ -6,23 +6,22 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Snapshot is a read-only picture of a state machine, for checkers of invariants.
-// A driver does not need it.
+// Snapshot is a read-only picture of a state machine, for checkers of invariants. A driver needs no Snapshot.
 type Snapshot struct {
-	// Version is the version of a write, or the highest one that a read has found.
+	// Version is the version of a write, or the highest version that a read has found.
 	Version *coord.Version
 	// Wall is the time at which a read judges expiry.
 	Wall time.Time
 
-	ClocksKnown bool // enough replicas have told a write what they hold
-	Duplicate   bool // a write has adopted the version of an earlier attempt
-	FromRecord  bool // a write has responded from its idempotency record alone
+	ClocksKnown bool // ClocksKnown is set once enough replicas have reported their versions to a write.
+	Duplicate   bool // Duplicate is set if a write has adopted the version of an earlier attempt.
+	FromRecord  bool // FromRecord is set if a write has responded from the idempotency record alone.
 
-	// Ballot belongs to the latest Paxos round. It is zero if there was none.
+	// Ballot is the ballot of the latest Paxos round, or zero if there was no round.
 	Ballot         coord.Ballot
 	ProposerFailed bool
-	// Proposed contains the requests of an update whose latest round proposes
-	// a change, and Results what they get if it is accepted.
+	// Proposed contains the requests of an update whose latest round proposes a change. Results contains the results
+	// that these requests get if the proposal is accepted.
 	Proposed []*UpdateRequest
 	Results  []coord.UpdateResult
 }
@@ -33,21 +32,21 @@ func (s *Snapshot) addProposer(p *proposer) {
 	}
 }
 
-// Snapshot implements Machine.
+// Snapshot returns the state of the write.
 func (w *Write) Snapshot() Snapshot {
 	s := Snapshot{Version: &w.version, ClocksKnown: w.clocksOK, Duplicate: w.duplicate, FromRecord: w.noted == coord.RecordDone && w.sends.asked == 0}
 	s.addProposer(w.proposer)
 	return s
 }
 
-// Snapshot implements Machine.
+// Snapshot returns the state of the read.
 func (r *Read) Snapshot() Snapshot {
 	s := Snapshot{Version: &r.best, Wall: r.wall}
 	s.addProposer(r.proposer)
 	return s
 }
 
-// Snapshot implements Machine.
+// Snapshot returns the state of the update.
 func (e *Update) Snapshot() Snapshot {
 	s := Snapshot{Version: e.proposer.result()}
 	s.addProposer(&e.proposer)

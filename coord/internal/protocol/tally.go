@@ -10,13 +10,12 @@ import (
 type verdict uint8
 
 const (
-	pending verdict = iota // more responses may decide it
+	pending verdict = iota // More responses are needed.
 	won
-	lost // too few replicas can still agree
+	lost // Too few replicas can still agree.
 )
 
-// MaxTargets is the maximum number of replicas of one operation. A set of
-// them is a bit mask.
+// MaxTargets is the maximum number of replicas of one operation. A Set has one bit for each target.
 const MaxTargets = 2 * coord.MaxReplicationFactor
 
 // Set is a set of an operation's replicas, by index.
@@ -25,36 +24,32 @@ type Set uint32
 // FirstN returns the set of the indexes below n.
 func FirstN(n int) Set { return Set(1)<<n - 1 }
 
-// has reports whether s contains i.
 func (s Set) has(i int) bool { return s&(1<<i) != 0 }
 
-// With returns s with i.
+// With returns the union of s and index i.
 func (s Set) With(i int) Set { return s | 1<<i }
 
-// without returns s without i.
 func (s Set) without(i int) Set { return s &^ (1 << i) }
 func (s Set) size() int         { return bits.OnesCount32(uint32(s)) }
 
-// first returns the lowest index of a set that is not empty. Targets are in
-// order of preference, so this is the one to ask first.
+// first returns the lowest index of a set that is not empty, which is the set's most preferred target.
 func (s Set) first() int { return bits.TrailingZeros32(uint32(s)) }
 
-// group is a set of voters, of whom need must agree. The zero group always
-// agrees.
+// group is a set of voters, and the number of voters that must agree. The zero group always agrees.
 type group struct {
 	voters Set
 	need   int
 }
 
-// groups is what a phase needs. While a topology change moves the key, the
-// current and the future replicas must agree separately.
+// groups are the votes that a phase needs. While a topology change moves the key, the current and the future
+// replicas must agree separately.
 type groups [2]group
 
 // voters returns all replicas that may be asked.
 func (g *groups) voters() Set { return g[0].voters | g[1].voters }
 
-// tally counts the responses of one phase. Each replica counts once in each
-// group. Its first yes is final: a later no changes nothing.
+// tally counts the responses of one phase. Each replica counts once in each group. A replica's first yes is final:
+// a later no changes nothing.
 type tally struct {
 	groups
 	yes Set

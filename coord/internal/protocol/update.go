@@ -7,24 +7,23 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Update is the state machine of conditional operations on one key. It runs several
-// at once: their functions run one after another on the value that was found, and the
-// result is written once.
+// Update is the state machine of conditional operations on one key. An Update runs several requests at once: the
+// requests' functions run one after another on the value that was found, and the result is written once.
 type Update struct {
 	ReplicaPlan
 	proposer   proposer
 	requests   []*UpdateRequest
-	results    []coord.UpdateResult   // by request, of the last round
-	sent       [][]coord.UpdateResult // by attempt of the proposer
+	results    []coord.UpdateResult   // results[i] is the result of requests[i] in the last round.
+	sent       [][]coord.UpdateResult // sent[i] holds the results that belong to proposer.attempts[i].
 	done       bool
-	idempotent *idempotentUpdate // nil without an idempotency key
+	idempotent *idempotentUpdate // idempotent is nil without an idempotency key.
 }
 
 // Plan implements Machine.
 func (e *Update) Plan() *ReplicaPlan { return &e.ReplicaPlan }
 
-// Prepare sets up a zero update whose replica plan is filled in. A request with an
-// idempotency key must be the only one; attempt is used only then.
+// Prepare sets up a zero update whose replica plan is filled in. A request with an idempotency key must be the only
+// request. attempt is used only for such a request.
 func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRequest, attempt coord.AttemptID) {
 	env.hedges.earn()
 	e.requests = requests
@@ -34,8 +33,8 @@ func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRe
 	}
 }
 
-// Response returns the requests of an update that has responded, and either a
-// result for each of them or a *coord.WriteError for all.
+// Response returns the requests of an update that has responded, and either a result for each request or one
+// *coord.WriteError for all requests.
 func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
 	if c := &e.proposer; c.err != nil {
 		return e.requests, nil, &coord.WriteError{Outcome: c.outcome, Err: c.err}
@@ -50,7 +49,7 @@ func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
 	return e.requests, e.results, nil
 }
 
-// Decided implements Machine.
+// Decided returns the version that the key has after the update. An update reports no concurrent versions.
 func (e *Update) Decided() (version, winner, loser coord.Head) {
 	return e.proposer.result().Head, coord.Head{}, coord.Head{}
 }
@@ -106,10 +105,8 @@ func (e *Update) Cancel(err error, fx *Effects) {
 	e.settle(fx)
 }
 
-// outgoing implements Machine.
 func (e *Update) outgoing(p Phase) *coord.Version { return e.proposer.outgoing(p) }
 
-// needsValue implements chooser.
 func (e *Update) needsValue() bool {
 	for _, t := range e.requests {
 		if t.Request.NeedsValue {
@@ -119,7 +116,7 @@ func (e *Update) needsValue() bool {
 	return false
 }
 
-// choose implements chooser.
+// choose runs the functions of the requests in order, each on the result of the previous function.
 func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice) {
 	wall := e.proposer.hlc.wall()
 	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Age: e.proposer.age}
@@ -137,7 +134,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	next.Lock = found.Lock
 	e.results = make([]coord.UpdateResult, len(e.requests))
 	for i, t := range e.requests {
-		if state.Lock, state.Priority = next.Lock, e.proposer.claimed; mutant.Planted == mutant.BatchHidesLock {
+		if state.Lock, state.Priority = next.Lock, e.proposer.oldestPriority; mutant.Planted == mutant.BatchHidesLock {
 			state.Lock = found.Lock
 		}
 		if t.blockedBy(&state) {
@@ -175,7 +172,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	return next, how
 }
 
-// notNil keeps an empty value from passing for one that was not fetched.
+// notNil returns an empty value as a non-nil slice, because nil means that the value was not fetched.
 func notNil(value []byte) []byte {
 	if value == nil {
 		return []byte{}
@@ -183,8 +180,8 @@ func notNil(value []byte) []byte {
 	return value
 }
 
-// settle ends the operation if its conditional part has ended. Replicas that have missed the
-// result get hints, and so do those that are found to have missed it later.
+// settle ends the update if the proposer has ended. Replicas that have missed the result get hints, even if a failure
+// is reported only after the response.
 func (e *Update) settle(fx *Effects) {
 	e.conclude(fx)
 	if e.done {

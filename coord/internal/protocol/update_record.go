@@ -7,23 +7,22 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// idempotentUpdate is what an update with an idempotency key remembers. Such an update
-// has one request. Its idempotency record contains each decision before it is applied: the
-// version to be proposed, or the rejection. A later attempt looks for that version
-// instead of making its own. Only if it can never take effect, the record is retracted
-// and the update begins again.
+// idempotentUpdate is the state of an update with an idempotency key. Such an update has one request. The idempotency
+// record receives each decision before the decision is applied: the version to be proposed, or the rejection. A later
+// attempt looks for that version instead of making a new version. Only if the version can never take effect, the
+// record is retracted and the update begins again.
 type idempotentUpdate struct {
 	fingerprint coord.Fingerprint
 	attempt     coord.AttemptID
-	retryAt     Instant // when to look at the record again, because another attempt holds it
+	retryAt     Instant // retryAt is when to look again at a record that another attempt holds.
 	backoff     time.Duration
-	record      coord.IdempotencyRecord // the decision that this attempt has made or follows
-	busy        bool                    // a step on the record is in progress
+	record      coord.IdempotencyRecord // record holds the decision that this attempt has made or follows.
+	busy        bool                    // busy is set while a step on the record is in progress.
 }
 
-// The first byte of a response in an idempotency record.
+// These constants are the first byte of a response in an idempotency record.
 const (
-	responseUnchanged = iota // the key did not permit the change, or did not need it
+	responseUnchanged = iota // The key's state did not permit the change, or did not need the change.
 	responseChanged
 )
 
@@ -32,12 +31,12 @@ func (e *Update) RecordArguments() RecordArguments {
 	k := e.idempotent
 	a := RecordArguments{Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version, Response: k.record.Response, Level: max(e.level, coord.Quorum)}
 	if k.record.State != 0 {
-		a.Attempt = k.record.Attempt // of the record to be retracted
+		a.Attempt = k.record.Attempt // A retraction names the attempt that has made the record.
 	}
 	return a
 }
 
-// followRecord takes the next step on the record.
+// followRecord requests the step on the idempotency record that the proposer's stage calls for.
 func (e *Update) followRecord(fx *Effects) {
 	k, c := e.idempotent, &e.proposer
 	switch {
@@ -45,10 +44,10 @@ func (e *Update) followRecord(fx *Effects) {
 	case c.stage == proposerVoid:
 		k.busy, fx.Store = true, StepRetract
 	case c.stage == proposerDecided && e.requests[0].state.Load() == requestEnded:
-		c.fail(coord.ErrDeadlineExceeded) // the client has left, and nothing was sent
+		c.fail(coord.ErrDeadlineExceeded) // The client has left, and nothing was sent.
 		fx.Store = StepRelease
 	case c.stage == proposerDecided && e.results[0].Blocked:
-		// That is no response to remember. Earlier attempts are settled, and their record is retracted.
+		// A blocked update has no response to store. Earlier attempts are settled, and their record is retracted.
 		c.stage, fx.Store = proposerEnded, StepRelease
 	case c.stage == proposerDecided:
 		changed := byte(responseUnchanged)
@@ -82,7 +81,7 @@ func (e *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err er
 		c.proceed(now, fx)
 	case step == StepReserve:
 		e.reserved(record, now, fx)
-	default: // the record was retracted, or the reservation had ended
+	default: // The record was retracted, or the reservation had ended.
 		k.record = coord.IdempotencyRecord{}
 		c.stage = proposerIdle
 		fx.Store = StepReserve
@@ -90,7 +89,7 @@ func (e *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err er
 	e.settle(fx)
 }
 
-// reserved acts on the current record.
+// reserved acts on the idempotency record that StepReserve has returned.
 func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effects) {
 	k, c := e.idempotent, &e.proposer
 	switch {
@@ -103,7 +102,7 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 		e.respondFrom(&record)
 		record.State = coord.RecordDone
 		k.record, c.stage = record, proposerEnded
-		c.hinted = FirstN(len(c.Targets)) // what its own rounds have found may not be committed
+		c.hinted = FirstN(len(c.Targets)) // No hints are made, because what earlier rounds found may not be committed.
 	default:
 		c.hold, c.cleared, c.attempts = true, false, nil
 		if record.State == coord.RecordAssigned {
@@ -113,7 +112,7 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 	}
 }
 
-// respondFrom makes the response in a record that of the update.
+// respondFrom takes the update's result from the response that is stored in an idempotency record.
 func (e *Update) respondFrom(record *coord.IdempotencyRecord) {
 	r := coord.UpdateResult{Change: record.Version.Change(), Clock: record.Version.Clock, Duplicate: record.Attempt != e.idempotent.attempt}
 	if len(record.Response) == 0 {

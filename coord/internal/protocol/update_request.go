@@ -7,24 +7,24 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// UpdateRequest is one client's conditional operation. It gets its response once: with
-// the result of the update that contains it, or earlier when its client leaves.
+// UpdateRequest is one client's conditional operation. The request gets exactly one response: the result of the
+// Update that contains the request, or an earlier error when the client leaves.
 type UpdateRequest struct {
 	Request  coord.UpdateRequest
 	state    atomic.Uint32
-	Callback func(coord.UpdateResult, error) // must not block
-	// Turn is set if the request only stands in a queue for an update that has begun. It is
-	// closed when that may continue.
+	Callback func(coord.UpdateResult, error) // Callback must not block.
+	// Turn is set if the request is only a placeholder in the key's queue, for an update that has already begun.
+	// Turn is closed when that update may continue.
 	Turn chan struct{}
 }
 
 const (
 	requestWaits uint32 = iota
-	requestTaken        // its function has run, so it may take effect
+	requestTaken        // The request's function has run, so the request may take effect.
 	requestEnded
 )
 
-// Alone reports whether the request needs an update of its own, because it has an idempotency key.
+// Alone reports whether the request has an idempotency key, and so cannot share an Update with other requests.
 func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
 
 // blockedBy reports whether the request must wait for a transaction.
@@ -32,20 +32,19 @@ func (t *UpdateRequest) blockedBy(found *coord.State) bool {
 	return !t.Request.Locking && (found.Lock != nil || found.Priority.HoldsBack(t.Request.Since)) && mutant.Planted != mutant.EditsThrough
 }
 
-// take reports whether the function of the request may run. A request that got its response must
-// not take effect later.
+// take reports whether the request's function may run. A request that has had a response must not take effect later.
 func (t *UpdateRequest) take() bool {
 	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken || mutant.Planted == mutant.LateComers
 }
 
-// End responds to the client, unless it has left.
+// End responds to the client, unless the client has left.
 func (t *UpdateRequest) End(r coord.UpdateResult, err error) {
 	if t.state.Swap(requestEnded) != requestEnded {
 		t.Callback(r, err)
 	}
 }
 
-// Leave responds to a client that does not wait any longer.
+// Leave responds with an error to a client that stops waiting. The outcome is in doubt if the function has run.
 func (t *UpdateRequest) Leave(cause error) {
 	switch t.state.Swap(requestEnded) {
 	case requestWaits:

@@ -7,8 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Write is the state machine of a write or delete. Its methods take events and
-// return effects. It does no I/O, and takes no lock except that of the HLC.
+// Write is the state machine of a write or delete. A Write takes no lock except the locks of the HLC.
 //
 //	gathering -> [waiting ->] [assigning ->] sending -> [contending ->] responded
 //
@@ -26,39 +25,38 @@ type Write struct {
 
 	stage    writeStage
 	deadline Instant
-	hedgeAt  Instant // when one more replica is asked for its clock
+	hedgeAt  Instant // hedgeAt is when one more replica is asked for its version.
 	hedges   *hedgeBudget
-	overdue  bool // a replica is silent, so the next hedge needs no budget
+	overdue  bool // overdue is set if a replica is silent, so that the next hedge needs no budget.
 
-	clocks       quorumCall
-	clocksOK     bool
-	seen         coord.Head // highest version that a replica returned
-	lowWaterMark int64      // highest timestamp that replicas have dropped around the key
-	joined       coord.Clock
-	conflict     conflict       // highest pair of concurrent versions seen, for events
-	claimed      coord.Priority // the oldest that replicas have returned since the write last yielded
-	since        coord.Since    // set when it meets a claim
-	yielded      bool           // to a claim, when it last knew the clocks
+	clocks         quorumCall
+	clocksOK       bool
+	seen           coord.Head // seen is the highest version that a replica has returned.
+	lowWaterMark   int64      // lowWaterMark is the highest coord.Call.LowWaterMark that replicas have returned.
+	joined         coord.Clock
+	conflict       conflict       // conflict is a pair of concurrent versions that the write has seen, for events.
+	oldestPriority coord.Priority // oldestPriority comes from the responses since the write last yielded.
+	since          coord.Since    // The write's age counts from the first meeting with a transaction's priority.
+	yielded        bool           // yielded is set if the write has let an older transaction go first at the last check.
 
-	owns    bool // the idempotency record belongs to this attempt, or none is needed
+	owns    bool // owns is set if the idempotency record belongs to this attempt, or no record is needed.
 	retryAt Instant
 	backoff time.Duration
-	noted   coord.RecordState // state of the idempotency record when its version was adopted
-	doneAt  coord.Level       // the level that this version had met by then
+	noted   coord.RecordState // noted is the state of the idempotency record when the write adopted the record's version.
+	doneAt  coord.Level       // doneAt is the level that the adopted version had met by then.
 
 	version    coord.Version
 	intent     coord.Intent
 	assignSent bool
 	sends      quorumCall
-	// sentBefore is set if the version was also sent to the replicas of an
-	// older ring, where its fate is unknown.
+	// sentBefore is set if the version was also sent to the replicas of an older ring, with an unknown result.
 	sentBefore bool
-	verdictAt  Instant   // when a lost write stops waiting for the last rejections; 0: not lost
-	giveUp     countdown // ends the wait for silent replicas after one has preempted the version
-	hinted     Set       // targets that a hint was created for
+	verdictAt  Instant   // verdictAt is when a failed write stops waiting for the last rejections, or 0.
+	giveUp     countdown // giveUp limits the wait for silent replicas after a replica has preempted the version.
+	hinted     Set       // hinted are the targets that a hint was created for.
 	duplicate  bool
 
-	proposer *proposer // after an update has preempted the write
+	proposer *proposer // proposer is nil unless an update has preempted the write.
 
 	result coord.WriteResult
 	err    error
@@ -68,15 +66,14 @@ type writeStage uint8
 
 const (
 	writeGathering writeStage = iota
-	writeWaiting              // another attempt holds the idempotency record
+	writeWaiting              // Another attempt holds the idempotency record.
 	writeAssigning
 	writeSending
-	writeContending // as a part of a conditional operation
-	writeResponded  // calls of the sending stage may still be in flight
+	writeContending // The write's proposer runs rounds of Paxos.
+	writeResponded  // Calls of the sending stage may still be in flight.
 )
 
-// conflict is a pair of versions that were written without knowledge of each
-// other.
+// conflict is a pair of versions that were written without knowledge of each other.
 type conflict struct{ winner, loser coord.Head }
 
 func (c *conflict) note(x, y *coord.Head) {
@@ -90,17 +87,15 @@ func (c *conflict) note(x, y *coord.Head) {
 }
 
 const (
-	// A waiting request looks at the idempotency record again after
-	// recordPollMin, and then after pauses that double up to recordPollMax.
-	// rejectionGrace is how long a failed write waits for more rejections, because
-	// it is not applied if all replicas reject.
+	// A request whose idempotency record belongs to another attempt looks at the record again after recordPollMin,
+	// and then after pauses that double up to recordPollMax. rejectionGrace is how long a failed write waits for
+	// more rejections: if all replicas reject the version, the outcome is "not applied" instead of "in doubt".
 	recordPollMin  = 5 * time.Millisecond
 	recordPollMax  = 100 * time.Millisecond
 	rejectionGrace = 50 * time.Millisecond
 )
 
-// Prepare sets up a zero write whose replica plan is filled in. Attempt is used only
-// if the request has an idempotency key.
+// Prepare sets up a zero write whose replica plan is filled in. attempt is used only with an idempotency key.
 func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteRequest, attempt coord.AttemptID) {
 	env.hedges.earn()
 	w.hlc, w.hedges, w.deadline = env.hlc, env.hedges, deadline
@@ -110,11 +105,10 @@ func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteReque
 	}
 }
 
-// Response returns the result of a write that has responded. Its error is a
-// *coord.WriteError.
+// Response returns the result of a write that has responded. The error is a *coord.WriteError.
 func (w *Write) Response() (coord.WriteResult, error) { return w.result, w.err }
 
-// Decided implements Machine.
+// Decided returns the write's version, and a pair of concurrent versions. Each result may be zero.
 func (w *Write) Decided() (version, winner, loser coord.Head) {
 	return w.version.Head, w.conflict.winner, w.conflict.loser
 }
@@ -133,9 +127,8 @@ func (w *Write) Start(now Instant, fx *Effects) {
 	w.askClocks(now, fx)
 }
 
-// Restart continues with the replicas of a newer ring, which are already in
-// the replica plan. A phase counts responses of one ring only, so the current phase
-// begins again, with the same version if there is one.
+// Restart continues with the replicas of a newer ring, which are already in the replica plan. A phase counts responses
+// of one ring only, so the current phase begins again. A version that was already issued is kept.
 func (w *Write) Restart(now Instant, fx *Effects) {
 	if w.stage == writeResponded {
 		return
@@ -144,7 +137,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 		w.sentBefore = true
 	}
 	if w.stage == writeContending {
-		// The failed sends are indexes into the former plan, so they must not become hints.
+		// The failed sends are indexes into the former plan, and so must not become hints.
 		w.hinted = w.sends.tally.no
 		w.proposer.restart(now, fx)
 		w.settle(fx)
@@ -175,8 +168,8 @@ func (w *Write) phaseName() string {
 	return "write"
 }
 
-// unsent returns the outcome of a write that has sent nothing to replicas. It
-// is not applied, unless an assignment was sent that may still take effect.
+// unsent returns the outcome of a write that has sent nothing to replicas. The outcome is "not applied", unless the
+// idempotency record may have received the version, which a retry would then send.
 func (w *Write) unsent() coord.Outcome {
 	if w.assignSent {
 		return coord.InDoubt
@@ -191,7 +184,7 @@ func (w *Write) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 		if mutant.Planted != mutant.LowWaterMarkIgnored {
 			w.lowWaterMark = max(w.lowWaterMark, a.LowWaterMark)
 		}
-		w.claimed = w.claimed.Older(a.Priority)
+		w.oldestPriority = w.oldestPriority.Older(a.Priority)
 		w.clockReply(i, a.Held, a.Err, now, fx)
 	case PhaseSend:
 		w.sendReply(i, a.Held, a.Err, now, fx)
@@ -234,7 +227,6 @@ func (w *Write) fail(outcome coord.Outcome, err error, fx *Effects) {
 	w.hint(fx)
 }
 
-// outgoing implements Machine.
 func (w *Write) outgoing(p Phase) *coord.Version {
 	if p >= PhasePrepare {
 		return w.proposer.outgoing(p)

@@ -5,8 +5,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// openClocks begins the phase that asks for the replicas' clocks. It asks a
-// majority, except at level one.
+// openClocks begins the phase that asks for the replicas' clocks. The phase needs a majority, except at level one.
 func (w *Write) openClocks() {
 	level := coord.Quorum
 	if w.level == coord.One || mutant.Planted == mutant.ClocksAtOne {
@@ -15,9 +14,8 @@ func (w *Write) openClocks() {
 	w.clocks.open(w.Targets, w.at(level))
 }
 
-// reachable reports whether enough replicas can be reached for the level. If
-// not, the write waits or fails before it sends anything. Otherwise it would
-// leave a partial value.
+// reachable reports whether enough replicas can be reached for the level. If not, the write waits or fails before
+// sending anything, so that the version does not end up on too few replicas.
 func (w *Write) reachable(now Instant, fx *Effects) bool {
 	if w.sends.tally.verdict() != lost {
 		return true
@@ -64,14 +62,14 @@ func (w *Write) clockReply(i int, held *coord.Version, err error, now Instant, f
 	w.proceed(now, fx)
 }
 
-// yields reports whether an older transaction has claimed the key. The write then asks for the
-// clocks again after a round trip, because it would replace the transaction's lock.
+// yields reports whether an older transaction has priority on the key. Sending the version would replace that
+// transaction's lock, so the write instead asks for the clocks again after a round trip.
 func (w *Write) yields(now Instant) bool {
-	if w.claimed.Exclusive && w.since == 0 {
+	if w.oldestPriority.Exclusive && w.since == 0 {
 		w.since = coord.NewSince(w.hlc.wall())
 	}
-	w.yielded = w.claimed.HoldsBack(w.since) && mutant.Planted != mutant.WritesPushIn
-	if w.claimed = (coord.Priority{}); w.yielded {
+	w.yielded = w.oldestPriority.HoldsBack(w.since) && mutant.Planted != mutant.WritesPushIn
+	if w.oldestPriority = (coord.Priority{}); w.yielded {
 		w.openClocks()
 		w.hedgeAt = now.Add(w.hedgeAfter)
 	}
@@ -89,8 +87,7 @@ func (w *Write) observe(held *coord.Head) {
 	w.joined = w.joined.Join(held.Clock)
 }
 
-// proceed issues the version once the clocks are known and the idempotency
-// record is reserved.
+// proceed issues the version once the clocks are known and the idempotency record is reserved.
 func (w *Write) proceed(now Instant, fx *Effects) {
 	if w.stage != writeGathering || !w.clocksOK || !w.owns || !w.reachable(now, fx) {
 		return
@@ -105,14 +102,14 @@ func (w *Write) proceed(now Instant, fx *Effects) {
 	w.send(now, fx)
 }
 
-// issue creates the write's version, above everything that was seen.
+// issue creates the write's version, with a timestamp above seen.
 func (w *Write) issue(seen int64) {
 	h, intent := w.hlc.issue(w.token, w.keyspace, w.key, seen, w.joined, w.delete)
 	switch {
 	case w.ttl == 0:
 	case intent == coord.IntentWrite:
 		h.Expires = h.Timestamp + int64(w.ttl)
-	default: // the timestamp is far ahead
+	default: // The timestamp is far ahead, so the lifetime counts from the wall clock.
 		if h.Expires = w.hlc.wall().Add(w.ttl).UnixNano(); h.Expires <= h.Timestamp {
 			h.History = h.Repeated()
 		}

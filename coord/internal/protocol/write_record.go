@@ -53,10 +53,8 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	case record.State == 0 && mutant.Planted == mutant.UnassignedSent:
 		w.send(now, fx)
 	case record.State == 0:
-		// The reservation ended before the assignment arrived. The attempt keeps its
-		// id, and assignSent stays set. If a delayed copy of the assignment still
-		// takes effect, the record contains its version, and the write
-		// continues with that one.
+		// The reservation ended before the assignment arrived. The attempt keeps the same id, and assignSent stays set.
+		// If a delayed copy of the assignment still takes effect, the write continues with the version in the record.
 		w.stage = writeGathering
 		w.owns = false
 		fx.Store = StepReserve
@@ -65,8 +63,8 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	}
 }
 
-// follow acts on the current idempotency record. Either this attempt must assign
-// it, or its version is decided, or another attempt is in progress.
+// follow acts on the current idempotency record. There are three cases: this attempt must assign a version, another
+// attempt is in progress, or the record already contains a version.
 func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects) {
 	switch {
 	case record.Fingerprint != w.fingerprint && mutant.Planted != mutant.NoFingerprint:
@@ -99,10 +97,9 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 	}
 }
 
-// fingerprintOf identifies what a request with an idempotency key does. A retry
-// may use another level, but not another value, lifetime or operation. The
-// hash includes the value's length, so that the bytes after the value cannot
-// be mistaken for a part of it.
+// fingerprintOf identifies what a request with an idempotency key does. A retry may use another level, but not
+// another value, lifetime or operation. The hash includes the value's length, so that the bytes after the value
+// cannot be mistaken for a part of the value.
 func fingerprintOf(req coord.WriteRequest) coord.Fingerprint {
 	h := sha256.New()
 	var head [9]byte

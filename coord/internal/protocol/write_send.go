@@ -68,8 +68,8 @@ func (w *Write) decide(now Instant, fx *Effects) {
 		if !w.assignSent && !w.sentBefore && w.sends.tally.yes == 0 && w.allRejected() {
 			outstanding := w.sends.asked &^ w.sends.tally.no
 			if outstanding != 0 && w.verdictAt == 0 {
-				// The write has failed. If the other replicas reject too, it
-				// was not applied, so it is worth waiting a moment.
+				// The write has failed. If the remaining replicas reject too, the outcome is "not applied", which is
+				// worth a short wait.
 				w.verdictAt = now.Add(rejectionGrace)
 			}
 			if outstanding != 0 && now < w.verdictAt {
@@ -83,8 +83,7 @@ func (w *Write) decide(now Instant, fx *Effects) {
 	}
 }
 
-// allRejected reports whether every failure so far was a rejection, so that no
-// replica can have applied the version.
+// allRejected reports whether every failure so far was a rejection, so that no failed replica has applied the version.
 func (w *Write) allRejected() bool {
 	for i := range w.Targets {
 		if w.sends.asked.has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRejected) {
@@ -94,9 +93,8 @@ func (w *Write) allRejected() bool {
 	return true
 }
 
-// hint requests hints for the replicas that failed or were not asked, once it
-// is known that the version may have taken effect. Hints do not count as
-// acknowledgements.
+// hint requests hints for the replicas that failed or were not asked, once the write has responded and the version
+// may have taken effect. Hints do not count as acknowledgements.
 func (w *Write) hint(fx *Effects) {
 	failed := w.sends.tally.no &^ w.hinted
 	if w.proposer != nil && w.err == nil {
@@ -113,7 +111,7 @@ func (w *Write) hint(fx *Effects) {
 	fx.version, fx.committed = w.missing()
 }
 
-// missing returns the version that hints are for, and whether it is committed.
+// missing returns the version that hints are for, and whether that version is committed.
 func (w *Write) missing() (v *coord.Version, committed bool) {
 	if w.proposer != nil && w.err == nil {
 		return w.proposer.result(), true
@@ -122,9 +120,8 @@ func (w *Write) missing() (v *coord.Version, committed bool) {
 	return &w.version, t.verdict() == won
 }
 
-// contend continues a write that replicas have rejected because of a conditional change.
-// It reports false if that is not so. The write becomes a conditional operation without a
-// condition.
+// contend continues a write that replicas have rejected because of a conditional change, and reports false if there
+// was no such rejection. The write continues with rounds of Paxos, like an update whose condition always holds.
 func (w *Write) contend(now Instant, fx *Effects) bool {
 	preempted, _, above := w.sends.preempted()
 	if !preempted {
@@ -138,10 +135,9 @@ func (w *Write) contend(now Instant, fx *Effects) bool {
 	return true
 }
 
-// needsValue implements chooser.
 func (w *Write) needsValue() bool { return false }
 
-// choose implements chooser: the write's version is proposed again, and replaces a lock.
+// choose proposes the write's version again, whatever was found. The version replaces a lock.
 func (w *Write) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choice) {
 	again := w.version
 	again.History = w.version.Repeated()
@@ -151,7 +147,7 @@ func (w *Write) choose(found *coord.Version, _ coord.Ballot) (coord.Version, cho
 	return again, changeValue
 }
 
-// settle ends the write if its conditional operation has ended.
+// settle ends the write if the proposer has ended.
 func (w *Write) settle(fx *Effects) {
 	c := w.proposer
 	switch {

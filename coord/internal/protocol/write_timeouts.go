@@ -33,7 +33,7 @@ func (w *Write) WakeAt() Instant {
 	return w.deadline
 }
 
-// Wake handles the time at which the operation wanted to be woken.
+// Wake implements Machine.
 func (w *Write) Wake(now Instant, fx *Effects) {
 	switch {
 	case w.stage == writeResponded:
@@ -42,7 +42,7 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 		w.settle(fx)
 	case now >= w.deadline:
 		w.expire(fx)
-	case w.outdated: // the newer ring may have other replicas
+	case w.outdated: // The write waits for the newer ring, which may have other replicas.
 	case w.retry.waits():
 		if w.retry.polls(now) {
 			w.poll(now, fx)
@@ -63,8 +63,8 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 			fx.hedged()
 			w.overdue, w.hedgeAt = true, nextHedge(now, w.hedgeAfter)
 		default:
-			// The budget is for slow replicas. A replica that stays silent
-			// longer is treated as failed, and another one takes its place.
+			// The budget is used up, but limits only hedges for slow replicas. After SilentAfter the replica counts
+			// as silent, and another replica is asked without budget.
 			w.overdue, w.hedgeAt = true, now.Add(SilentAfter)
 		}
 	case w.stage == writeSending:
@@ -72,8 +72,8 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 	}
 }
 
-// poll continues after a wait for replicas, which may be back. A version is
-// only sent to replicas that have certainly not received it.
+// poll continues after a wait for unreachable replicas, which may be back. The version is only sent to replicas
+// that have certainly not received the version.
 func (w *Write) poll(now Instant, fx *Effects) {
 	switch w.stage {
 	case writeGathering:
@@ -113,10 +113,9 @@ func (w *Write) expire(fx *Effects) {
 	}
 }
 
-// Abandon is called when the client has gone or its deadline has passed. It
-// cancels the write only if it has had no effect yet. A version that was
-// assigned or sent continues without the client. It returns the outcome to
-// report.
+// Abandon is called when the client has gone or the client's deadline has passed, and returns the outcome to report.
+// Abandon cancels only a write that has had no effect yet. A version that was assigned or sent continues without
+// the client.
 func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 	switch w.stage {
 	case writeGathering:
@@ -135,7 +134,7 @@ func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 // Cancel implements Machine.
 func (w *Write) Cancel(err error, fx *Effects) {
 	w.Abandon(err, fx)
-	if !w.Responded() { // the version was sent or assigned
+	if !w.Responded() { // The version was sent or assigned.
 		w.fail(coord.InDoubt, err, fx)
 	}
 }
