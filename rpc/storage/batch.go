@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// batch is a message of operations. It is reused for the next one.
+// batch builds a message of operations. The memory is reused for the next message.
 type batch struct {
 	message    storagepb.ExchangeRequest
 	operations []*storagepb.Operation
@@ -17,7 +17,7 @@ type batch struct {
 
 func (b *batch) len() int { return len(b.message.Operations) }
 
-// add adds a call that must complete within the time that is left.
+// add appends a call to the batch. left is the time until the call's deadline.
 func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge bool) {
 	n := b.len()
 	if n == len(b.operations) {
@@ -51,7 +51,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	b.message.Operations = b.operations[:n+1]
 }
 
-// clear empties the batch and releases its values.
+// clear empties the batch, and drops the references to values.
 func (b *batch) clear() {
 	for i := range b.message.Operations {
 		b.versions[i].clear()
@@ -59,8 +59,8 @@ func (b *batch) clear() {
 	b.message.Operations = b.operations[:0]
 }
 
-// Messages counts batches of operations and the operations in them. The zero
-// value is ready. All methods are safe for concurrent use.
+// Messages counts messages of batched operations, and the operations. The zero value is ready. All methods are safe
+// for concurrent use.
 type Messages struct{ messages, operations atomic.Uint64 }
 
 func (m *Messages) add(operations int) {
@@ -68,7 +68,7 @@ func (m *Messages) add(operations int) {
 	m.operations.Add(uint64(operations))
 }
 
-// Count returns the number of messages and of the operations in them.
+// Count returns the total numbers of messages and operations.
 func (m *Messages) Count() (messages, operations uint64) {
 	return m.messages.Load(), m.operations.Load()
 }

@@ -47,7 +47,7 @@ func stampMessage(s coord.TopologyStamp) *storagepb.TopologyStamp {
 	return &storagepb.TopologyStamp{Cluster: s.Cluster, Epoch: s.Epoch, Version: s.Version, Ring: s.Ring}
 }
 
-// readStamp and readTenants copy strings, because those of a message refer to its buffer.
+// readStamp and readTenants copy strings, because the strings of a decoded message refer to the message's buffer.
 func readStamp(m *storagepb.TopologyStamp) coord.TopologyStamp {
 	return coord.TopologyStamp{Cluster: strings.Clone(m.GetCluster()), Epoch: m.GetEpoch(), Version: m.GetVersion(), Ring: m.GetRing()}
 }

@@ -21,38 +21,37 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// Options configure a Client. Fields that are zero have the default in brackets.
+// Options configure a Client. A field that is zero gets the default that is shown in brackets.
 type Options struct {
-	Address string // HOST:PORT, required
+	Address string // Address is HOST:PORT, and is required.
 	// NodeID and UUID identify the node that is expected at Address. A node with
 	// another id or data directory is not used. Empty strings match every node.
 	NodeID string
 	UUID   string
-	// Synced is coord.Heartbeat.Synced of an earlier client of this data directory.
+	// Synced is the last coord.Heartbeat.Synced that an earlier client has received from this data directory.
 	Synced uint64
 	// TLS secures the connections; nil means plaintext.
 	TLS credentials.TransportCredentials
 
-	// MaxCalls and MaxBytes bound the calls that wait for a response, and the bytes
-	// of their keys and values [16,384, 64 MiB]. Further calls are rejected at once.
+	// MaxCalls and MaxBytes bound the calls that wait for a response, and the bytes of the calls' keys and values
+	// [16,384, 64 MiB]. Further calls are rejected at once.
 	MaxCalls int
 	MaxBytes int
-	// MaxLargeCalls and MaxLargeBytes are the same limits for calls with values
-	// above 256 KiB [64, 64 MiB]. At most MaxLargeInFlight of these are sent
-	// before the node has responded [4]; the others wait here. One keyspace gets four fifths of the space.
+	// MaxLargeCalls and MaxLargeBytes bound the waiting calls with values above 256 KiB [64, 64 MiB]. One keyspace may
+	// use four fifths of both limits. At most MaxLargeInFlight large calls are sent without a response [4], and
+	// further large calls wait in the client.
 	MaxLargeCalls    int
 	MaxLargeBytes    int
 	MaxLargeInFlight int
 
-	// HungAfter is how long a node may stay silent while calls are outstanding. After that,
-	// calls are rejected until it responds again [1 s].
+	// HungAfter is how long a node may stay silent while calls are outstanding [1 s]. After that time, calls are
+	// rejected until the node responds again.
 	HungAfter time.Duration
 
-	// Messages counts the batches that are sent [a counter of its own]. Clients
-	// may share it.
+	// Messages counts the batches that are sent [a new counter]. Clients may share a counter.
 	Messages *Messages
 
-	// StatsHandler observes all gRPC calls except the streams of operations. It may be nil.
+	// StatsHandler observes all gRPC calls except the streams of operations. StatsHandler may be nil.
 	StatsHandler stats.Handler
 
 	// Dial opens a connection to an address [TCP].
@@ -80,7 +79,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// name is the node in error messages.
+// name describes the node for error messages.
 func (o *Options) name() string {
 	if o.NodeID != "" {
 		return "storage node " + o.NodeID + " at " + o.Address
@@ -91,26 +90,26 @@ func (o *Options) name() string {
 const (
 	// connectTimeout bounds an attempt to connect, including the hello of the node.
 	connectTimeout = 2 * time.Second
-	// retryMin and retryMax bound the backoff between two attempts, so that a node
-	// is used within a second after it has returned.
+	// retryMin and retryMax bound the backoff between two attempts to connect, so that a node is used within a
+	// second after returning.
 	retryMin = 50 * time.Millisecond
 	retryMax = 600 * time.Millisecond
 )
 
-// Client is a storage node in another process. It implements coord.Replica.
+// Client implements coord.Replica for a storage node in another process.
 type Client struct {
 	opts  Options
 	clock *nodeClock
 	small *link
 	large *link
-	conn  *grpc.ClientConn // for unary calls
+	conn  *grpc.ClientConn // conn carries the unary calls.
 	stub  storagepb.StorageServiceClient
 }
 
 var _ coord.Replica = (*Client)(nil)
 
-// Dial returns a client that connects in the background, and again whenever a
-// connection breaks. It fails only if the address is malformed.
+// Dial returns a client that connects in the background, and again whenever a connection breaks. Dial fails only if
+// the address is malformed.
 func Dial(opts Options) (*Client, error) {
 	opts = opts.withDefaults()
 	conn, err := newConn(&opts, opts.Dial, opts.StatsHandler)
@@ -119,7 +118,7 @@ func Dial(opts Options) (*Client, error) {
 	}
 	clock := new(nodeClock)
 	clock.synced.Store(opts.Synced)
-	// A large value may take longer to cross the network than a small one.
+	// A large value may take longer to cross the network than a small value.
 	large := newLink(&opts, clock, linkLimits{calls: opts.MaxLargeCalls, bytes: opts.MaxLargeBytes,
 		inFlight: opts.MaxLargeInFlight, hungAfter: 10 * opts.HungAfter, large: true}, nil)
 	small := newLink(&opts, clock, linkLimits{calls: opts.MaxCalls, bytes: opts.MaxBytes,
@@ -127,7 +126,7 @@ func Dial(opts Options) (*Client, error) {
 	return &Client{opts: opts, clock: clock, small: small, large: large, conn: conn, stub: storagepb.NewStorageServiceClient(conn)}, nil
 }
 
-// newConn returns a gRPC connection to the node. It connects when it is first used.
+// newConn returns a gRPC connection to the node, which connects at the first use.
 func newConn(opts *Options, dial func(context.Context, string) (net.Conn, error), observer stats.Handler) (*grpc.ClientConn, error) {
 	settings := []grpc.DialOption{
 		grpc.WithTransportCredentials(opts.TLS),
@@ -154,8 +153,7 @@ func newConn(opts *Options, dial func(context.Context, string) (net.Conn, error)
 	if observer != nil {
 		settings = append(settings, grpc.WithStatsHandler(observer))
 	}
-	// The dialer resolves the host name at each attempt; gRPC's own resolver does
-	// so only every 30 s.
+	// With "passthrough", the dialer resolves the host name at each attempt. gRPC's resolver does so only every 30 s.
 	conn, err := grpc.NewClient("passthrough:///"+opts.Address, settings...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", opts.name(), err)
@@ -172,12 +170,11 @@ func (c *Client) Do(call *coord.Call) {
 	c.small.do(call)
 }
 
-// Unavailable returns the reason why calls with small values fail now, and nil
-// if they may succeed.
+// Unavailable returns the reason why calls with small values fail now, or nil if such calls may succeed.
 func (c *Client) Unavailable() error { return c.small.unavailable() }
 
-// Heartbeat returns the incarnation and the clocks that the node reported last. It
-// reports them with each response, and at least every 5 s.
+// Heartbeat returns the incarnation and the clocks that the node reported last. The node sends a report with each
+// response, and at least every 5 s.
 func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 
 // waits returns the option that lets a unary call wait for its connection, which may be in backoff.
@@ -206,7 +203,7 @@ func unary[Request, Response any](ctx context.Context, c *Client, action string,
 	return resp, nil
 }
 
-// Describe returns the identity of the node and how full it is.
+// Describe returns the node's identity and disk usage.
 func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	resp, err := unary(ctx, c, "describe", c.waits(), c.stub.Describe, new(storagepb.DescribeRequest))
 	if err != nil {
@@ -247,7 +244,7 @@ func (c *Client) DropExpiredValues(ctx context.Context, before int64) (more bool
 	return resp.GetMore(), err
 }
 
-// Scan lists keys in the order of their positions.
+// Scan lists a page of keys, ordered by coord.Position.
 func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return coord.ScanPage{}, notSent("scan %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
@@ -272,7 +269,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 			return coord.ScanPage{}, malformed("scan %s: item %d: %v", c.opts.name(), i, err)
 		}
 		p := readPosition(m.Position)
-		// Keys outlive the page and must not keep all of it in memory.
+		// Keys are copied, because a key outlives the page and must not keep the whole message in memory.
 		page.Items[i] = coord.ScanItem{
 			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
 			Head:     v.Head, Value: v.Value, Valued: m.Valued, Unchanged: m.Unchanged, Dead: time.Duration(m.Dead), Lease: readLease(m.Lease),
@@ -301,7 +298,7 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	return checksums, nil
 }
 
-// LowWaterMarks raises low-water marks of the node and returns all of them.
+// LowWaterMarks raises the given low-water marks of the node, and returns all of the node's marks.
 func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise)})
 	if err != nil {
@@ -342,7 +339,7 @@ func (c *Client) RaiseGeneration(ctx context.Context, known, least uint64) (uint
 	return resp.GetGeneration(), err
 }
 
-// Wipe deletes everything on the node's disk if that is an older copy.
+// Wipe deletes everything on the node's disk if the disk is an older copy of the node's data.
 func (c *Client) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
 	resp, err := unary(ctx, c, "clear the disk of", failFast, c.stub.Clear, &storagepb.ClearRequest{Below: below, Uuid: uuid})
 	return resp.GetCleared(), err

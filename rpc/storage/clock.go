@@ -9,24 +9,22 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// nodeClock contains the clocks that a storage node reported last. Its methods are
-// safe for concurrent use.
+// nodeClock contains the clocks that a storage node reported last. The methods are safe for concurrent use.
 type nodeClock struct {
-	latest atomic.Pointer[coord.Heartbeat] // nil before the first report
-	synced atomic.Uint64                   // the highest that was reported
+	latest atomic.Pointer[coord.Heartbeat] // latest is nil before the first report.
+	synced atomic.Uint64                   // synced is the highest Heartbeat.Synced that was reported.
 
 	writing sync.Mutex
-	// started is when the node's own clock was 0. It is too late by the time that the
-	// fastest message has taken.
+	// started estimates the local time at which the node's own clock was 0. The estimate is too late by the transit
+	// time of the fastest message.
 	started time.Time
 }
 
-// driftShare is the share of a period by which two clocks may drift apart in it, at most.
+// driftShare bounds clock drift: two clocks are assumed to drift apart by at most 1/driftShare of the elapsed time.
 const driftShare = 1000
 
-// report stores what a message contained that was received at now. Messages of two
-// connections may arrive out of order, so the clock never goes back within an
-// incarnation.
+// report stores the clocks in a message that was received at now. Messages of two connections may arrive out of
+// order, so a report with an older clock of the same incarnation is ignored.
 func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 	c.writing.Lock()
 	defer c.writing.Unlock()
@@ -47,7 +45,7 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock), Degraded: m.Ailing})
 }
 
-// last returns the last report, with the highest Synced. The rest is zero if there is none.
+// last returns the last report, with the highest Synced. Before the first report, all other fields are zero.
 func (c *nodeClock) last() (h coord.Heartbeat) {
 	if last := c.latest.Load(); last != nil {
 		h = *last

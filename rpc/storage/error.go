@@ -14,8 +14,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// callError is the error of a failed call: its text, and the errors of package
-// coord that classify it.
+// callError is the error of a failed call: a text, and the errors of package coord that classify the failure.
 type callError struct {
 	text  string
 	kinds []error
@@ -24,8 +23,8 @@ type callError struct {
 func (e *callError) Error() string   { return e.text }
 func (e *callError) Unwrap() []error { return e.kinds }
 
-// notSent returns the error of a call that was never sent, or that has had no
-// effect because the node was not ready. It may be sent again.
+// notSent returns the error of a call that was never sent, or that has had no effect because the node was not ready.
+// Such a call may be sent again.
 func notSent(format string, args ...any) error {
 	return &callError{
 		text:  fmt.Sprintf(format, args...),
@@ -55,7 +54,7 @@ func unaryError(ctx context.Context, what string, err error) error {
 	return &callError{text: what + ": " + status.Convert(err).Message(), kinds: kinds}
 }
 
-// unaryStatus returns the gRPC status of an error of the replica.
+// unaryStatus converts an error of the replica to a gRPC status.
 func unaryStatus(err error) error {
 	code := codes.Unavailable
 	switch {

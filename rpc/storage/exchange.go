@@ -23,13 +23,11 @@ import (
 // errNoRoom rejects a read whose value would exceed the limit of bytes in flight.
 var errNoRoom = fmt.Errorf("%w: too many bytes wait to be sent to this coordinator", coord.ErrReplicaRejected)
 
-// errRejectedStopping rejects operations that arrive during shutdown. They can be
-// sent again.
+// errRejectedStopping rejects operations that arrive during shutdown. Such operations can be sent again.
 var errRejectedStopping = notSent("the storage node is shutting down")
 
-// exchange is the serving side of one stream of operations. One goroutine
-// receives operations, starts them on the replica, and sends the replies that
-// are known at once; another one sends the other replies.
+// exchange is the serving side of one stream of operations. One goroutine receives operations, starts each operation
+// on the replica, and sends the replies that are known at once. A second goroutine sends the later replies.
 type exchange struct {
 	stream.Flow[*task]
 	server  *Server
@@ -56,7 +54,7 @@ func (s *service) Exchange(coordinator grpc.BidiStreamingServer[storagepb.Exchan
 	return newExchange(s.server, coordinator).run()
 }
 
-// respondToHello identifies the node.
+// respondToHello returns the first message to a coordinator, which identifies the node.
 func (s *Server) respondToHello(ctx context.Context, hello *storagepb.CoordinatorHello) (*storagepb.ExchangeResponse, error) {
 	if hello == nil {
 		return nil, status.Error(codes.InvalidArgument, "the first message contains no hello")
@@ -83,7 +81,7 @@ func newExchange(server *Server, coordinator grpc.ServerStream) *exchange {
 	return x
 }
 
-// run serves the stream until the coordinator or the server ends it, or it breaks.
+// run serves the stream until the coordinator or the server ends the stream, or the connection breaks.
 func (x *exchange) run() error {
 	received := make(chan error, 1)
 	ctx, broken := context.WithCancelCause(x.stream.Context())
@@ -106,7 +104,7 @@ func (x *exchange) run() error {
 	return err
 }
 
-// receive starts operations until the stream ends. It returns shortly after run.
+// receive starts operations until the stream ends. receive may return shortly after run has returned.
 func (x *exchange) receive() error {
 	message := storagepb.ExchangeRequestFromVTPool()
 	defer message.ReturnToVTPool()
@@ -148,8 +146,7 @@ func operationBytes(op *storagepb.Operation) int {
 	return stream.OperationBytes + len(op.GetVersion().GetValue())
 }
 
-// start gives each operation to the replica. It reports whether calls refer to
-// the memory of the message.
+// start gives each operation to the replica, and reports whether a call refers to the memory of the message.
 func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strings) (aliased bool) {
 	now := time.Now()
 	stopping := x.server.isStopping()
@@ -184,13 +181,13 @@ func (x *exchange) finished(t *task) {
 	if t.sendsValue() {
 		bytes += len(t.call.Held.Value)
 	}
-	t.call.Version = coord.Version{} // the value of the request is not needed any more
+	t.call.Version = coord.Version{} // The value of the request is not needed any more.
 	if !x.Finish(t, t.bytes, bytes, (*task).reject) {
 		x.server.release(t)
 	}
 }
 
-// send sends the replies to tasks, and releases them.
+// send sends the replies to tasks, and returns the tasks to the pool.
 func (x *exchange) send(tasks []*task) error {
 	x.replies.fill(tasks)
 	now := x.server.opts.Replica.Heartbeat()
@@ -205,7 +202,7 @@ func (x *exchange) send(tasks []*task) error {
 	return err
 }
 
-// replies is a message of replies. It is reused for the next one.
+// replies builds a message of replies. The memory is reused for the next message.
 type replies struct {
 	message  storagepb.ExchangeResponse
 	replies  []*storagepb.Reply
@@ -223,13 +220,13 @@ func (r *replies) fill(tasks []*task) {
 	r.message.Replies = r.replies[:len(tasks)]
 }
 
-// task is an operation in flight. It is the coord.Caller of its call.
+// task is an operation in flight, and the coord.Caller of the operation's call.
 type task struct {
 	call     coord.Call
 	exchange *exchange
 	id       uint64
-	bytes    int       // with which the request was admitted
-	began    time.Time // if it is traced
+	bytes    int       // bytes is the size with which Flow.Admit has counted the request.
+	began    time.Time // began is set only if the operation is traced.
 	err      error
 }
 
@@ -247,8 +244,8 @@ func (s *Server) release(t *task) {
 	s.tasks.Put(t)
 }
 
-// read decodes an operation into the call of the task. It reports whether the
-// call refers to the memory of the message, as it does for large values.
+// read decodes an operation into the task's call. The result reports whether the call refers to the memory of the
+// message, which is the case for large values.
 func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Time) (aliased bool, err error) {
 	c := &t.call
 	switch op.Kind {

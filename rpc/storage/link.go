@@ -14,45 +14,43 @@ import (
 // expiryInterval is the time between two checks for calls past their deadline.
 const expiryInterval = 10 * time.Millisecond
 
-// linkLimits are the limits of one link.
 type linkLimits struct {
-	calls     int // that wait for a response
-	bytes     int // of their keys and values
-	inFlight  int // calls that are sent before the node has responded
+	calls     int // calls limits the calls that wait for a response.
+	bytes     int // bytes limits the keys and values of the waiting calls.
+	inFlight  int // inFlight limits the calls that are sent and have no response yet.
 	hungAfter time.Duration
-	large     bool // the link carries large values
+	large     bool // large is set if the link carries large values.
 }
 
-// link is one stream of operations to a storage node, on a connection of its
-// own. A call stays in the table until it is finished: by its reply, by its
-// deadline, or by the end of the stream.
+// link is one stream of operations to a storage node, on a separate connection. A call stays in the table until a
+// reply, the call's deadline, or the end of the stream finishes the call.
 //
-// It has two goroutines: run connects and then receives replies, and send sends
-// what is queued. A timer runs expire while calls wait.
+// A link has two goroutines: run connects and then receives replies, and send sends the queued calls. A timer runs
+// expire while calls wait.
 type link struct {
 	opts         *Options
 	clock        *nodeClock
 	limits       linkLimits
-	onLargeValue func(*coord.Call) // takes over a read whose value is too large for this link
+	onLargeValue func(*coord.Call) // onLargeValue takes over a read whose value is too large for this link.
 
 	cancel context.CancelFunc
-	done   chan struct{} // closed when run has ended
-	wake   chan struct{} // holds a token when send has something to do
+	done   chan struct{} // done is closed when run has ended.
+	wake   chan struct{} // wake holds a token when send has something to do.
 	redial *stream.Redial
 
-	full error                  // of calls beyond the limits
-	down atomic.Pointer[reason] // why calls are rejected; nil while they are accepted
+	full error                  // full is the error of calls beyond the limits.
+	down atomic.Pointer[reason] // down is why calls are rejected, or nil while calls are accepted.
 
 	mu          sync.Mutex
 	table       stream.Table[coord.Call]
-	sending     bool // send is working and will look at the queue again
-	expiring    bool // the timer is armed
+	sending     bool // sending is set while send is working and will look at the queue again.
+	expiring    bool // expiring is set while the timer is armed.
 	closed      bool
 	timer       *time.Timer
-	outstanding int       // operations that were sent on this stream without a response, including those past their deadline
-	waiting     time.Time // since when the node has been silent while operations are outstanding
+	outstanding int       // outstanding counts the sent operations without a response, even past the deadline.
+	waiting     time.Time // waiting is when the node's silence began, while operations are outstanding.
 	hung        bool
-	probing     bool // a probe is in flight
+	probing     bool // probing is set while a probe is in flight.
 }
 
 type reason struct{ err error }
@@ -79,8 +77,7 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 	return l
 }
 
-// unavailable returns why calls are rejected, or nil. If there is no connection,
-// the link connects without further backoff.
+// unavailable returns why calls are rejected, or nil. A link without a connection then cuts the backoff short.
 func (l *link) unavailable() error {
 	down := l.down.Load()
 	if down == nil {
@@ -90,7 +87,7 @@ func (l *link) unavailable() error {
 	return down.err
 }
 
-// do queues a call, or finishes it at once if it is rejected.
+// do queues a call. A rejected call is finished at once.
 func (l *link) do(call *coord.Call) {
 	if err := l.unavailable(); err != nil {
 		call.Finish(err)
@@ -104,8 +101,7 @@ func (l *link) do(call *coord.Call) {
 func (l *link) enqueue(call *coord.Call) error {
 	bytes := stream.OperationBytes + len(call.Keyspace) + len(call.Key) + len(call.Version.Value)
 	l.mu.Lock()
-	// The link may have gone down since do looked. A call that was queued then
-	// would wait until its deadline.
+	// The link may have gone down since the check in do. A call that was queued now would wait until the deadline.
 	if down := l.down.Load(); down != nil && call.Caller != (*prober)(l) {
 		l.mu.Unlock()
 		return down.err
@@ -133,11 +129,11 @@ func (l *link) enqueue(call *coord.Call) error {
 	return nil
 }
 
-// shareFactor is how many times the free space of a link for large values one keyspace may use.
+// shareFactor limits one keyspace on the link for large values to this multiple of the space that stays free.
 const shareFactor = 4
 
-// exceedsShare reports whether a call would leave other keyspaces too little space. The small link
-// needs no such rule, because the coordinator admits fewer operations than it holds.
+// exceedsShare reports whether a call would leave other keyspaces too little space. The link for small values needs
+// no such rule, because the coordinator admits fewer operations than that link can hold.
 func (l *link) exceedsShare(call *coord.Call, bytes int) bool {
 	ownCalls, ownBytes := l.table.Sum(func(other *coord.Call) bool { return other.Keyspace == call.Keyspace })
 	return ownCalls > 0 && (ownCalls >= shareFactor*(l.limits.calls-l.table.Len()) || ownBytes+bytes > shareFactor*(l.limits.bytes-l.table.Bytes()-bytes))
@@ -184,7 +180,7 @@ var (
 	errTooLate = notSent("the deadline passed before the call was sent")
 )
 
-// prober is the link as the owner of its probes.
+// prober is the link in the role of the coord.Caller of probes.
 type prober link
 
 // Done ends a probe.
@@ -205,8 +201,8 @@ func (l *link) ping() {
 	}
 }
 
-// probe reads a key that does not exist. Any response shows that the node works,
-// and contains its clock. The caller has set probing.
+// probe reads a key that does not exist. Any response shows that the node works, and contains the node's clock.
+// The caller has set l.probing.
 func (l *link) probe() {
 	call := &coord.Call{Kind: coord.CallHead, Deadline: time.Now().Add(time.Second), Caller: (*prober)(l)}
 	if err := l.enqueue(call); err != nil {
@@ -214,7 +210,7 @@ func (l *link) probe() {
 	}
 }
 
-// close ends the link for good.
+// close ends the link permanently.
 func (l *link) close() {
 	l.mu.Lock()
 	l.closed = true

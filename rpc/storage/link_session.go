@@ -30,11 +30,11 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// operations is the stream of operations as the coordinator sees it.
+// operations is the coordinator's end of the stream of operations.
 type operations = grpc.BidiStreamingClient[storagepb.ExchangeRequest, storagepb.ExchangeResponse]
 
-// session connects to the node and serves the stream until it breaks. It returns
-// the reason, and how long the stream lasted.
+// session connects to the node and serves the stream until the stream breaks. The results are how long the stream
+// lasted, and why the stream ended.
 func (l *link) session(ctx context.Context) (lasted time.Duration, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -66,7 +66,7 @@ func (l *link) session(ctx context.Context) (lasted time.Duration, err error) {
 	go func() {
 		defer close(sent)
 		if l.send(s) != nil {
-			cancel(nil) // receive returns the reason
+			cancel(nil) // receive then returns the reason.
 		}
 	}()
 	err = l.receive(s)
@@ -75,8 +75,7 @@ func (l *link) session(ctx context.Context) (lasted time.Duration, err error) {
 	return time.Since(began), err
 }
 
-// useOnce returns a dialer that returns conn, and fails from then on: a session
-// ends with its connection.
+// useOnce returns a dialer that returns conn once and then fails, so that gRPC cannot reconnect within a session.
 func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 	var used atomic.Bool
 	return func(context.Context, string) (net.Conn, error) {
@@ -116,14 +115,13 @@ func (l *link) connected() {
 	}
 }
 
-// errEnded means that the node has ended the stream. Before that, it has responded to all
-// operations that it had started.
+// errEnded means that the node has ended the stream gracefully, after responding to every operation that was started.
 var errEnded = errors.New("the node ended the stream")
 
-// disconnected rejects new calls and finishes all others.
+// disconnected makes the link reject new calls, and fails all calls in the table.
 func (l *link) disconnected(cause error) {
 	l.mu.Lock()
-	sent, without := l.table.TakeAll() // without any effect
+	sent, without := l.table.TakeAll() // The calls in "without" have had no effect.
 	var lost []*coord.Call
 	for _, call := range sent {
 		if (call.Kind == coord.CallApply || call.Kind == coord.CallDrop) && cause != errEnded {
@@ -152,8 +150,8 @@ func (l *link) disconnected(cause error) {
 	}
 }
 
-// send sends what is queued, in batches that form while the previous one is
-// being sent. It asks an idle node for its clock.
+// send sends the queued calls, in batches that form while the previous batch is being sent. send also asks an idle
+// node for the node's clock.
 func (l *link) send(s operations) error {
 	b := new(batch)
 	ping := time.NewTicker(pingInterval)
@@ -183,9 +181,8 @@ func (l *link) send(s operations) error {
 	}
 }
 
-// gather fills b with the oldest queued calls and reports whether there are any.
-// It reads calls only under the lock, because a finished call belongs to its
-// owner again. The values that b refers to are immutable.
+// gather fills b with the oldest queued calls, and reports whether there are any. Calls are read only under the lock,
+// because a finished call belongs to the caller again. The values that b refers to are immutable.
 func (l *link) gather(b *batch) bool {
 	now := time.Now()
 	l.mu.Lock()
@@ -205,7 +202,7 @@ func (l *link) gather(b *batch) bool {
 	return b.len() > 0
 }
 
-// receive finishes calls as their replies arrive, until the stream ends.
+// receive finishes calls as the replies arrive, until the stream ends.
 func (l *link) receive(s operations) error {
 	message := storagepb.ExchangeResponseFromVTPool()
 	defer message.ReturnToVTPool()
@@ -233,7 +230,7 @@ func (l *link) receive(s operations) error {
 	}
 }
 
-// takeCalls appends the call of each reply to calls, and nil for a reply that is late.
+// takeCalls removes the call of each reply from the table, and appends the call to calls. A late reply appends nil.
 func (l *link) takeCalls(replies []*storagepb.Reply, calls []*coord.Call) []*coord.Call {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -246,15 +243,14 @@ func (l *link) takeCalls(replies []*storagepb.Reply, calls []*coord.Call) []*coo
 		l.hung = false
 		l.down.Store(nil)
 	}
-	if l.table.Queued() && !l.sending { // send waits for responses
+	if l.table.Queued() && !l.sending { // send has stopped at the limit of calls in flight.
 		l.sending = true
 		l.signal()
 	}
 	return calls
 }
 
-// finish gives a reply to its call. It reports whether the call now refers to
-// the memory of the message.
+// finish completes a call with a reply, and reports whether the call now refers to the memory of the message.
 func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strings) (aliased bool) {
 	if r.Code == storagepb.Code_CODE_LARGE_VALUE {
 		if l.onLargeValue != nil {

@@ -14,9 +14,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// readVersion decodes a received version into v, which then shares no memory
-// with m, except for a value larger than stream.AliasBytes. It reports whether
-// there is one.
+// readVersion decodes a received version into v. v then shares no memory with m, except for a value larger than
+// stream.AliasBytes. The result aliased reports that exception.
 func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings) (aliased bool, err error) {
 	switch {
 	case m.Timestamp <= 0:
@@ -72,7 +71,7 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	return aliased, nil
 }
 
-// versionMessage is a version to send. It is reused for the next message.
+// versionMessage builds the message of a version. The memory is reused for the next version.
 type versionMessage struct {
 	version storagepb.Version
 	entries []*storagepb.ClockEntry
@@ -106,7 +105,7 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 	return &o.version
 }
 
-// clear releases the value.
+// clear drops the reference to the value.
 func (o *versionMessage) clear() { o.version.Value = nil }
 
 func positionMessage(p *coord.Position) *storagepb.Position {
@@ -155,7 +154,7 @@ func spanMessage(s ring.Span) *storagepb.Span {
 	return &storagepb.Span{First: uint64(s.First), Last: uint64(s.Last)}
 }
 
-// readSpan decodes a span; an absent one covers all tokens.
+// readSpan decodes a span. A nil message stands for all tokens.
 func readSpan(m *storagepb.Span) ring.Span {
 	if m == nil {
 		return ring.Everything()
@@ -202,7 +201,7 @@ func readLowWaterMarks(messages []*storagepb.LowWaterMark) ([]coord.LowWaterMark
 	return marks, nil
 }
 
-// checksumsMessage names each keyspace once.
+// checksumsMessage encodes checksums. Each keyspace is named once, and then referred to by index.
 func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsResponse {
 	resp := &storagepb.ChecksumsResponse{Checksums: make([]*storagepb.SpanChecksums, len(checksums))}
 	index := make(map[string]uint32)
@@ -231,7 +230,7 @@ func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanCh
 	}
 	names := make([]string, len(resp.Keyspaces))
 	for i, name := range resp.Keyspaces {
-		names[i] = strings.Clone(name) // must not keep the message in memory
+		names[i] = strings.Clone(name) // A name must not keep the message in memory.
 	}
 	checksums := make([]coord.SpanChecksums, len(resp.Checksums))
 	for i, m := range resp.Checksums {

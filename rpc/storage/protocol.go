@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Sizes in bytes.
+// These sizes are in bytes.
 const (
 	// largeValue is the size above which a value travels on the stream for large values.
 	largeValue = 256 << 10
@@ -22,20 +22,20 @@ const (
 	maxErrorBytes = 512
 )
 
-// maxBatchOperations is the number of operations that a node accepts in one message.
+// maxBatchOperations is the highest number of operations that a node accepts in one message.
 const maxBatchOperations = 4096
 
 const (
-	// maxHold limits how long a node rejects ballots as busy.
+	// maxHold limits coord.Call.Hold, the time for which a node reserves a key for one operation.
 	maxHold = 10 * time.Second
-	// maxCallTime is the deadline of an operation that has none.
+	// maxCallTime is the longest timeout of an operation, and the timeout of an operation without a deadline.
 	maxCallTime = 30 * time.Second
-	// maxUnaryTime bounds each call that is not an operation.
+	// maxUnaryTime is the timeout of each unary call.
 	maxUnaryTime = 30 * time.Second
-	// pingInterval is how often an idle node is asked for its clock.
+	// pingInterval is how often the client asks an idle node for the node's clock.
 	pingInterval = 5 * time.Second
-	// keepaliveTime after the last sign of life, gRPC pings the other side. It
-	// closes the connection if there is no response within keepaliveTimeout.
+	// gRPC pings a peer that has been silent for keepaliveTime, and closes the connection if there is no response
+	// within keepaliveTimeout.
 	keepaliveTime    = 10 * time.Second
 	keepaliveTimeout = 5 * time.Second
 )

@@ -27,37 +27,35 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// scanPageBytes bounds the page of a scan in a message. A longer one is cut.
+// scanPageBytes bounds the response to a scan. A longer page is cut short.
 const scanPageBytes = 4 << 20
 
-// ServerOptions configure a Server. Fields that are zero have the default in brackets.
+// ServerOptions configure a Server. A field that is zero gets the default that is shown in brackets.
 type ServerOptions struct {
-	// Replica is served to coordinators. It is required, and its owner closes it
-	// after Stop. If it is a coord.LostCommitChecker, it hears each coordinator before its operations.
+	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. If Replica is a
+	// coord.LostCommitChecker, each coordinator's hello is checked before that coordinator's operations start.
 	Replica coord.Replica
 	// TLS secures connections; nil means plaintext.
 	TLS credentials.TransportCredentials
 
-	// Tracing records what coordinators trace; nil records nothing.
+	// Tracing records spans for the calls that coordinators trace. A nil Tracing records nothing.
 	Tracing Tracing
 
-	// MaxConnections bounds the open connections [256]. Others are closed as they arrive.
+	// MaxConnections bounds the open connections [256]. Further connections are closed on arrival.
 	MaxConnections int
-	// MaxOperations and MaxBytes bound what one stream may have in flight:
-	// operations, and bytes of values that were received or wait to be sent
-	// [8192, 32 MiB]. At a limit the stream is not read.
+	// MaxOperations and MaxBytes bound what one stream may have in flight: operations, and bytes of values that were
+	// received or wait to be sent [8192, 32 MiB]. At either limit, the server stops reading the stream.
 	MaxOperations int
 	MaxBytes      int
-	// MaxScans bounds the scans that run at the same time [4]; others wait.
+	// MaxScans bounds the scans that run at the same time [4]. Further scans wait.
 	MaxScans int
 }
 
-// Tracing records the spans of a storage node. Its methods are safe for
-// concurrent use and do not block.
+// Tracing records the spans of a storage node. The methods are safe for concurrent use and do not block.
 type Tracing interface {
 	// Handler observes all gRPC calls.
 	Handler() stats.Handler
-	// Call records an operation that belongs to a trace. It must not keep the call.
+	// Call records an operation that belongs to a trace. The implementation must not keep the call.
 	Call(call *coord.Call, began time.Time, err error)
 }
 
@@ -79,23 +77,23 @@ func (o ServerOptions) withDefaults() (ServerOptions, error) {
 	return o, nil
 }
 
-// Server serves a replica to coordinators, with server reflection and the
-// standard health service. Its methods are safe for concurrent use.
+// Server serves a replica to coordinators, with server reflection and the standard health service. The methods are
+// safe for concurrent use.
 type Server struct {
 	opts        ServerOptions
 	grpc        *grpc.Server
 	health      *health.Server
 	connections *grpcconn.Connections
 	messages    Messages
-	compared    atomic.Int64 // bytes
+	compared    atomic.Int64 // compared is the total that ComparedBytes returns.
 	tasks       sync.Pool
-	scans       chan struct{} // holds a token for each scan that runs
+	scans       chan struct{} // scans holds a token for each running scan.
 
-	life context.Context // ends when operations are rejected
+	life context.Context // life ends when Stop begins, and new operations are then rejected.
 	end  context.CancelFunc
 }
 
-// NewServer returns a server. Serve starts it.
+// NewServer returns a server that accepts no connections before Serve.
 func NewServer(opts ServerOptions) (*Server, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
@@ -143,12 +141,11 @@ func (s *Server) RejectedConnections() int64 { return int64(s.connections.Reject
 // Messages counts the batches of operations that were received.
 func (s *Server) Messages() *Messages { return &s.messages }
 
-// ComparedBytes returns the bytes of all calls that compared this node with
-// other nodes.
+// ComparedBytes returns the total size of the Checksums requests and responses, which compare this node with other nodes.
 func (s *Server) ComparedBytes() int64 { return s.compared.Load() }
 
-// Stop rejects new operations, completes those in flight, and closes all
-// connections, at the latest when ctx ends. No call of the replica starts after it.
+// Stop rejects new operations, completes the operations in flight, and closes all connections, at the latest when ctx
+// ends. No call of the replica starts after Stop has returned.
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
 	s.end()
@@ -180,7 +177,7 @@ type service struct {
 
 var _ storagepb.StorageServiceServer = (*service)(nil)
 
-// Describe returns the identity of the node and how full it is.
+// Describe returns the node's identity and disk usage.
 func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*storagepb.DescribeResponse, error) {
 	d, err := s.server.opts.Replica.Describe(ctx)
 	if err != nil {
@@ -215,7 +212,7 @@ func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*stor
 	return &storagepb.StripResponse{More: more}, nil
 }
 
-// LowWaterMarks raises low-water marks and returns all of them.
+// Floors raises the given low-water marks, and returns all of the replica's marks.
 func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*storagepb.FloorsResponse, error) {
 	raise, err := readLowWaterMarks(req.Raise)
 	if err != nil {
@@ -240,7 +237,7 @@ func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*
 	return &storagepb.AdvanceResponse{Generation: generation}, nil
 }
 
-// Clear deletes everything on a disk that is an older copy.
+// Clear deletes everything on the disk if the disk is an older copy of the node's data.
 func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*storagepb.ClearResponse, error) {
 	if req.Uuid == "" || len(req.Uuid) > coord.MaxIDBytes {
 		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d", len(req.Uuid), coord.MaxIDBytes)
@@ -329,7 +326,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	return resp, nil
 }
 
-// Checksums returns checksums of spans. It counts as a scan.
+// Checksums returns checksums of spans. The call counts towards MaxScans.
 func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest) (*storagepb.ChecksumsResponse, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxChecksumSpans)
@@ -351,7 +348,7 @@ func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest
 	return resp, nil
 }
 
-// beginScan waits until another scan may run. The caller must call end after it.
+// beginScan waits until another scan may run. The caller must call end after the scan.
 func (s *Server) beginScan(ctx context.Context) (end func(), err error) {
 	select {
 	case s.scans <- struct{}{}:

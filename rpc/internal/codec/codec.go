@@ -1,5 +1,6 @@
-// Package codec encodes and decodes gRPC messages with generated code, without
-// reflection and with as few copies as possible.
+// Package codec encodes and decodes gRPC messages with generated code, without reflection and with few copies.
+//
+// The command "go test ./rpc/storage ./rpc/api" tests this package.
 package codec
 
 import (
@@ -8,16 +9,15 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Message is a message with generated code. The strings and bytes of a decoded
-// message refer to the input.
+// Message is a message with generated code. The strings and bytes of a decoded message refer to the input.
 type Message interface {
 	SizeVT() int
 	MarshalToSizedBufferVT([]byte) (int, error)
 	UnmarshalVTUnsafe([]byte) error
 }
 
-// Inbound receives a message whose fields refer to gRPC's buffer. The receiver copies
-// what it keeps, and then frees the buffer.
+// Inbound receives a message whose fields refer to gRPC's buffer. The receiver copies the fields that must last, and
+// then calls Free.
 type Inbound struct {
 	Message Message
 	buffer  mem.Buffer
@@ -31,16 +31,15 @@ func (in *Inbound) Free() {
 	}
 }
 
-// Detach makes Free leave the buffer to the garbage collector. It is called if
-// something that is kept refers to the buffer.
+// Detach makes Free leave the buffer to the garbage collector. A receiver that keeps a reference to the buffer must
+// call Detach.
 func (in *Inbound) Detach() { in.buffer = nil }
 
-// Tolerant receives a Message, which may be an *Inbound. If the message cannot be
-// decoded, receiving succeeds and Fault is set. Otherwise gRPC would respond with INTERNAL,
-// although the sender has made the mistake.
+// Tolerant receives a Message or an *Inbound. If the message cannot be decoded, receiving succeeds and Fault is set.
+// Without Tolerant, gRPC would respond with INTERNAL, although the sender has made the mistake.
 type Tolerant struct {
 	Message any
-	// Check checks the encoded Message before it is decoded. May be nil.
+	// Check validates the encoded Message before decoding. Check may be nil.
 	Check func([]byte) error
 	Fault error
 }
@@ -48,7 +47,7 @@ type Tolerant struct {
 // Encoded is an encoded message, which can be sent once.
 type Encoded struct{ data mem.BufferSlice }
 
-// Encode encodes m, which may be changed afterwards.
+// Encode encodes m. The caller may change m afterwards.
 func (e *Encoded) Encode(m Message) error {
 	buffer, err := marshal(m)
 	if err != nil {
@@ -58,8 +57,7 @@ func (e *Encoded) Encode(m Message) error {
 	return nil
 }
 
-// Codec uses the generated code of a Message. It treats all other messages
-// (reflection, health) like gRPC's own codec.
+// Codec uses the generated code of a Message, and leaves all other messages (reflection, health) to gRPC's own codec.
 type Codec struct {
 	standard encoding.CodecV2
 }
@@ -105,8 +103,8 @@ func marshal(m Message) (mem.Buffer, error) {
 	return mem.NewBuffer(buf, pool), nil
 }
 
-// Unmarshal decodes a message. The fields of an *Inbound refer to gRPC's buffer. Those
-// of a Message refer to memory that gRPC does not use again.
+// Unmarshal decodes a message. The fields of an *Inbound refer to gRPC's buffer. The fields of a Message refer to
+// memory that gRPC does not use again.
 func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if m, ok := v.(*Tolerant); ok {
 		m.Fault = c.unmarshal(data, m.Message, m.Check)

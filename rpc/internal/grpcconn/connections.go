@@ -12,22 +12,22 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
-// Connections puts the connections of a gRPC server into a pool. The server must use both Limit
-// and Secure. It is safe for concurrent use.
+// Connections puts the connections of a gRPC server into a pool. The server must use both Limit and Secure.
+// The methods are safe for concurrent use.
 type Connections struct {
 	*admission.Pool
-	// Tokens is set if the server claims a place when a connection has sent a valid token. Otherwise
-	// each connection claims one when it arrives, and is closed if there is none.
+	// Tokens is set if the server acquires a place in the pool only after a connection has sent a valid token.
+	// Otherwise each connection acquires a place on arrival, and is closed if the pool is full.
 	Tokens bool
-	// Wrap replaces a connection after its TLS handshake. It may be nil.
+	// Wrap replaces a connection after the TLS handshake. Wrap may be nil.
 	Wrap func(secured net.Conn, admitted *admission.Conn) net.Conn
 
-	// The listener cannot return the pool's connections, because gRPC sets TCP_USER_TIMEOUT only for
-	// a *net.TCPConn.
-	accepted sync.Map // net.Conn -> *admission.Conn, until the handshake begins
+	// accepted maps each net.Conn to the pool's *admission.Conn until the handshake begins. The listener cannot return
+	// the pool's connection, because gRPC sets TCP_USER_TIMEOUT only for a *net.TCPConn.
+	accepted sync.Map
 }
 
-// Limit returns a listener that adds its connections to the pool.
+// Limit returns a listener that adds each accepted connection to the pool.
 func (c *Connections) Limit(l net.Listener) net.Listener { return &limitedListener{l, c} }
 
 type limitedListener struct {
@@ -46,7 +46,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			c.accepted.Store(conn, admitted)
 			return conn, nil
 		}
-		_ = admitted.Close() // nothing was written
+		_ = admitted.Close() // Nothing was written, so the error does not matter.
 	}
 }
 
@@ -63,7 +63,7 @@ type pooledCredentials struct {
 	connections *Connections
 }
 
-// ServerHandshake continues with the pool's connection.
+// ServerHandshake runs the handshake on the pool's wrapper of the raw connection.
 func (c *pooledCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	found, ok := c.connections.accepted.LoadAndDelete(raw)
 	if !ok {
@@ -72,7 +72,7 @@ func (c *pooledCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 	admitted := found.(*admission.Conn)
 	conn, info, err := c.TransportCredentials.ServerHandshake(admitted)
 	if err != nil {
-		_ = admitted.Close() // err is the reason
+		_ = admitted.Close() // The handshake's error is the one to report.
 		return nil, nil, err
 	}
 	if c.connections.Wrap != nil {
@@ -81,7 +81,7 @@ func (c *pooledCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 	return conn, info, nil
 }
 
-// Clone copies the credentials; both use the same pool.
+// Clone copies the credentials. The copy uses the same pool.
 func (c *pooledCredentials) Clone() credentials.TransportCredentials {
 	return &pooledCredentials{c.TransportCredentials.Clone(), c.connections}
 }

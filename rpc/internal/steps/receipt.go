@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// The first byte of a stored response.
+// These constants are the first byte of a stored response.
 const (
 	storedResponse = iota + 1
 	storedRejection
@@ -22,7 +22,7 @@ func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
 	if p.IdempotencyKey = req.IdempotencyKey; p.IdempotencyKey == "" || len(p.Writes) == 0 {
 		return nil
 	}
-	// Unlike that of package proto, this encoding is fixed by the generated code.
+	// The fingerprint needs a stable encoding. The generated code has one, unlike package proto.
 	content, err := (&pb.TransactRequest{Compare: req.Compare, Then: req.Then, Otherwise: req.Otherwise}).MarshalVT()
 	if err != nil {
 		return fmt.Errorf("fingerprint the request: %w", err)
@@ -39,7 +39,7 @@ func encode(response any) []byte {
 	}
 	b, err := proto.MarshalOptions{}.MarshalAppend([]byte{storedResponse}, m)
 	if err != nil {
-		return nil // decode rejects it
+		return nil // decode reports an empty response as corrupt.
 	}
 	return b
 }

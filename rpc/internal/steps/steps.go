@@ -1,4 +1,6 @@
 // Package steps runs a TransactRequest as a transaction, for gRPC and HTTP.
+//
+// The command "go test ./rpc/api ./rpc/http ./rpc/client" tests this package.
 package steps
 
 import (
@@ -17,13 +19,13 @@ const MaxElements = 4096
 const (
 	// responseBytes is the size of the largest message that gRPC clients accept by default.
 	responseBytes = 4 << 20
-	// rememberedBytes limits the values of a response that a receipt must hold.
+	// rememberedBytes limits the values in the response to a request with an idempotency key, which is stored.
 	rememberedBytes = 64 << 10
-	// resultBytes is the maximum size of a result without the value of a read.
+	// resultBytes is the maximum size of a step's result, without the value of a read.
 	resultBytes = 72
 )
 
-// Compile validates a request, and returns it as a transaction.
+// Compile validates a request, and converts the request to a transaction.
 func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
 	p := &Program{gate: gate}
 	p.Tenant, p.Run = req.TenantId, p.run
@@ -47,7 +49,7 @@ func (p *Program) Execute(ctx context.Context) (*pb.TransactResponse, error) {
 	return response, nil
 }
 
-// Program is a valid request.
+// Program is a validated request that is ready to run.
 type Program struct {
 	entry.Transaction
 	gate            *entry.Gate
@@ -62,7 +64,7 @@ type comparison struct {
 
 type step struct {
 	key    string
-	change coord.UpdateFunc // nil for a read
+	change coord.UpdateFunc // change is nil for a read.
 }
 
 // run implements coord.TransactionFunc.
@@ -98,7 +100,7 @@ func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[
 	return keys.Changes(), response, nil
 }
 
-// describe fills in the result of a read, and returns how much of the room its value takes.
+// describe fills in the result of a read, and returns the bytes of the value. A value larger than room is omitted.
 func describe(result *pb.StepResult, found *coord.State, room int) int {
 	if result.Absent = !found.Exists; result.Absent {
 		return 0

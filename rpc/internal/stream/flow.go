@@ -10,48 +10,42 @@ import (
 	"time"
 )
 
-// Limits of batches.
 const (
-	// BatchBytes and BatchOperations bound the batches that are sent, so that
-	// the first operation does not wait long for the last one. A batch may always
-	// contain one operation, whatever its size.
+	// BatchBytes and BatchOperations bound the batches that are sent, so that the first operation does not wait long
+	// for the last operation. A batch may always contain one operation of any size.
 	BatchBytes      = 256 << 10
 	BatchOperations = 1024
-	// OperationBytes is the memory that an operation is counted with in addition
-	// to its value.
+	// OperationBytes is the memory that limits count for each operation, in addition to the operation's value.
 	OperationBytes = 256
-	// AliasBytes is the size above which a received value keeps the buffer in
-	// which it arrived. Smaller values are copied, because the buffer may be much
-	// larger than they are.
+	// AliasBytes is the size above which a received value is not copied out of the receive buffer. Smaller values are
+	// copied, because a small value would keep a much larger buffer in memory.
 	AliasBytes = 1 << 20
 )
 
-// Flow is the serving side of a stream of operations. It bounds the number and
-// the bytes of operations in flight: those that were received and whose replies
-// have not been sent. At a bound the stream is not read, so the sender's queue
-// fills. Replies are sent in the order in which operations finish. A batch of
-// replies forms while the previous one is being sent.
+// Flow is the serving side of a stream of operations. A Flow bounds the number and the bytes of operations in flight,
+// from receipt until the reply is sent. At a bound the stream is not read, so the sender's queue fills. Replies are
+// sent in the order in which operations finish. A batch of replies forms while the previous batch is being sent.
 //
-// T is an operation. One goroutine receives operations (Admit, Hold, Release),
-// any goroutine finishes them (Finish), and one sends replies (Serve).
+// T is an operation. One goroutine, the receiver, receives operations (Admit, Hold, Release). Any goroutine finishes
+// operations (Finish), and one goroutine sends replies (Serve).
 type Flow[T any] struct {
 	maxInFlight int
 	maxBytes    int
 
 	mu       sync.Mutex
-	room     sync.Cond     // signalled when there is room, and when nothing more is admitted
-	finished []finished[T] // replies to send
-	items    []T           // of one batch that the receiver sends
+	room     sync.Cond     // room is signalled when there is room, and when nothing more is admitted.
+	finished []finished[T] // finished holds the replies that wait to be sent.
+	items    []T           // items is the buffer for a batch that the receiver sends.
 	inFlight int
-	bytes    int  // held by operations in flight
-	sending  bool // a goroutine is sending and will look at finished again
-	held     bool // Release will look at finished
-	direct   bool // the receiver is sending; Serve must not
-	ending   bool // Serve waits until nothing is in flight
-	closed   bool // nothing more is admitted
-	ended    bool // nothing more is sent
+	bytes    int  // bytes is the memory of the operations in flight.
+	sending  bool // sending is set while a goroutine is sending and will look at finished again.
+	held     bool // held is set between Hold and Release.
+	direct   bool // direct is set while the receiver is sending, so Serve must not send.
+	ending   bool // ending is set while Serve waits until nothing is in flight.
+	closed   bool // closed is set once nothing more is admitted.
+	ended    bool // ended is set once nothing more is sent.
 
-	wake chan struct{} // holds a token when Serve has something to do
+	wake chan struct{} // wake holds a token when Serve has something to do.
 }
 
 type finished[T any] struct {
@@ -59,15 +53,15 @@ type finished[T any] struct {
 	bytes int
 }
 
-// Init sets the limits. It must be called before all other methods.
+// Init sets the limits, and must be called before all other methods.
 func (f *Flow[T]) Init(maxInFlight, maxBytes int) {
 	f.maxInFlight, f.maxBytes = maxInFlight, maxBytes
 	f.wake = make(chan struct{}, 1)
 	f.room.L = &f.mu
 }
 
-// Admit waits until there is room for n more operations, and counts them and
-// their bytes. It returns false if no more operations are accepted.
+// Admit waits until there is room, and then counts n more operations with the given total of bytes. The result is
+// false if the stream accepts no more operations.
 func (f *Flow[T]) Admit(n, bytes int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -82,10 +76,9 @@ func (f *Flow[T]) Admit(n, bytes int) bool {
 	return true
 }
 
-// Finish queues the reply to an operation. The operation was admitted with
-// requestBytes; its reply holds replyBytes. If too many bytes are waiting
-// already, reject replaces the reply by one of at most OperationBytes. Finish
-// returns false if the stream has ended; the item then stays with the caller.
+// Finish queues the reply to an operation that was admitted with requestBytes. The reply holds replyBytes. If too many
+// bytes are waiting already, reject must replace the reply by a reply of at most OperationBytes. Finish returns false
+// if the stream has ended, and the item then stays with the caller.
 func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, reject func(T)) bool {
 	f.mu.Lock()
 	f.bytes -= requestBytes
@@ -94,8 +87,8 @@ func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, reject func(T)) b
 		f.mu.Unlock()
 		return false
 	}
-	// Reads that started while there was room may together find more than the
-	// limit. Twice the limit is never exceeded.
+	// Reads that started while there was room may together find more bytes than the limit. Replies beyond twice the
+	// limit are rejected.
 	if replyBytes > OperationBytes && f.inFlight > 1 && f.bytes+replyBytes > 2*f.maxBytes {
 		reject(item)
 		replyBytes = OperationBytes
@@ -156,8 +149,7 @@ func (f *Flow[T]) Release(send func([]T) error) error {
 	return err
 }
 
-// Endings are the events that make Serve return after all operations in flight
-// have completed.
+// Endings are the events that make Serve return after all operations in flight have completed.
 type Endings struct {
 	// Received receives the receiver's result, which Serve returns.
 	Received <-chan error
@@ -165,7 +157,7 @@ type Endings struct {
 	// response, and Serve returns Stopped.
 	Stopping <-chan struct{}
 	Stopped  error
-	// Expired ends the stream: nothing more is admitted, and Serve returns nil. It may be nil.
+	// A time on Expired ends the stream: nothing more is admitted, and Serve returns nil. Expired may be nil.
 	Expired <-chan time.Time
 }
 
@@ -210,15 +202,14 @@ func (f *Flow[T]) Serve(ctx context.Context, end Endings, send func([]T) error) 
 	}
 }
 
-// gather appends the oldest replies to items and returns the bytes that they
-// hold. The last result reports whether the stream is finished: if ending is
-// set, nothing more is admitted as soon as all operations in flight have finished.
+// gather appends the oldest replies to items, and returns the bytes of these replies. over reports whether the stream
+// is finished. If ending is set, nothing more is admitted as soon as all operations in flight have finished.
 func (f *Flow[T]) gather(items []T, ending bool) (_ []T, bytes int, over bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ending = ending
 	if f.direct {
-		return items, 0, false // Release will wake Serve
+		return items, 0, false // Release will wake Serve.
 	}
 	if ending && f.inFlight == len(f.finished) {
 		f.closed = true
@@ -229,8 +220,7 @@ func (f *Flow[T]) gather(items []T, ending bool) (_ []T, bytes int, over bool) {
 	return items, bytes, f.closed && f.inFlight == 0
 }
 
-// take appends the oldest replies to items, up to the limits of a batch. The
-// lock is held.
+// take appends the oldest replies to items, up to the limits of a batch. The caller holds mu.
 func (f *Flow[T]) take(items []T) (_ []T, bytes int) {
 	n := 0
 	for n < len(f.finished) && n < BatchOperations && (n == 0 || bytes+f.finished[n].bytes <= BatchBytes) {
@@ -260,8 +250,8 @@ func (f *Flow[T]) Close() {
 	f.room.Signal()
 }
 
-// End marks the stream as gone and returns the operations whose replies were not
-// sent. It waits for Release, so the receiver starts no operation after it.
+// End marks the stream as gone, and returns the operations whose replies were not sent. End waits for Release, so the
+// receiver starts no operation after End has returned.
 func (f *Flow[T]) End() []T {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -280,7 +270,7 @@ func (f *Flow[T]) End() []T {
 	return unsent
 }
 
-// InFlight returns the number of operations in flight and the bytes that they hold.
+// InFlight returns the number and the bytes of the operations in flight.
 func (f *Flow[T]) InFlight() (operations, bytes int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -7,11 +7,11 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// Redial paces the attempts to connect to a process that cannot be reached. It is an
-// exponential backoff with jitter. Need reduces the current delay to the minimum.
+// Redial paces the attempts to connect to a process that cannot be reached, by exponential backoff with jitter.
+// Need reduces the current delay to the minimum.
 type Redial struct {
 	delays backoff.Backoff
-	needed chan struct{} // holds a token when something needs the connection
+	needed chan struct{} // needed holds a token when something needs the connection.
 }
 
 // NewRedial returns a Redial with the given minimum and maximum delay.
@@ -19,8 +19,7 @@ func NewRedial(shortest, longest time.Duration) *Redial {
 	return &Redial{delays: backoff.Backoff{First: shortest, Limit: longest}, needed: make(chan struct{}, 1)}
 }
 
-// Need reports that something needs the connection. It may be called from any
-// goroutine, and does not wait.
+// Need reports that something needs the connection. Need may be called from any goroutine, and does not wait.
 func (r *Redial) Need() {
 	select {
 	case r.needed <- struct{}{}:

@@ -12,22 +12,21 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
 
-// MaxMessageBytes bounds a gRPC message: the largest value, the other fields,
-// and room for values that are slightly too large, which handlers reject with a
-// better error than gRPC's.
+// MaxMessageBytes bounds a gRPC message. The limit has room for the largest value, the other fields, and values that
+// are slightly too large, which handlers reject with a better error than gRPC's.
 const MaxMessageBytes = coord.MaxValueBytes + 1<<20
 
-// ExpectHeader is metadata like "Expect: 100-continue" in HTTP: the client sends nothing before the
-// coordinator has accepted the RPC. Its value does not matter.
+// ExpectHeader is metadata like "Expect: 100-continue" in HTTP: the client sends nothing before the coordinator has
+// accepted the RPC. The header's value does not matter.
 //
-// Proxies pass on only messages at once. So an empty message accepts the RPC, because nginx with TLS
-// holds back headers that no data follows. A second one announces the graceful end of a Pipeline,
-// because Traefik holds back the status until the client sends something.
+// Proxies forward messages at once, but may delay headers and the status. So the coordinator accepts the RPC with an
+// empty message, because nginx with TLS holds back headers that no data follows. A second empty message announces
+// the graceful end of a Pipeline, because Traefik holds back the status until the client sends something.
 const ExpectHeader = "pairdb-expect"
 
-// Flow control windows in bytes.
+// Window and ConnectionWindow are the HTTP/2 flow control windows of a stream and a connection, in bytes.
 const (
-	Window           = 1 << 20 // of a stream
+	Window           = 1 << 20
 	ConnectionWindow = 2 << 20
 )
 
@@ -42,16 +41,14 @@ func ServerOptions(security credentials.TransportCredentials) []grpc.ServerOptio
 		grpc.ConnectionTimeout(10 * time.Second),
 		grpc.StaticStreamWindowSize(Window),
 		grpc.StaticConnWindowSize(ConnectionWindow),
-		// Clients ping every 10 s; the difference allows for early timers.
+		// Clients ping every 10 s. The server allows a shorter interval, because timers may fire early.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 8 * time.Second, PermitWithoutStream: true}),
 	}
 }
 
-// Stop closes connections as soon as their streams have ended, and at once when
-// ctx ends. Some handlers may still run after that; the channel is closed when
-// they have returned.
-// The server itself would wait for connections that are silent in their handshake, so Stop
-// calls closeAll, too.
+// Stop closes each connection as soon as the connection's streams have ended, and all connections when ctx ends.
+// Stop then also calls closeAll, because gRPC would wait for connections that are silent in the handshake. Handlers
+// may still run after Stop has returned. The returned channel is closed when all handlers have returned.
 func Stop(ctx context.Context, server *grpc.Server, closeAll func()) (returned <-chan struct{}) {
 	stopped := make(chan struct{})
 	go func() {

@@ -2,19 +2,18 @@ package stream
 
 import "strings"
 
-// Strings replaces received strings that repeat, such as tenants and the ids of
-// coordinators, by shared copies. The zero value is ready. It is not safe for
-// concurrent use.
+// Strings interns received strings that repeat, such as tenants and the ids of coordinators. The zero value is ready.
+// A Strings is not safe for concurrent use.
 type Strings struct {
-	recent [4]string // most messages contain no others
-	oldest int       // index in recent
+	recent [4]string // recent saves the map lookup for the few strings that most messages contain.
+	oldest int       // oldest is the index in recent to replace next.
 	known  map[string]string
 }
 
 // maxKnownStrings bounds the strings that are remembered.
 const maxKnownStrings = 4096
 
-// Copy returns a string equal to s that does not share its memory.
+// Copy returns a string that equals s but shares no memory with s.
 func (n *Strings) Copy(s string) string {
 	for i := range n.recent {
 		if n.recent[i] == s {

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Table holds the calls of one stream that wait to be sent or for their response. Its owner
-// guards it with a lock. The zero value is empty.
+// Table holds the calls of one stream that wait to be sent or wait for a response. The owner must guard the table
+// with a lock. The zero value is empty.
 //
-// A call occupies a slot from Add until a Take method returns it, which happens exactly once.
-// Its id is the slot's index and generation, so a late response never reaches the next call in
-// the same slot. Slots are reused, so that a call allocates nothing.
+// A call occupies a slot from Add until a Take method returns the call, which happens exactly once. A call's id is the
+// slot's index and generation, so a late response never reaches the next call in the same slot. Slots are reused, so
+// that a call allocates nothing.
 type Table[C any] struct {
 	slots  []slot[C]
-	unused []uint32 // indexes of slots without a call
-	queue  []uint64 // ids to send, oldest first; those of taken calls are skipped
+	unused []uint32 // unused holds the indexes of slots without a call.
+	queue  []uint64 // queue holds the ids to send, oldest first. Ids of taken calls are skipped.
 	bytes  int
 }
 
@@ -22,7 +22,7 @@ type slot[C any] struct {
 	call       *C
 	deadline   time.Time
 	bytes      int
-	generation uint32 // how many calls the slot has held
+	generation uint32 // generation counts the calls that the slot has held.
 	sent       bool
 }
 
@@ -32,7 +32,7 @@ func (t *Table[C]) Len() int { return len(t.slots) - len(t.unused) }
 // Bytes returns the size of all calls.
 func (t *Table[C]) Bytes() int { return t.bytes }
 
-// Sum returns the number and the size of the calls that match. It looks at every slot.
+// Sum returns the number and the size of the calls that match. Sum looks at every slot.
 func (t *Table[C]) Sum(match func(*C) bool) (calls, bytes int) {
 	for i := range t.slots {
 		if s := &t.slots[i]; s.call != nil && match(s.call) {
@@ -45,7 +45,7 @@ func (t *Table[C]) Sum(match func(*C) bool) (calls, bytes int) {
 // Queued reports whether Gather may find something to send.
 func (t *Table[C]) Queued() bool { return len(t.queue) > 0 }
 
-// Add queues a call and returns its id. An urgent call is sent before all others.
+// Add queues a call and returns the call's id. An urgent call goes to the front of the queue.
 func (t *Table[C]) Add(call *C, deadline time.Time, bytes int, urgent bool) (id uint64) {
 	var at uint32
 	if n := len(t.unused); n > 0 {
@@ -66,9 +66,9 @@ func (t *Table[C]) Add(call *C, deadline time.Time, bytes int, urgent bool) (id 
 	return id
 }
 
-// Gather passes the oldest queued calls to add, as many as fit into one message, and marks them
-// as sent. Left is the time until the deadline. If add returns false, that call and all later
-// ones stay queued. Calls past their deadline are never sent, and wait for TakeExpired.
+// Gather passes the oldest queued calls to add, as many as fit into one message, and marks each call as sent. left is
+// the time until the call's deadline. If add returns false, that call and all later calls stay queued. A call whose
+// deadline has passed is never sent, and waits for TakeExpired.
 func (t *Table[C]) Gather(now time.Time, add func(id uint64, call *C, left time.Duration) bool) {
 	calls, bytes, used := 0, 0, 0
 	for _, id := range t.queue {
@@ -87,7 +87,7 @@ func (t *Table[C]) Gather(now time.Time, add func(id uint64, call *C, left time.
 	t.queue = append(t.queue[:0], t.queue[used:]...)
 }
 
-// Take removes a call. It returns nil if the call was taken before.
+// Take removes and returns a call. The result is nil if the call was taken before.
 func (t *Table[C]) Take(id uint64) (call *C, sent bool) {
 	s := t.find(id)
 	if s == nil {
@@ -96,7 +96,7 @@ func (t *Table[C]) Take(id uint64) (call *C, sent bool) {
 	return t.take(uint32(id)), s.sent
 }
 
-// TakeSent removes the call of a response. It returns nil if no sent call has this id.
+// TakeSent removes and returns the call that a response is for. The result is nil if no sent call has this id.
 func (t *Table[C]) TakeSent(id uint64) *C {
 	if s := t.find(id); s == nil || !s.sent {
 		return nil
@@ -104,8 +104,7 @@ func (t *Table[C]) TakeSent(id uint64) *C {
 	return t.take(uint32(id))
 }
 
-// TakeExpired removes the calls whose deadline has passed. Calling it periodically is cheaper
-// than a timer for each call.
+// TakeExpired removes the calls whose deadline has passed. A periodic TakeExpired is cheaper than a timer for each call.
 func (t *Table[C]) TakeExpired(now time.Time) (sent, unsent []*C) {
 	return t.takeIf(func(s *slot[C]) bool { return !now.Before(s.deadline) })
 }
@@ -130,7 +129,7 @@ func (t *Table[C]) takeIf(match func(*slot[C]) bool) (sent, unsent []*C) {
 			unsent = append(unsent, t.take(uint32(at)))
 		}
 	}
-	// The queue would otherwise grow while nothing is sent.
+	// Taken ids are dropped here, because the queue would otherwise grow while nothing is sent.
 	t.queue = slices.DeleteFunc(t.queue, func(id uint64) bool { return t.find(id) == nil })
 	return sent, unsent
 }
