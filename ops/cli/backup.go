@@ -17,10 +17,20 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-func (in *invocation) backupCommand() *cli.Command {
-	var opts backup.Options
-	var policy backup.Policy
-	var out string
+// backupCommands are the commands "backup" and "restore".
+type backupCommands struct {
+	conn *connection
+	out  *terminal
+
+	saving    backup.Options
+	policy    backup.Policy
+	place     string // place is where the backup is written.
+	restoring backup.RestoreOptions
+	at        string
+	check     bool
+}
+
+func (g *backupCommands) backupCommand() *cli.Command {
 	return &cli.Command{
 		Name: "backup", Usage: "Back up tenants to a bucket, a directory or a file",
 		UsageText: "coordinator backup -out s3://BUCKET/PREFIX/|DIR/|FILE [flags]",
@@ -41,44 +51,44 @@ what has changed since the backup in another file, if that is possible. With
 
 If too many storage nodes are lost for a quorum, -accept-data-loss saves what
 the others have in a file.`,
-		Commands: []*cli.Command{in.backupListCommand()},
-		Flags: in.flags("", onlyTenant(&opts.Tenant),
-			&cli.StringFlag{Name: "out", Local: true, Destination: &out, Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -"},
-			&cli.GenericFlag{Name: "keep", Local: true, Value: (*period)(&policy.Keep), HideDefault: true, Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; never the last chain"},
-			&cli.GenericFlag{Name: "recipient", Local: true, Value: (*texts)(&policy.Recipients), Usage: "encrypt for this public `KEY` of age; can be repeated, or several with commas between"},
-			&cli.BoolFlag{Name: "full", Local: true, Destination: &policy.Full, Usage: "begin a new chain with a full backup"},
-			&cli.StringFlag{Name: "since", Local: true, Destination: &opts.Since, Usage: "write only what has changed since the backup in `FILE`"}, salvageFlag(&opts.AcceptDataLoss)),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			switch location := backup.IsLocation(out); {
-			case out == "":
+		Commands: []*cli.Command{g.listCommand()},
+		Flags: g.conn.flags("", onlyTenant(&g.saving.Tenant),
+			&cli.StringFlag{Name: "out", Local: true, Destination: &g.place, Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -"},
+			&cli.GenericFlag{Name: "keep", Local: true, Value: (*period)(&g.policy.Keep), HideDefault: true, Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; never the last chain"},
+			&cli.GenericFlag{Name: "recipient", Local: true, Value: (*texts)(&g.policy.Recipients), Usage: "encrypt for this public `KEY` of age; can be repeated, or several with commas between"},
+			&cli.BoolFlag{Name: "full", Local: true, Destination: &g.policy.Full, Usage: "begin a new chain with a full backup"},
+			&cli.StringFlag{Name: "since", Local: true, Destination: &g.saving.Since, Usage: "write only what has changed since the backup in `FILE`"}, salvageFlag(&g.saving.AcceptDataLoss)),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			switch location := backup.IsLocation(g.place); {
+			case g.place == "":
 				return wrongUsage("backup needs -out FILE, -out DIR/ or -out s3://BUCKET/PREFIX/")
-			case opts.AcceptDataLoss && opts.Since != "":
+			case g.saving.AcceptDataLoss && g.saving.Since != "":
 				return wrongUsage("a backup with -accept-data-loss cannot be incremental: leave out -since")
-			case location && opts.Since != "":
+			case location && g.saving.Since != "":
 				return wrongUsage("a bucket or a directory knows its previous backup: leave out -since")
-			case location && opts.AcceptDataLoss:
+			case location && g.saving.AcceptDataLoss:
 				return wrongUsage("a backup with -accept-data-loss must not hide the complete ones: write it to a file")
-			case !location && (policy.Keep > 0 || policy.Full || len(policy.Recipients) > 0):
+			case !location && (g.policy.Keep > 0 || g.policy.Full || len(g.policy.Recipients) > 0):
 				return wrongUsage("-keep, -recipient and -full need -out DIR/ or -out s3://BUCKET/PREFIX/")
 			}
-			if err := policy.Check(); err != nil {
+			if err := g.policy.Check(); err != nil {
 				return wrongUsage("-recipient: %w", err)
 			}
-			opts.Stdin = in.Stdin
-			return in.withConn(ctx, func(ctx context.Context, conn *remote.Conn) error { return in.backUp(ctx, conn, out, opts, policy) })
-		}),
+			g.saving.Stdin = g.out.stdin
+			return g.conn.connected(g.backUp)(ctx, cmd)
+		},
 	}
 }
 
-func (in *invocation) backupListCommand() *cli.Command {
+func (g *backupCommands) listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", ArgsUsage: "s3://BUCKET/PREFIX/|DIR", Usage: "List the backups that can be restored",
 		Description: `Needs neither a coordinator nor an identity. TIME is when a backup ended, as
 restore -at wants it. The command notices missing and truncated objects;
 restore -check reads every byte.`,
-		Flags: []cli.Flag{in.jsonFlag()},
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			store, err := backup.OpenStore(ctx, in.args[0], in.timeout)
+		Flags: []cli.Flag{g.out.jsonFlag()},
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			store, err := backup.OpenStore(ctx, args(cmd)[0], g.conn.endpoint.Timeout)
 			if err != nil {
 				return err
 			}
@@ -86,8 +96,8 @@ restore -check reads every byte.`,
 			if err != nil {
 				return err
 			}
-			return in.outputObject(map[string]any{"backups": all}, func(w io.Writer) error { return printBackups(w, all) })
-		}),
+			return g.out.object(map[string]any{"backups": all}, func(w io.Writer) error { return printBackups(w, all) })
+		},
 	}
 }
 
@@ -104,10 +114,9 @@ func printBackups(w io.Writer, all []*backup.Entry) error {
 			problems = append(problems, at+" cannot be restored: "+e.Problem)
 		}
 		if e.Kind != "" { // the manifest is readable
-			answer := map[bool]string{true: "yes", false: "no"}
 			clusters[e.Cluster] = true
 			rows = append(rows, []string{
-				at, e.Kind, cmp.Or(e.Only, "(all)"), fmt.Sprint(e.Versions), human.Size(e.Size), answer[len(e.Recipients) > 0], answer[e.Problem == ""], e.Cluster,
+				at, e.Kind, cmp.Or(e.Only, "(all)"), fmt.Sprint(e.Versions), human.Size(e.Size), yesOrNo(len(e.Recipients) > 0), yesOrNo(e.Problem == ""), e.Cluster,
 			})
 		}
 	}
@@ -143,25 +152,25 @@ func salvageFlag(accept *bool) cli.Flag {
 	return &cli.BoolFlag{Name: "accept-data-loss", Destination: accept, Usage: "read without a quorum, from whichever replicas respond"}
 }
 
-func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string, opts backup.Options, policy backup.Policy) (err error) {
+func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remote.Conn) (err error) {
 	defer saveMemory()()
 	var r *backup.Result
-	if out == "-" {
-		r, err = backup.WriteStream(ctx, conn, in.Stdout, opts, in.reporter())
-		in.Stdout = in.Stderr // the result must not become part of the backup
-	} else if backup.IsLocation(out) {
+	if g.place == "-" {
+		r, err = backup.WriteStream(ctx, conn, g.out.stdout, g.saving, g.out)
+		g.out.stdout = g.out.stderr // the result must not become part of the backup
+	} else if backup.IsLocation(g.place) {
 		var store backup.Store
-		if store, err = backup.OpenStore(ctx, out, in.timeout); err == nil {
-			r, err = backup.WriteStore(ctx, conn, store, opts.Tenant, policy, in.reporter())
+		if store, err = backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
+			r, err = backup.WriteStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
 		}
 	} else {
-		r, err = backup.WriteFile(ctx, conn, out, opts, in.reporter())
+		r, err = backup.WriteFile(ctx, conn, g.place, g.saving, g.out)
 	}
 	if err != nil {
 		return err
 	}
 	if r.DataLoss {
-		fmt.Fprintf(in.Stderr, "warning: the backup was %s\n", r.MissingNodes.Warning())
+		fmt.Fprintf(g.out.stderr, "warning: the backup was %s\n", r.MissingNodes.Warning())
 	}
 	since := ""
 	if r.Incremental {
@@ -171,14 +180,11 @@ func (in *invocation) backUp(ctx context.Context, conn *remote.Conn, out string,
 	if r.Removed > 0 {
 		removed = "; removed " + human.Count(int64(r.Removed), "old backup")
 	}
-	return in.outputObject(r, printf("backed up %s of %s, %s%s, to %s%s\n",
+	return g.out.object(r, printf("backed up %s of %s, %s%s, to %s%s\n",
 		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), human.Size(r.Bytes), since, r.File, removed))
 }
 
-func (in *invocation) restoreCommand() *cli.Command {
-	var opts backup.RestoreOptions
-	var check bool
-	var at string
+func (g *backupCommands) restoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", ArgsUsage: "s3://BUCKET/PREFIX/|DIR|FILE...", Usage: "Restore a backup",
 		Description: `Checks the whole backup before it changes anything. Restores all its tenants
@@ -206,50 +212,50 @@ first, which shows what would change:
 With -deleted, keys that exist now are left alone, whatever their value is.
 
 If a restore was interrupted, run the command again to continue it.`,
-		Flags: in.flags("", onlyTenant(&opts.Tenant),
-			&cli.StringFlag{Name: "at", Destination: &at, Usage: "restore the last backup that had ended at this `TIME`, such as 2026-03-01T04:00:00Z"},
-			&cli.StringFlag{Name: "identity", Destination: &opts.IdentityFile, Usage: "`FILE` with the secret key of age, for encrypted backups"},
-			&cli.StringFlag{Name: "cluster", Destination: &opts.Cluster, Usage: "choose among the backups of the cluster with this `ID`"},
-			&cli.GenericFlag{Name: "prefix", Value: (*texts)(&opts.Prefixes), Usage: "restore only keys that begin with `TEXT`; can be repeated"},
-			&cli.BoolFlag{Name: "as-new", Destination: &opts.AsNew, Usage: "write old values as new versions, which replace newer ones"},
-			&cli.BoolFlag{Name: "plan", Destination: &opts.Plan, Usage: "with -as-new: show what would change, and change nothing"},
-			&cli.BoolFlag{Name: "deleted", Destination: &opts.Deleted, Usage: "with -as-new: restore only keys that do not exist now"},
-			&cli.BoolFlag{Name: "create", Destination: &opts.Create, Value: true, Usage: "create tenants that do not exist, which is the default; -create=false: fail instead"},
-			&cli.BoolFlag{Name: "check", Destination: &check, Usage: "check the files and describe their contents, without a coordinator"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			if opts.Plan && !opts.AsNew {
+		Flags: g.conn.flags("", onlyTenant(&g.restoring.Tenant),
+			&cli.StringFlag{Name: "at", Destination: &g.at, Usage: "restore the last backup that had ended at this `TIME`, such as 2026-03-01T04:00:00Z"},
+			&cli.StringFlag{Name: "identity", Destination: &g.restoring.IdentityFile, Usage: "`FILE` with the secret key of age, for encrypted backups"},
+			&cli.StringFlag{Name: "cluster", Destination: &g.restoring.Cluster, Usage: "choose among the backups of the cluster with this `ID`"},
+			&cli.GenericFlag{Name: "prefix", Value: (*texts)(&g.restoring.Prefixes), Usage: "restore only keys that begin with `TEXT`; can be repeated"},
+			&cli.BoolFlag{Name: "as-new", Destination: &g.restoring.AsNew, Usage: "write old values as new versions, which replace newer ones"},
+			&cli.BoolFlag{Name: "plan", Destination: &g.restoring.Plan, Usage: "with -as-new: show what would change, and change nothing"},
+			&cli.BoolFlag{Name: "deleted", Destination: &g.restoring.Deleted, Usage: "with -as-new: restore only keys that do not exist now"},
+			&cli.BoolFlag{Name: "create", Destination: &g.restoring.Create, Value: true, Usage: "create tenants that do not exist, which is the default; -create=false: fail instead"},
+			&cli.BoolFlag{Name: "check", Destination: &g.check, Usage: "check the files and describe their contents, without a coordinator"}),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			if g.restoring.Plan && !g.restoring.AsNew {
 				return wrongUsage("-plan needs -as-new: without it, newer versions are never replaced")
 			}
-			if opts.Deleted && !opts.AsNew {
+			if g.restoring.Deleted && !g.restoring.AsNew {
 				return wrongUsage("-deleted needs -as-new: without it, deleted keys stay deleted")
 			}
-			if i := slices.Index(in.args, "-"); i >= 0 && slices.Contains(in.args[i+1:], "-") {
+			if i := slices.Index(args(cmd), "-"); i >= 0 && slices.Contains(args(cmd)[i+1:], "-") {
 				return wrongUsage("only one FILE can be standard input")
 			}
-			switch location := slices.ContainsFunc(in.args, backup.IsLocation); {
-			case location && len(in.args) > 1:
+			switch location := slices.ContainsFunc(args(cmd), backup.IsLocation); {
+			case location && len(args(cmd)) > 1:
 				return wrongUsage("a bucket or a directory must be the only argument")
-			case !location && (at != "" || opts.Cluster != ""):
+			case !location && (g.at != "" || g.restoring.Cluster != ""):
 				return wrongUsage("-at and -cluster need a bucket or a directory")
-			case at != "" && opts.At.UnmarshalText([]byte(at)) != nil, at != "" && opts.At.IsZero():
-				return wrongUsage("-at %q is not a time with a zone, such as 2026-03-01T04:00:00Z", at)
+			case g.at != "" && g.restoring.At.UnmarshalText([]byte(g.at)) != nil, g.at != "" && g.restoring.At.IsZero():
+				return wrongUsage("-at %q is not a time with a zone, such as 2026-03-01T04:00:00Z", g.at)
 			}
-			opts.Stdin, opts.Timeout = in.Stdin, in.timeout
-			if check {
-				return in.checkBackups(ctx, opts)
+			g.restoring.Stdin, g.restoring.Timeout = g.out.stdin, g.conn.endpoint.Timeout
+			if g.check {
+				return g.checkBackups(ctx, args(cmd))
 			}
-			return in.withConn(ctx, func(ctx context.Context, conn *remote.Conn) error { return in.restore(ctx, conn, opts) })
-		}),
+			return g.conn.connected(g.restore)(ctx, cmd)
+		},
 	}
 }
 
-func (in *invocation) checkBackups(ctx context.Context, opts backup.RestoreOptions) error {
-	files, err := backup.Check(ctx, in.args, opts, in.reporter())
+func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error {
+	files, err := backup.Check(ctx, paths, g.restoring, g.out)
 	if err != nil {
 		return err
 	}
 	for i, file := range files {
-		err := in.outputObject(file, func(w io.Writer) error {
+		err := g.out.object(file, func(w io.Writer) error {
 			if i > 0 && len(files[i-1].Tenants) > 0 { // a table precedes it
 				fmt.Fprintln(w)
 			}
@@ -262,18 +268,19 @@ func (in *invocation) checkBackups(ctx context.Context, opts backup.RestoreOptio
 	return nil
 }
 
-func (in *invocation) restore(ctx context.Context, conn *remote.Conn, opts backup.RestoreOptions) error {
+func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
+	opts := g.restoring
 	defer saveMemory()()
-	result, err := backup.Restore(ctx, conn, in.args, opts, in.reporter())
+	result, err := backup.Restore(ctx, conn, args(cmd), opts, g.out)
 	if err != nil {
 		return err
 	}
 	replace := ""
 	if !opts.AsNew {
 		opts.AsNew, opts.Plan = true, true
-		replace = opts.CommandLine(in.args)
+		replace = opts.CommandLine(args(cmd))
 	}
-	return in.outputObject(result, func(w io.Writer) error { return in.printRestore(w, result, replace) })
+	return g.out.object(result, func(w io.Writer) error { return g.printRestore(w, result, replace) })
 }
 
 // texts is the value of a flag that can be repeated.
@@ -287,7 +294,7 @@ func (t *texts) Get() any { return []string(*t) }
 
 // printRestore prints the result of a restore. The command replace shows how -as-new would
 // replace newer values; it is empty with -as-new.
-func (in *invocation) printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
+func (g *backupCommands) printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
 	done, newer := "written", "kept because they are newer"
 	if r.Plan {
 		done = "would be written"
@@ -312,7 +319,7 @@ func (in *invocation) printRestore(w io.Writer, r *backup.RestoreResult, replace
 		what += "\n-as-new replaces newer values with those of the backup. To see what would change:\n  " + replace
 	}
 	for i := range r.Changes {
-		what += in.formatChange(&r.Changes[i])
+		what += g.formatChange(&r.Changes[i])
 	}
 	if more := r.Written - int64(len(r.Changes)); r.Plan && more > 0 {
 		what += fmt.Sprintf("\n  and %d more", more)
@@ -321,8 +328,8 @@ func (in *invocation) printRestore(w io.Writer, r *backup.RestoreResult, replace
 	return err
 }
 
-func (in *invocation) formatChange(c *backup.Change) string {
-	text := fmt.Sprintf("\n  %s %s: %s", c.Tenant, in.printable(c.Key), c.Now)
+func (g *backupCommands) formatChange(c *backup.Change) string {
+	text := fmt.Sprintf("\n  %s %s: %s", c.Tenant, g.out.printable(c.Key), c.Now)
 	if c.Value != "" {
 		text += "\n    now    " + c.Value
 	}

@@ -16,8 +16,17 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-func (in *invocation) benchCommand() *cli.Command {
-	var o benchOptions
+// benchCommand is the command "bench".
+type benchCommand struct {
+	conn *connection
+	out  *terminal
+
+	load           loadgen.Options
+	connections    int
+	valueSize, mix string
+}
+
+func (g *benchCommand) command() *cli.Command {
 	return &cli.Command{
 		Name: "bench", Usage: "Measure throughput and latency",
 		Description: `Each worker sends one request after another (a closed loop). With -rate requests
@@ -28,51 +37,44 @@ bench-1, ... of the tenant.
 
 The measurement ends after -count requests, or after -duration. With -interval
 it prints a line that begins with # for each interval; -json includes them.`,
-		Flags: in.flags("tenant consistency",
-			&cli.IntFlag{Name: "workers", Destination: &o.Workers, Value: 64, Usage: "`NUMBER` of requests in flight"},
-			&cli.IntFlag{Name: "connections", Destination: &o.connections, Value: 4, Usage: "`NUMBER` of connections"},
-			&cli.DurationFlag{Name: "duration", Destination: &o.Duration, Value: 10 * time.Second, Usage: "length of the measurement"},
-			&cli.Int64Flag{Name: "count", Destination: &o.Count, Usage: "stop after this `NUMBER` of requests; 0: after -duration"},
-			&cli.DurationFlag{Name: "interval", Destination: &o.Interval, Usage: "time between reports; 0: only at the end"},
-			&cli.IntFlag{Name: "keys", Destination: &o.Keys, Value: 10_000, Usage: "`NUMBER` of keys"},
-			&cli.StringFlag{Name: "distribution", Destination: &o.Distribution, Value: "uniform", Usage: "distribution of requests over keys: uniform, or zipfian (a few popular keys, as in YCSB)"},
-			&cli.StringFlag{Name: "value-size", Destination: &o.valueSize, Value: "100", Usage: "size of a value in `BYTES`, or a range such as 100-4000"},
-			&cli.StringFlag{Name: "mix", Destination: &o.mix, Value: "mixed", Usage: "write, read, mixed (half and half), or the percentage of reads"},
-			&cli.Float64Flag{Name: "rate", Destination: &o.Rate, Usage: "requests per second, sent at fixed times; 0: as many as possible"},
-			&cli.BoolFlag{Name: "pipeline", Destination: &o.Pipeline, Usage: "send requests in batches on streams"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error { return bench(ctx, in, o) }),
+		Flags: g.conn.flags("tenant consistency",
+			&cli.IntFlag{Name: "workers", Destination: &g.load.Workers, Value: 64, Usage: "`NUMBER` of requests in flight"},
+			&cli.IntFlag{Name: "connections", Destination: &g.connections, Value: 4, Usage: "`NUMBER` of connections"},
+			&cli.DurationFlag{Name: "duration", Destination: &g.load.Duration, Value: 10 * time.Second, Usage: "length of the measurement"},
+			&cli.Int64Flag{Name: "count", Destination: &g.load.Count, Usage: "stop after this `NUMBER` of requests; 0: after -duration"},
+			&cli.DurationFlag{Name: "interval", Destination: &g.load.Interval, Usage: "time between reports; 0: only at the end"},
+			&cli.IntFlag{Name: "keys", Destination: &g.load.Keys, Value: 10_000, Usage: "`NUMBER` of keys"},
+			&cli.StringFlag{Name: "distribution", Destination: &g.load.Distribution, Value: "uniform", Usage: "distribution of requests over keys: uniform, or zipfian (a few popular keys, as in YCSB)"},
+			&cli.StringFlag{Name: "value-size", Destination: &g.valueSize, Value: "100", Usage: "size of a value in `BYTES`, or a range such as 100-4000"},
+			&cli.StringFlag{Name: "mix", Destination: &g.mix, Value: "mixed", Usage: "write, read, mixed (half and half), or the percentage of reads"},
+			&cli.Float64Flag{Name: "rate", Destination: &g.load.Rate, Usage: "requests per second, sent at fixed times; 0: as many as possible"},
+			&cli.BoolFlag{Name: "pipeline", Destination: &g.load.Pipeline, Usage: "send requests in batches on streams"}),
+		Action: g.run,
 	}
 }
 
-// benchOptions are the flags of bench.
-type benchOptions struct {
-	loadgen.Options
-	connections    int
-	valueSize, mix string
-}
-
-func bench(ctx context.Context, in *invocation, o benchOptions) error {
-	if err := o.check(); err != nil {
+func (g *benchCommand) run(ctx context.Context, _ *cli.Command) error {
+	if err := g.check(); err != nil {
 		return err
 	}
-	o.Tenant, o.Consistency = in.tenant, in.consistency
-	if !in.json {
-		o.OnInterval = func(l loadgen.Interval) { printInterval(in.Stdout, l) }
+	g.load.Tenant, g.load.Consistency = g.conn.tenant, g.conn.consistency
+	if !g.out.json {
+		g.load.OnInterval = func(l loadgen.Interval) { printInterval(g.out.stdout, l) }
 	}
-	conns := make([]*remote.Conn, o.connections)
+	conns := make([]*remote.Conn, g.connections)
 	for i := range conns {
-		conn, err := in.endpoint().Dial()
+		conn, err := g.conn.endpoint.Dial()
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		conns[i] = conn
 	}
-	report, err := loadgen.Run(ctx, conns, o.Options, in.reporter())
+	report, err := loadgen.Run(ctx, conns, g.load, g.out)
 	if err != nil {
 		return err
 	}
-	if err := in.outputObject(report, func(w io.Writer) error { return printOperations(w, report.Operations) }); err != nil {
+	if err := g.out.object(report, func(w io.Writer) error { return printOperations(w, report.Operations) }); err != nil {
 		return err
 	}
 	if failed := report.Failed(); failed > 0 {
@@ -81,45 +83,45 @@ func bench(ctx context.Context, in *invocation, o benchOptions) error {
 	return nil
 }
 
-func (o *benchOptions) check() error {
+func (g *benchCommand) check() error {
 	for _, f := range []struct {
 		name      string
 		n, lo, hi int
 	}{
-		{"-workers", o.Workers, 1, 1000}, // each holds two histograms
-		{"-connections", o.connections, 1, 1000},
-		{"-keys", o.Keys, 1, 100_000_000},
+		{"-workers", g.load.Workers, 1, 1000}, // each holds two histograms
+		{"-connections", g.connections, 1, 1000},
+		{"-keys", g.load.Keys, 1, 100_000_000},
 	} {
 		if f.n < f.lo || f.n > f.hi {
 			return wrongUsage("%s must be between %d and %d", f.name, f.lo, f.hi)
 		}
 	}
-	if o.Duration <= 0 || o.Rate < 0 || o.Count < 0 {
+	if g.load.Duration <= 0 || g.load.Rate < 0 || g.load.Count < 0 {
 		return wrongUsage("-duration must be positive, and -rate and -count must not be negative")
 	}
-	if o.Interval != 0 && o.Interval < minInterval {
+	if g.load.Interval != 0 && g.load.Interval < minInterval {
 		return wrongUsage("-interval must be 0, or at least %v", minInterval)
 	}
-	if o.Distribution != "uniform" && o.Distribution != "zipfian" {
-		return wrongUsage("-distribution must be uniform or zipfian, not %q", o.Distribution)
+	if g.load.Distribution != "uniform" && g.load.Distribution != "zipfian" {
+		return wrongUsage("-distribution must be uniform or zipfian, not %q", g.load.Distribution)
 	}
 	var err error
-	if o.Sizes, err = loadgen.ParseSizes(o.valueSize); err != nil {
+	if g.load.Sizes, err = loadgen.ParseSizes(g.valueSize); err != nil {
 		return &usageError{err}
 	}
-	switch o.mix {
+	switch g.mix {
 	case "write":
-		o.ReadPercent = 0
+		g.load.ReadPercent = 0
 	case "read":
-		o.ReadPercent = 100
+		g.load.ReadPercent = 100
 	case "mixed":
-		o.ReadPercent = 50
+		g.load.ReadPercent = 50
 	default:
-		n, err := strconv.Atoi(o.mix)
+		n, err := strconv.Atoi(g.mix)
 		if err != nil || n < 0 || n > 100 {
-			return wrongUsage("-mix must be write, read, mixed or a percentage of reads from 0 to 100, not %q", o.mix)
+			return wrongUsage("-mix must be write, read, mixed or a percentage of reads from 0 to 100, not %q", g.mix)
 		}
-		o.ReadPercent = n
+		g.load.ReadPercent = n
 	}
 	return nil
 }

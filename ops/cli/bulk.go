@@ -19,9 +19,20 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-func (in *invocation) dumpCommand() *cli.Command {
-	var opts bulk.DumpOptions
-	var output string
+// bulkCommands are the commands "dump", "load" and "import".
+type bulkCommands struct {
+	conn *connection
+	out  *terminal
+
+	dumping   bulk.DumpOptions
+	dumpFile  string
+	loading   bulk.LoadOptions
+	importing bulk.ImportOptions
+	redis     bulk.RedisSource
+	pairDB    bulk.PairDBSource
+}
+
+func (g *bulkCommands) dumpCommand() *cli.Command {
 	return &cli.Command{
 		Name: "dump", Usage: "Print all keys and values of a tenant as JSON lines",
 		Description: `The command load reads these lines. They are in the order of the keys' tokens.
@@ -32,30 +43,29 @@ deleted during it. With -out the file appears when it is complete.
 
 If too many storage nodes are lost for a quorum, -accept-data-loss prints what
 the others have. It needs the admin role if tokens are required.`,
-		Flags: in.flags("tenant consistency", prefixFlag(&opts.Prefix), concurrencyFlag(&opts.Concurrency, readsInFlight), salvageFlag(&opts.AcceptDataLoss),
-			&cli.StringFlag{Name: "out", Aliases: []string{"o"}, Destination: &output, Usage: "write to `FILE` instead of standard output"}),
-		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
-			opts.Tenant, opts.Consistency = in.tenant, in.consistency
-			if opts.AcceptDataLoss && opts.Consistency != "" {
+		Flags: g.conn.flags("tenant consistency", prefixFlag(&g.dumping.Prefix), concurrencyFlag(&g.dumping.Concurrency, readsInFlight), salvageFlag(&g.dumping.AcceptDataLoss),
+			&cli.StringFlag{Name: "out", Aliases: []string{"o"}, Destination: &g.dumpFile, Usage: "write to `FILE` instead of standard output"}),
+		Action: g.conn.connected(func(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
+			g.dumping.Tenant, g.dumping.Consistency = g.conn.tenant, g.conn.consistency
+			if g.dumping.AcceptDataLoss && g.dumping.Consistency != "" {
 				return wrongUsage("-accept-data-loss reads from all replicas that respond: leave out -consistency")
 			}
 			var totals *progress.Tally
 			var err error
-			if output == "" {
-				totals, err = bulk.Dump(ctx, conn, in.Stdout, opts, in.reporter())
+			if g.dumpFile == "" {
+				totals, err = bulk.Dump(ctx, conn, g.out.stdout, g.dumping, g.out)
 			} else {
-				totals, err = bulk.DumpFile(ctx, conn, output, opts, in.reporter())
+				totals, err = bulk.DumpFile(ctx, conn, g.dumpFile, g.dumping, g.out)
 			}
-			if err == nil && (output != "" || in.terminal(in.Stderr)) {
-				fmt.Fprintln(in.Stderr, totals)
+			if err == nil && (g.dumpFile != "" || g.out.isTerminal(g.out.stderr)) {
+				fmt.Fprintln(g.out.stderr, totals)
 			}
 			return err
 		}),
 	}
 }
 
-func (in *invocation) loadCommand() *cli.Command {
-	var opts bulk.LoadOptions
+func (g *bulkCommands) loadCommand() *cli.Command {
 	return &cli.Command{
 		Name: "load", ArgsUsage: "FILE", Usage: "Write keys and values from a file of JSON lines",
 		Description: `Each line of FILE is {"key":"...","value":"..."} or
@@ -68,12 +78,12 @@ A line with "expires_at_ms" expires at this time, in milliseconds since 1970. A
 collection has "type" (hash, set, zset or list) and "members" instead of a
 value. Both are written at least at consistency quorum. "db" is a database of
 the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
-		Flags: in.flags("tenant consistency idempotency-key", concurrencyFlag(&opts.Concurrency, writesInFlight),
-			&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
-		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
-			opts.Tenant, opts.Consistency, opts.IdempotencyKey = in.tenant, in.consistency, in.idempotencyKey
-			input := in.Stdin
-			if path := in.args[0]; path != "-" {
+		Flags: g.conn.flags("tenant consistency idempotency-key", concurrencyFlag(&g.loading.Concurrency, writesInFlight),
+			&cli.Int64Flag{Name: "max-errors", Destination: &g.loading.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
+		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
+			g.loading.Tenant, g.loading.Consistency, g.loading.IdempotencyKey = g.conn.tenant, g.conn.consistency, g.conn.idempotencyKey
+			input := g.out.stdin
+			if path := args(cmd)[0]; path != "-" {
 				f, err := os.Open(path)
 				if err != nil {
 					return err
@@ -81,9 +91,9 @@ the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
 				defer f.Close()
 				input = f
 			}
-			result, err := bulk.Load(ctx, conn, input, opts, in.reporter())
-			if result != nil && in.json {
-				return errors.Join(err, in.outputObject(result, nil))
+			result, err := bulk.Load(ctx, conn, input, g.loading, g.out)
+			if result != nil && g.out.json {
+				return errors.Join(err, g.out.object(result, nil))
 			}
 			return err
 		}),
@@ -102,23 +112,21 @@ func concurrencyFlag(n *int, usual int) cli.Flag {
 	}}
 }
 
-func (in *invocation) importCommands() *cli.Command {
+func (g *bulkCommands) importCommand() *cli.Command {
 	return &cli.Command{Name: "import", Usage: "Import the data of Redis or of the earlier PairDB", Commands: []*cli.Command{
-		in.importRedisCommand(), in.importPairDBCommand(),
+		g.importRedisCommand(), g.importPairDBCommand(),
 	}}
 }
 
 // importFlags returns the flags of an import.
-func (in *invocation) importFlags(opts *bulk.ImportOptions, uses string, own ...cli.Flag) []cli.Flag {
-	return in.flags(uses, append(own,
-		&cli.BoolFlag{Name: "overwrite", Destination: &opts.Overwrite, Usage: "replace the values of existing keys"},
-		concurrencyFlag(&opts.Concurrency, writesInFlight),
-		&cli.Int64Flag{Name: "max-errors", Destination: &opts.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed writes; 0: never"})...)
+func (g *bulkCommands) importFlags(uses string, own ...cli.Flag) []cli.Flag {
+	return g.conn.flags(uses, append(own,
+		&cli.BoolFlag{Name: "overwrite", Destination: &g.importing.Overwrite, Usage: "replace the values of existing keys"},
+		concurrencyFlag(&g.importing.Concurrency, writesInFlight),
+		&cli.Int64Flag{Name: "max-errors", Destination: &g.importing.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed writes; 0: never"})...)
 }
 
-func (in *invocation) importRedisCommand() *cli.Command {
-	var opts bulk.ImportOptions
-	var source bulk.RedisSource
+func (g *bulkCommands) importRedisCommand() *cli.Command {
 	return &cli.Command{
 		Name: "redis", ArgsUsage: "FILE|ADDR", Usage: "Import the keys of a Redis server or its RDB file",
 		Description: `Reads an RDB file, or a running server at HOST:PORT, redis://HOST:PORT or
@@ -134,33 +142,31 @@ Strings, hashes, sets, sorted sets and lists keep their database and the time
 when they expire. Other types, and collections that are too large, are counted
 and named. Existing keys keep their values, unless -overwrite is given. If an
 import was interrupted, run the command again to continue it.`,
-		Flags: in.importFlags(&opts, "tenant", &cli.IntFlag{Name: "db", HideDefault: true, Usage: "read only the database with this `NUMBER`, into database 0", Validator: func(n int) error {
+		Flags: g.importFlags("tenant", &cli.IntFlag{Name: "db", HideDefault: true, Usage: "read only the database with this `NUMBER`, into database 0", Validator: func(n int) error {
 			if n < 0 {
 				return errors.New("must not be negative")
 			}
 			return nil
 		}},
-			&cli.BoolFlag{Name: "partial", Destination: &source.Partial, Usage: "read only this file or server, even if it has only a part of the data"},
-			&cli.StringFlag{Name: "source-ca", Destination: &source.CA, Usage: "PEM `FILE`: use TLS for Redis and trust these certificate authorities"},
-			&cli.StringFlag{Name: "source-cert", Destination: &source.Cert, Usage: "PEM `FILE`: client certificate for Redis; needs -source-key"},
-			&cli.StringFlag{Name: "source-key", Destination: &source.Key, Usage: "PEM `FILE`: private key of -source-cert"}),
-		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
-			opts.Tenant, opts.Consistency = in.tenant, in.consistency
-			if (source.Cert == "") != (source.Key == "") {
+			&cli.BoolFlag{Name: "partial", Destination: &g.redis.Partial, Usage: "read only this file or server, even if it has only a part of the data"},
+			&cli.StringFlag{Name: "source-ca", Destination: &g.redis.CA, Usage: "PEM `FILE`: use TLS for Redis and trust these certificate authorities"},
+			&cli.StringFlag{Name: "source-cert", Destination: &g.redis.Cert, Usage: "PEM `FILE`: client certificate for Redis; needs -source-key"},
+			&cli.StringFlag{Name: "source-key", Destination: &g.redis.Key, Usage: "PEM `FILE`: private key of -source-cert"}),
+		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
+			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
+			if (g.redis.Cert == "") != (g.redis.Key == "") {
 				return wrongUsage("-source-cert and -source-key need each other")
 			}
-			if in.command.IsSet("db") {
-				source.DB = new(in.command.Int("db"))
+			if cmd.IsSet("db") {
+				g.redis.DB = new(cmd.Int("db"))
 			}
-			source.Location, source.Password = in.args[0], os.Getenv("REDIS_PASSWORD")
-			return in.imported(bulk.ImportRedis(ctx, conn, source, opts, in.reporter()))
+			g.redis.Location, g.redis.Password = args(cmd)[0], os.Getenv("REDIS_PASSWORD")
+			return g.imported(bulk.ImportRedis(ctx, conn, g.redis, g.importing, g.out))
 		}),
 	}
 }
 
-func (in *invocation) importPairDBCommand() *cli.Command {
-	var opts bulk.ImportOptions
-	var tenants string
+func (g *bulkCommands) importPairDBCommand() *cli.Command {
 	return &cli.Command{
 		Name: "pairdb", ArgsUsage: "DIR...", Usage: "Import the data folders of the earlier PairDB's storage nodes",
 		Description: `Stop the storage nodes first, and give the folders of all of them: each may have
@@ -174,21 +180,21 @@ Postgres lists them ($PGPASSWORD is its password):
 
 Existing keys keep their values, unless -overwrite is given. If an import was
 interrupted, run the command again to continue it.`,
-		Flags: in.importFlags(&opts, "", &cli.StringFlag{Name: "tenants-from", Destination: &tenants, Usage: "`URL` of the earlier PairDB's Postgres database"}),
-		Action: in.connected(func(ctx context.Context, conn *remote.Conn) error {
-			opts.Tenant, opts.Consistency = in.tenant, in.consistency
-			source := bulk.PairDBSource{Dirs: in.args, Postgres: tenants}
-			return in.imported(bulk.ImportPairDB(ctx, conn, source, opts, in.reporter()))
+		Flags: g.importFlags("", &cli.StringFlag{Name: "tenants-from", Destination: &g.pairDB.Postgres, Usage: "`URL` of the earlier PairDB's Postgres database"}),
+		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
+			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
+			g.pairDB.Dirs = args(cmd)
+			return g.imported(bulk.ImportPairDB(ctx, conn, g.pairDB, g.importing, g.out))
 		}),
 	}
 }
 
 // imported prints the result of an import, which may be partial or nil, and returns err.
-func (in *invocation) imported(result *bulk.ImportResult, err error) error {
+func (g *bulkCommands) imported(result *bulk.ImportResult, err error) error {
 	if result == nil {
 		return err
 	}
-	return errors.Join(in.outputObject(result, func(w io.Writer) error { return printImport(w, result) }), err)
+	return errors.Join(g.out.object(result, func(w io.Writer) error { return printImport(w, result) }), err)
 }
 
 func printImport(w io.Writer, r *bulk.ImportResult) error {

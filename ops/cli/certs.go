@@ -13,38 +13,46 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-func (in *invocation) certsCommand() *cli.Command {
-	var dir, hosts string
+// credentialCommands are the commands "certs" and "token".
+type credentialCommands struct {
+	out *terminal
+
+	dir, hosts   string
+	tenant, role string
+	token        certs.DevToken
+}
+
+func (g *credentialCommands) certsCommand() *cli.Command {
 	return &cli.Command{
 		Name: "certs", Usage: "Create certificates for trying out TLS",
 		Description: `Creates a certificate authority and certificates for a coordinator, its storage
 nodes and a client. They are valid for a year, on this machine and on -hosts.
 The authority's private key is not kept. Existing files are not overwritten.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "dev", Destination: &dir, Usage: "create the files in `DIR`"},
-			&cli.StringFlag{Name: "hosts", Destination: &hosts, Usage: "comma-separated `HOSTS` (names or addresses) of the servers, in addition to localhost"},
+			&cli.StringFlag{Name: "dev", Destination: &g.dir, Usage: "create the files in `DIR`"},
+			&cli.StringFlag{Name: "hosts", Destination: &g.hosts, Usage: "comma-separated `HOSTS` (names or addresses) of the servers, in addition to localhost"},
 		},
-		Action: in.does(func(_ context.Context, in *invocation) error { return makeCerts(in, dir, hosts) }),
+		Action: g.makeCerts,
 	}
 }
 
-func makeCerts(in *invocation, dir, hosts string) error {
-	if dir == "" {
+func (g *credentialCommands) makeCerts(_ context.Context, _ *cli.Command) error {
+	if g.dir == "" {
 		return wrongUsage("certs needs -dev DIR")
 	}
 	var more []string
-	if hosts != "" {
-		more = strings.Split(hosts, ",")
+	if g.hosts != "" {
+		more = strings.Split(g.hosts, ",")
 	}
-	d, err := certs.WriteDev(dir, more)
+	d, err := certs.WriteDev(g.dir, more)
 	if errors.Is(err, certs.ErrExist) {
-		_, err = fmt.Fprintln(in.Stdout, err)
+		_, err = fmt.Fprintln(g.out.stdout, err)
 		return err
 	}
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(in.Stdout, `created certificates in %[1]s
+	_, err = fmt.Fprintf(g.out.stdout, `created certificates in %[1]s
 
 in the configuration:
   server {
@@ -72,13 +80,11 @@ a storage node:
 
 a client:
   coordinator status -ca %[2]s -token-file admin.token
-`, dir, d.CA, d.ServerCert, d.ServerKey, d.CoordinatorCert, d.CoordinatorKey, d.StorageCert, d.StorageKey)
+`, g.dir, d.CA, d.ServerCert, d.ServerKey, d.CoordinatorCert, d.CoordinatorKey, d.StorageCert, d.StorageKey)
 	return err
 }
 
-func (in *invocation) tokenCommand() *cli.Command {
-	var dir, tenant, role, id, node string
-	var ttl time.Duration
+func (g *credentialCommands) tokenCommand() *cli.Command {
 	return &cli.Command{
 		Name: "token", Usage: "Create a token for trying out authentication",
 		Description: `Signs a token with the private key in -dev DIR, next to the certificates, and
@@ -87,49 +93,48 @@ coordinators accept the token are printed to standard error:
 
   coordinator token -dev certs -role admin -tenant '*' > admin.token`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "dev", Destination: &dir, Usage: "use the key in `DIR`"},
-			&cli.StringFlag{Name: "tenant", Destination: &tenant, Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants"},
-			&cli.StringFlag{Name: "role", Destination: &role, Usage: "`ROLE` admin allows managing tenants and storage nodes; storage allows only -join"},
-			&cli.StringFlag{Name: "node", Destination: &node, Usage: "with -role storage: only the storage node `ID` may join", Validator: func(id string) error {
+			&cli.StringFlag{Name: "dev", Destination: &g.dir, Usage: "use the key in `DIR`"},
+			&cli.StringFlag{Name: "tenant", Destination: &g.tenant, Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants"},
+			&cli.StringFlag{Name: "role", Destination: &g.role, Usage: "`ROLE` admin allows managing tenants and storage nodes; storage allows only -join"},
+			&cli.StringFlag{Name: "node", Destination: &g.token.Node, Usage: "with -role storage: only the storage node `ID` may join", Validator: func(id string) error {
 				if id == "" {
 					return errors.New("want the id of a storage node")
 				}
 				return nil
 			}},
-			&cli.StringFlag{Name: "key-id", Destination: &id, Value: certs.DevTokenKeyID, Usage: "`NAME` of the key in the configuration, if there are several"},
-			&cli.DurationFlag{Name: "ttl", Destination: &ttl, Value: 24 * time.Hour, Usage: "`TIME` for which the token is valid"},
+			&cli.StringFlag{Name: "key-id", Destination: &g.token.KeyID, Value: certs.DevTokenKeyID, Usage: "`NAME` of the key in the configuration, if there are several"},
+			&cli.DurationFlag{Name: "ttl", Destination: &g.token.TTL, Value: 24 * time.Hour, Usage: "`TIME` for which the token is valid"},
 		},
-		Action: in.does(func(_ context.Context, in *invocation) error {
+		Action: func(_ context.Context, _ *cli.Command) error {
 			switch {
-			case dir == "":
+			case g.dir == "":
 				return wrongUsage("token needs -dev DIR")
-			case tenant == "" && role == "":
+			case g.tenant == "" && g.role == "":
 				return wrongUsage("token needs -tenant ID, -role ROLE, or both")
-			case role != "" && role != auth.AdminRole && role != auth.StorageRole:
-				return wrongUsage("-role %q is unknown; use %s or %s", role, auth.AdminRole, auth.StorageRole)
-			case node != "" && role != auth.StorageRole:
+			case g.role != "" && g.role != auth.AdminRole && g.role != auth.StorageRole:
+				return wrongUsage("-role %q is unknown; use %s or %s", g.role, auth.AdminRole, auth.StorageRole)
+			case g.token.Node != "" && g.role != auth.StorageRole:
 				return wrongUsage("-node needs -role %s", auth.StorageRole)
-			case ttl <= 0:
+			case g.token.TTL <= 0:
 				return wrongUsage("-ttl must be positive")
 			}
-			t := certs.DevToken{KeyID: id, Node: node, TTL: ttl}
-			if tenant != "" {
-				t.Tenants = []string{tenant}
+			if g.tenant != "" {
+				g.token.Tenants = []string{g.tenant}
 			}
-			if role != "" {
-				t.Roles = []string{role}
+			if g.role != "" {
+				g.token.Roles = []string{g.role}
 			}
-			return printToken(in, dir, t)
-		}),
+			return g.printToken()
+		},
 	}
 }
 
-func printToken(in *invocation, dir string, t certs.DevToken) error {
-	token, key, err := certs.SignDev(dir, t)
+func (g *credentialCommands) printToken() error {
+	token, key, err := certs.SignDev(g.dir, g.token)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(in.Stderr, `in the configuration:
+	fmt.Fprintf(g.out.stderr, `in the configuration:
   auth {
     jwt {
       key %q {
@@ -138,7 +143,7 @@ func printToken(in *invocation, dir string, t certs.DevToken) error {
       }
     }
   }
-`, t.KeyID, certs.DevTokenAlgorithm, key)
-	_, err = fmt.Fprintln(in.Stdout, token)
+`, g.token.KeyID, certs.DevTokenAlgorithm, key)
+	_, err = fmt.Fprintln(g.out.stdout, token)
 	return err
 }

@@ -1,5 +1,8 @@
-// Package cli is the command line: of the processes, and of the client, whose
-// commands call a coordinator over gRPC and print its responses.
+// Package cli is the command line. Some commands run a coordinator or a storage node. Most commands are clients,
+// which call a coordinator over gRPC and print the response.
+//
+// Each group of commands is a type whose fields receive the group's flags. The groups share a terminal, which prints,
+// and a connection, which holds the common flags and calls the coordinator.
 package cli
 
 import (
@@ -10,7 +13,6 @@ import (
 	"math"
 	"os"
 	"regexp"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,35 +51,46 @@ type Env struct {
 	Storage     func(context.Context, config.StorageProcess) error
 }
 
-func (e *Env) terminal(stream any) bool { return e.IsTerminal != nil && e.IsTerminal(stream) }
-
-// invocation is a command line.
+// invocation parses and checks one command line, and reports how the command has ended.
 type invocation struct {
-	Env
-	connection
-	ctx     context.Context // ends when the user interrupts the command
-	command *cli.Command
-	words   []string // as they were given
-	args    []string
+	env     Env
+	out     *terminal
+	conn    *connection
+	words   []string     // words are the command line as the user gave it.
+	command *cli.Command // command is the command that the words name, once the parser has found it.
 }
 
-// Run runs a command line and returns the exit code. It ends early when ctx does.
-func Run(ctx context.Context, args []string, env Env) int {
-	in := &invocation{Env: env, ctx: ctx, words: args}
-	return in.report(ctx, in.root().Run(ctx, append([]string{"coordinator"}, markArguments(args)...)))
+func newInvocation(words []string, env Env) *invocation {
+	out := &terminal{stdin: env.Stdin, stdout: env.Stdout, stderr: env.Stderr, detect: env.IsTerminal}
+	conn := &connection{out: out, endpoint: remote.Endpoint{Version: env.Version, Warnings: env.Stderr}}
+	return &invocation{env: env, out: out, conn: conn, words: words}
 }
 
-// root returns the tree of all commands. Their flags write to the invocation.
+// Run runs a command line and returns the exit code. The command ends early when ctx ends.
+func Run(ctx context.Context, words []string, env Env) int {
+	in := newInvocation(words, env)
+	return in.report(ctx, in.root().Run(ctx, append([]string{"coordinator"}, markArguments(words)...)))
+}
+
+// root returns the tree of all commands.
 func (in *invocation) root() *cli.Command {
-	root := in.coordinatorCommand()
+	conn, out := in.conn, in.out
+	cluster, tenants, nodes := &clusterCommands{conn: conn, out: out}, &tenantCommands{conn: conn, out: out}, &nodeCommands{conn: conn, out: out}
+	keys, leases, bench := &keyCommands{conn: conn, out: out}, &leaseCommands{conn: conn, out: out}, &benchCommand{conn: conn, out: out}
+	files, backups := &bulkCommands{conn: conn, out: out}, &backupCommands{conn: conn, out: out}
+	processes, health, credentials := &processCommands{env: in.env, out: out}, &healthCommand{out: out}, &credentialCommands{out: out}
+
+	root := processes.coordinatorCommand()
 	root.Commands = slices.Concat(
-		category("Cluster", in.statusCommand(), in.tenantCommands(), in.nodeCommands(), in.migrationCommands(), in.repairCommand(), in.recoverCommand(), in.upgradeCommands()),
-		category("Data", in.putCommand(), in.getCommand(), in.deleteCommand(), in.incrementCommand(), in.transactCommand(), in.keysCommand(), in.watchCommand(), in.explainCommand(), in.leaseCommands()),
-		category("Files", in.dumpCommand(), in.loadCommand(), in.backupCommand(), in.restoreCommand(), in.importCommands()),
-		category("Processes", in.storageCommand(), in.validateCommand(), in.healthCommand()),
-		category("Tools", in.benchCommand(), in.certsCommand(), in.tokenCommand(), in.versionCommand()),
+		category("Cluster", cluster.statusCommand(), tenants.command(), nodes.command(), cluster.migrationCommand(),
+			cluster.repairCommand(), nodes.recoverCommand(), cluster.upgradeCommand()),
+		category("Data", keys.putCommand(), keys.getCommand(), keys.deleteCommand(), keys.incrementCommand(),
+			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command()),
+		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(), backups.restoreCommand(), files.importCommand()),
+		category("Processes", processes.storageCommand(), processes.validateCommand(), health.command()),
+		category("Tools", bench.command(), credentials.certsCommand(), credentials.tokenCommand(), processes.versionCommand()),
 	)
-	root.Writer, root.ErrWriter = in.Stdout, in.Stderr
+	root.Writer, root.ErrWriter = out.stdout, out.stderr
 	root.ArgValidator = in.accept
 	root.OnUsageError = func(_ context.Context, c *cli.Command, err error, _ bool) error {
 		in.command = c
@@ -135,48 +148,54 @@ const mark = "\x00"
 
 // markArguments marks negative numbers and texts such as " -x", unless they may be the
 // value of a flag.
-func markArguments(args []string) []string {
-	args = slices.Clone(args)
-	for i, a := range args {
+func markArguments(words []string) []string {
+	words = slices.Clone(words)
+	for i, a := range words {
 		if a == "--" {
 			break
 		}
 		text := strings.TrimSpace(a)
 		_, err := strconv.ParseInt(text, 10, 64)
-		if strings.HasPrefix(text, "-") && (text != a || err == nil) && i > 0 && !strings.HasPrefix(args[i-1], "-") {
-			args[i] = mark + a
+		if strings.HasPrefix(text, "-") && (text != a || err == nil) && i > 0 && !strings.HasPrefix(words[i-1], "-") {
+			words[i] = mark + a
 		}
 	}
-	return args
+	return words
+}
+
+// args returns the arguments of a command, without marks.
+func args(c *cli.Command) (all []string) {
+	for _, a := range c.Args().Slice() {
+		all = append(all, strings.TrimPrefix(a, mark))
+	}
+	return all
 }
 
 // accept checks the arguments and common flags of the command that is about to run.
 func (in *invocation) accept(_ context.Context, c *cli.Command) error {
 	in.command = c
-	for _, a := range c.Args().Slice() {
-		in.args = append(in.args, strings.TrimPrefix(a, mark))
-	}
+	given := args(c)
 	if c.Name == "help" {
-		return in.acceptNames(c.Lineage()[1])
+		return in.acceptNames(c.Lineage()[1], given)
 	}
 	if err := in.rejectEmptyFlags(c); err != nil {
 		return err
 	}
 	// A command with subcommands also runs by itself if it has its own usage text.
-	if len(c.Commands) > 1 && (c.Root() == c || c.UsageText == "" || len(in.args) > 0) {
-		if len(in.args) == 0 && c.Root() != c {
+	if len(c.Commands) > 1 && (c.Root() == c || c.UsageText == "" || len(given) > 0) {
+		if len(given) == 0 && c.Root() != c {
 			return wrongUsage("%s needs a command", c.Name)
 		}
-		return in.acceptNames(c)
+		return in.acceptNames(c, given)
 	}
 	least, most := argumentCount(c.ArgsUsage)
-	switch n := len(in.args); {
+	switch n := len(given); {
 	case most == 0 && n > 0:
-		return wrongUsage("%s takes no arguments, got %q", c.Name, in.args[0])
+		return wrongUsage("%s takes no arguments, got %q", c.Name, given[0])
 	case n < least || n > most:
 		return wrongUsage("%s takes the arguments %s, got %d", c.Name, c.ArgsUsage, n)
 	}
-	return in.check()
+	return in.conn.check()
 }
 
 // rejectEmptyFlags rejects a flag, or its environment variable, that is given with an empty
@@ -230,8 +249,8 @@ func mayBeEmpty(command, flag string) bool {
 }
 
 // acceptNames checks that the arguments name a command.
-func (in *invocation) acceptNames(c *cli.Command) error {
-	for _, name := range in.args {
+func (in *invocation) acceptNames(c *cli.Command, names []string) error {
+	for _, name := range names {
 		next := c.Command(name)
 		if next == nil {
 			in.command = c
@@ -271,20 +290,15 @@ func wrongUsage(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
 
-// does returns an action of the library.
-func (in *invocation) does(run func(context.Context, *invocation) error) cli.ActionFunc {
-	return func(ctx context.Context, _ *cli.Command) error { return run(ctx, in) }
-}
-
 // report prints err, if there is one, and returns the exit code.
 func (in *invocation) report(ctx context.Context, err error) int {
 	if err == nil {
 		return ExitDone
 	}
 	if usage := (*usageError)(nil); errors.As(err, &usage) {
-		in.print(remote.Problem{Message: err.Error()})
-		if !in.json {
-			fmt.Fprintf(in.Stderr, "Usage: %s (-h for details)\n", usageLine(in.command))
+		in.out.problem(remote.Problem{Message: err.Error()})
+		if !in.out.json {
+			fmt.Fprintf(in.out.stderr, "Usage: %s (-h for details)\n", usageLine(in.command))
 		}
 		return ExitUsage
 	}
@@ -293,9 +307,13 @@ func (in *invocation) report(ctx context.Context, err error) int {
 		return own.code
 	}
 	if ctx.Err() != nil && own == nil {
-		in.print(remote.Problem{Message: "interrupted"})
+		in.out.problem(remote.Problem{Message: "interrupted"})
 	} else {
-		in.print(in.explain(err))
+		p := in.conn.endpoint.Describe(err)
+		if p.Reason == "INVALID_REPLICATION_FACTOR" && in.command != nil && in.command.Name == "create" {
+			p.Message += "; choose another with -rf"
+		}
+		in.out.problem(p)
 	}
 	if own != nil {
 		return own.code
@@ -318,17 +336,4 @@ func usageLine(c *cli.Command) string {
 		return c.FullName() + " COMMAND [flags] [arguments]"
 	}
 	return strings.TrimSpace(c.FullName() + " [flags] " + c.ArgsUsage)
-}
-
-func (in *invocation) versionCommand() *cli.Command {
-	return &cli.Command{Name: "version", Usage: "Print the version, commit and Go version", Flags: []cli.Flag{in.jsonFlag()}, Action: in.does(printVersion)}
-}
-
-func printVersion(_ context.Context, in *invocation) error {
-	v := struct {
-		Version string `json:"version"`
-		Commit  string `json:"commit"`
-		Go      string `json:"go"`
-	}{in.Version, in.Commit, runtime.Version()}
-	return in.outputObject(v, printf("coordinator %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
 }

@@ -411,7 +411,7 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 	harmless := []string{"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "watch prefix", "dump prefix", "lease list prefix"}
 	// The command lines are parsed and checked, but do nothing.
 	parse := func(args ...string) error {
-		in := &invocation{Env: Env{Stdout: io.Discard, Stderr: io.Discard}, ctx: t.Context(), words: args}
+		in := newInvocation(args, Env{Stdout: io.Discard, Stderr: io.Discard})
 		root := in.root()
 		_ = root.Walk(func(c *cli.Command) error {
 			c.Action = func(context.Context, *cli.Command) error { return nil }
@@ -450,7 +450,7 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 			visit(append(slices.Clone(path), next.Name), next)
 		}
 	}
-	if visit(nil, new(invocation).root()); flags < 100 {
+	if visit(nil, newInvocation(nil, Env{}).root()); flags < 100 {
 		t.Errorf("only %d flags were found", flags)
 	}
 	for _, args := range []string{"put k v -ttl 0", "incr k -ttl 0s"} {
@@ -462,7 +462,7 @@ func TestEmptyFlagsAreRejected(t *testing.T) {
 
 func TestHelpEverywhere(t *testing.T) {
 	lines := []string{""}
-	for _, c := range (&invocation{}).root().Commands {
+	for _, c := range newInvocation(nil, Env{}).root().Commands {
 		lines = append(lines, " "+c.Name)
 		for _, sub := range c.Commands {
 			lines = append(lines, " "+c.Name+" "+sub.Name)
@@ -766,10 +766,10 @@ func TestVersion(t *testing.T) {
 func TestProgressOnATerminal(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		in := &invocation{Env: Env{Stderr: &out, IsTerminal: func(any) bool { return true }}}
+		screen := &terminal{stderr: &out, detect: func(any) bool { return true }}
 		counts := &progress.Tally{Start: time.Now()}
 		counts.Records.Store(7)
-		stop := in.show(counts)
+		stop := screen.Show(counts)
 		<-time.After(2500 * time.Millisecond)
 		stop()
 		want := "\r\x1b[K7 records, 0 bytes, 7 records/s, 1s\r\x1b[K7 records, 0 bytes, 4 records/s, 2s\r\x1b[K"

@@ -17,18 +17,13 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// connection holds the common flags, which say how to reach a coordinator.
+// connection holds the flags that all client commands have in common, and calls the coordinator that they name.
 type connection struct {
-	addr           string
-	tenant         string
-	consistency    string
-	idempotencyKey string
-	json           bool
-	timeout        time.Duration
-	tokenFile      string
-	ca, cert, key  string
-	systemTLS      bool
-	trace          bool // of put, get and delete
+	out      *terminal
+	endpoint remote.Endpoint
+
+	tenant, consistency, idempotencyKey string
+	trace                               bool
 }
 
 // variable is an environment variable as the default of a flag. An empty one sets
@@ -49,17 +44,17 @@ func fromEnv(name string) cli.ValueSourceChain { return cli.NewValueSourceChain(
 func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 	const group = "Connection"
 	common := []cli.Flag{
-		c.jsonFlag(),
+		c.out.jsonFlag(),
 		&cli.StringFlag{Name: "tenant", Destination: &c.tenant, Value: "default", Sources: fromEnv("COORDINATOR_TENANT"), Usage: "tenant `ID`"},
 		&cli.StringFlag{Name: "consistency", Destination: &c.consistency, Usage: "`LEVEL`: one, quorum or all; default: the coordinator's"},
 		&cli.StringFlag{Name: "idempotency-key", Destination: &c.idempotencyKey, Usage: "`KEY` that makes retries of a write safe: it takes effect at most once"},
-		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.addr, Value: config.DefaultListen, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: those that do not work are skipped"},
-		&cli.DurationFlag{Name: "timeout", Category: group, Destination: &c.timeout, Value: 15 * time.Second, Usage: "maximum `TIME` to wait for a response"},
-		&cli.StringFlag{Name: "token-file", Category: group, Destination: &c.tokenFile, Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN"},
-		&cli.StringFlag{Name: "ca", Category: group, Destination: &c.ca, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS and trust these certificate authorities"},
-		&cli.StringFlag{Name: "cert", Category: group, Destination: &c.cert, Sources: fromEnv("COORDINATOR_CERT"), Usage: "PEM `FILE`: client certificate; needs -key"},
-		&cli.StringFlag{Name: "key", Category: group, Destination: &c.key, Sources: fromEnv("COORDINATOR_KEY"), Usage: "PEM `FILE`: private key of -cert"},
-		&cli.BoolFlag{Name: "tls", Category: group, Destination: &c.systemTLS, Usage: "use TLS; without -ca, trust the system's certificate authorities"},
+		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.endpoint.Addr, Value: config.DefaultListen, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: those that do not work are skipped"},
+		&cli.DurationFlag{Name: "timeout", Category: group, Destination: &c.endpoint.Timeout, Value: 15 * time.Second, Usage: "maximum `TIME` to wait for a response"},
+		&cli.StringFlag{Name: "token-file", Category: group, Destination: &c.endpoint.TokenFile, Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN"},
+		&cli.StringFlag{Name: "ca", Category: group, Destination: &c.endpoint.CA, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS and trust these certificate authorities"},
+		&cli.StringFlag{Name: "cert", Category: group, Destination: &c.endpoint.Cert, Sources: fromEnv("COORDINATOR_CERT"), Usage: "PEM `FILE`: client certificate; needs -key"},
+		&cli.StringFlag{Name: "key", Category: group, Destination: &c.endpoint.Key, Sources: fromEnv("COORDINATOR_KEY"), Usage: "PEM `FILE`: private key of -cert"},
+		&cli.BoolFlag{Name: "tls", Category: group, Destination: &c.endpoint.SystemTLS, Usage: "use TLS; without -ca, trust the system's certificate authorities"},
 	}
 	flags := own
 	for _, f := range common {
@@ -86,24 +81,20 @@ func atMostQuorum(level string) error {
 	return nil
 }
 
-func (c *connection) jsonFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "json", Destination: &c.json, Usage: "print the response or error as JSON, with bytes in base64"}
-}
-
 // check reports invalid flags before anything is sent.
 func (c *connection) check() error {
-	if c.addr == "" { // the command does not connect
+	if c.endpoint.Addr == "" { // the command does not connect
 		return nil
 	}
-	for addr := range strings.SplitSeq(c.addr, ",") {
+	for addr := range strings.SplitSeq(c.endpoint.Addr, ",") {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			return wrongUsage("-addr %q is not HOST:PORT", addr)
 		}
 	}
-	if (c.cert == "") != (c.key == "") {
+	if (c.endpoint.Cert == "") != (c.endpoint.Key == "") {
 		return wrongUsage("-cert and -key need each other")
 	}
-	if c.timeout <= 0 {
+	if c.endpoint.Timeout <= 0 {
 		return wrongUsage("-timeout must be positive")
 	}
 	switch c.consistency {
@@ -114,39 +105,29 @@ func (c *connection) check() error {
 	return nil
 }
 
-func (in *invocation) endpoint() *remote.Endpoint {
-	c := &in.connection
-	return &remote.Endpoint{
-		Addr: c.addr, Timeout: c.timeout, TokenFile: c.tokenFile, CA: c.ca, Cert: c.cert, Key: c.key, SystemTLS: c.systemTLS,
-		Version: in.Version, Warnings: in.Stderr,
+// connected returns an action that dials the coordinator, calls run, and closes the connection.
+func (c *connection) connected(run func(context.Context, *cli.Command, *remote.Conn) error) cli.ActionFunc {
+	return func(ctx context.Context, cmd *cli.Command) error {
+		conn, err := c.endpoint.Dial()
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return run(ctx, cmd, conn)
 	}
-}
-
-// connected returns an action that runs with a connection.
-func (in *invocation) connected(run func(context.Context, *remote.Conn) error) cli.ActionFunc {
-	return func(ctx context.Context, _ *cli.Command) error { return in.withConn(ctx, run) }
-}
-
-func (in *invocation) withConn(ctx context.Context, run func(context.Context, *remote.Conn) error) error {
-	conn, err := in.endpoint().Dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return run(ctx, conn)
 }
 
 // call makes one call on its own connection.
 func call[Q, A any](
-	ctx context.Context, in *invocation,
+	ctx context.Context, c *connection,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
 ) (*A, error) {
-	conn, err := in.endpoint().Dial()
+	conn, err := c.endpoint.Dial()
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, in.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.endpoint.Timeout)
 	defer cancel()
 	return method(conn, ctx, request)
 }

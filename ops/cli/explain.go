@@ -15,7 +15,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (in *invocation) explainCommand() *cli.Command {
+func (g *keyCommands) explainCommand() *cli.Command {
 	return &cli.Command{
 		Name: "explain", ArgsUsage: "KEY", Usage: "Show the replicas of a key and what an operation on it would do",
 		Description: `Replicas are listed in the order in which they are asked. STANDING decides it:
@@ -23,17 +23,17 @@ preferred, far (in another zone than the coordinator), slow (compared with the
 others), behind (it has missed writes; only at consistency one), silent, down.
 It also shows the lock of a transaction.
 Needs the admin role if tokens are required.`,
-		Flags: in.flags("tenant consistency"), Action: in.does(explainKey),
+		Flags: g.conn.flags("tenant consistency"), Action: g.explainKey,
 	}
 }
 
-func explainKey(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.Explain,
-		&pb.ExplainRequest{TenantId: in.tenant, Key: in.args[0], Consistency: in.consistency})
+func (g *keyCommands) explainKey(ctx context.Context, cmd *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.Explain,
+		&pb.ExplainRequest{TenantId: g.conn.tenant, Key: args(cmd)[0], Consistency: g.conn.consistency})
 	if err != nil {
 		return err
 	}
-	return in.output(a, func(w io.Writer) error { return printExplanation(w, a) })
+	return g.out.message(a, func(w io.Writer) error { return printExplanation(w, a) })
 }
 
 func printExplanation(w io.Writer, a *pb.ExplainResponse) error {

@@ -16,10 +16,16 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 )
 
-func (in *invocation) healthCommand() *cli.Command {
-	var base string
-	var live, quiet bool
-	var timeout time.Duration
+// healthCommand is the command "health".
+type healthCommand struct {
+	out *terminal
+
+	base        string // base is the URL of the ops server.
+	live, quiet bool
+	timeout     time.Duration
+}
+
+func (g *healthCommand) command() *cli.Command {
 	return &cli.Command{
 		Name: "health", Usage: "Check whether a process is ready",
 		Description: `Asks a coordinator or storage node over HTTP. The exit code is 0 if it is ready
@@ -27,28 +33,28 @@ for requests, otherwise 1. Use it as the health check of a container, whose
 image contains no other program. The ops server has a port of its own, so
 $COORDINATOR_ADDR does not apply.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "ops", Destination: &base, Value: defaultOps, Sources: fromEnv("COORDINATOR_OPS"), Usage: "`URL` of the ops server"},
-			&cli.BoolFlag{Name: "live", Destination: &live, Usage: "check only whether the process responds"},
-			&cli.BoolFlag{Name: "quiet", Destination: &quiet, Usage: "print nothing if the process is healthy"},
-			in.jsonFlag(),
-			&cli.DurationFlag{Name: "timeout", Destination: &timeout, Value: 3 * time.Second, Usage: "maximum `TIME` to wait for the response"},
+			&cli.StringFlag{Name: "ops", Destination: &g.base, Value: defaultOps, Sources: fromEnv("COORDINATOR_OPS"), Usage: "`URL` of the ops server"},
+			&cli.BoolFlag{Name: "live", Destination: &g.live, Usage: "check only whether the process responds"},
+			&cli.BoolFlag{Name: "quiet", Destination: &g.quiet, Usage: "print nothing if the process is healthy"},
+			g.out.jsonFlag(),
+			&cli.DurationFlag{Name: "timeout", Destination: &g.timeout, Value: 3 * time.Second, Usage: "maximum `TIME` to wait for the response"},
 		},
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			if timeout <= 0 {
+		Action: func(ctx context.Context, _ *cli.Command) error {
+			if g.timeout <= 0 {
 				return wrongUsage("-timeout must be positive")
 			}
-			endpoint, err := url.Parse(base)
+			endpoint, err := url.Parse(g.base)
 			if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" {
-				return wrongUsage("-ops %q is not a URL such as %s", base, defaultOps)
+				return wrongUsage("-ops %q is not a URL such as %s", g.base, defaultOps)
 			}
 			path := "health/ready"
-			if live {
+			if g.live {
 				path = "health/live"
 			}
-			ctx, cancel := context.WithTimeout(ctx, timeout)
+			ctx, cancel := context.WithTimeout(ctx, g.timeout)
 			defer cancel()
-			return checkHealth(ctx, in, endpoint.JoinPath(path).String(), quiet)
-		}),
+			return g.check(ctx, endpoint.JoinPath(path).String())
+		},
 	}
 }
 
@@ -70,7 +76,7 @@ type healthResponse struct {
 	} `json:"checks"`
 }
 
-func checkHealth(ctx context.Context, in *invocation, endpoint string, quiet bool) error {
+func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
 	if err != nil {
 		return fmt.Errorf("ask %s: %w", endpoint, err)
@@ -98,10 +104,10 @@ func checkHealth(ctx context.Context, in *invocation, endpoint string, quiet boo
 	if response.StatusCode != http.StatusOK {
 		return errors.New(strings.TrimSuffix(health.Status+": "+health.Reason, ": "))
 	}
-	if quiet {
+	if g.quiet {
 		return nil
 	}
-	return in.outputObject(health, func(w io.Writer) error {
+	return g.out.object(health, func(w io.Writer) error {
 		rows := [][]string{{health.Status}}
 		for _, c := range health.Checks {
 			rows = append(rows, []string{strings.TrimSuffix(fmt.Sprintf("%s %s %.1fms: %s", c.Name, c.State, c.LatencyMillis, c.Error), ": ")})

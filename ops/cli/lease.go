@@ -13,18 +13,30 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/internal/supervisor"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
+// leaseCommands are the subcommands of "lease".
+type leaseCommands struct {
+	conn *connection
+	out  *terminal
+
+	ttl    time.Duration
+	token  int64
+	prefix string
+	wait   bool
+}
+
 // stopTime returns how long before the end of a lease its command is stopped.
 func stopTime(ttl time.Duration) time.Duration { return min(5*time.Second, ttl/3) }
 
-func (in *invocation) leaseCommands() *cli.Command {
+func (g *leaseCommands) command() *cli.Command {
 	return &cli.Command{
 		Name: "lease", Usage: "Acquire, release, hold and list leases",
-		Commands: []*cli.Command{in.acquireCommand(), in.releaseCommand(), in.leaseRunCommand(), in.leaseListCommand()},
+		Commands: []*cli.Command{g.acquireCommand(), g.releaseCommand(), g.runCommand(), g.listCommand()},
 	}
 }
 
@@ -40,62 +52,54 @@ func leaseTime(ttl *time.Duration) cli.Flag {
 	}
 }
 
-func (in *invocation) acquireCommand() *cli.Command {
-	var ttl time.Duration
+func (g *leaseCommands) acquireCommand() *cli.Command {
 	return &cli.Command{
 		Name: "acquire", ArgsUsage: "NAME", Usage: "Acquire a lease and print its fencing token",
 		Description: `The lease ends by itself after -ttl. It is not renewed: see lease run. If
 another holder has the lease, the exit code is 4.`,
-		Flags: in.flags("tenant", leaseTime(&ttl)),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.AcquireLease, &pb.AcquireLeaseRequest{
-				TenantId: in.tenant, Name: in.args[0], TtlMs: ttl.Milliseconds(),
+		Flags: g.conn.flags("tenant", leaseTime(&g.ttl)),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AcquireLease, &pb.AcquireLeaseRequest{
+				TenantId: g.conn.tenant, Name: args(cmd)[0], TtlMs: g.ttl.Milliseconds(),
 			})
 			if err != nil {
 				return err
 			}
-			return in.output(a, printf("%d\n", a.GetFencingToken()))
-		}),
+			return g.out.message(a, printf("%d\n", a.GetFencingToken()))
+		},
 	}
 }
 
-func (in *invocation) releaseCommand() *cli.Command {
-	var token int64
+func (g *leaseCommands) releaseCommand() *cli.Command {
 	return &cli.Command{
 		Name: "release", ArgsUsage: "NAME", Usage: "Release a lease before its end",
-		Flags: in.flags("tenant", &cli.Int64Flag{Name: "token", Destination: &token, HideDefault: true, Usage: "`TOKEN` that lease acquire has printed, or $" + supervisor.TokenVariable}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			if token <= 0 {
+		Flags: g.conn.flags("tenant", &cli.Int64Flag{Name: "token", Destination: &g.token, HideDefault: true, Usage: "`TOKEN` that lease acquire has printed, or $" + supervisor.TokenVariable}),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			if g.token <= 0 {
 				return wrongUsage("lease release needs -token")
 			}
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.ReleaseLease, &pb.ReleaseLeaseRequest{
-				TenantId: in.tenant, Name: in.args[0], FencingToken: token,
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ReleaseLease, &pb.ReleaseLeaseRequest{
+				TenantId: g.conn.tenant, Name: args(cmd)[0], FencingToken: g.token,
 			})
 			if err != nil {
 				return err
 			}
-			return in.output(a, printf("released %s\n", in.args[0]))
-		}),
+			return g.out.message(a, printf("released %s\n", args(cmd)[0]))
+		},
 	}
 }
 
-func (in *invocation) leaseListCommand() *cli.Command {
-	var prefix string
+func (g *leaseCommands) listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "List the leases that are held",
 		Description: `LEFT is how long the holder has the lease at most, unless it renews it.`,
-		Flags:       in.flags("tenant", &cli.StringFlag{Name: "prefix", Destination: &prefix, Usage: "only leases whose names have this `PREFIX`"}),
-		Action:      in.does(func(ctx context.Context, in *invocation) error { return listLeases(ctx, in, prefix) }),
+		Flags:       g.conn.flags("tenant", &cli.StringFlag{Name: "prefix", Destination: &g.prefix, Usage: "only leases whose names have this `PREFIX`"}),
+		Action:      g.conn.connected(g.list),
 	}
 }
 
-func listLeases(ctx context.Context, in *invocation, prefix string) error {
-	conn, err := in.endpoint().Dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	leases, err := conn.Leases(ctx, in.tenant, prefix)
+func (g *leaseCommands) list(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
+	leases, err := conn.Leases(ctx, g.conn.tenant, g.prefix)
 	if err != nil {
 		return err
 	}
@@ -103,13 +107,12 @@ func listLeases(ctx context.Context, in *invocation, prefix string) error {
 	rows := [][]string{{"NAME", "HOLDER", "TOKEN", "LEFT"}}
 	for _, l := range leases {
 		left := time.Duration(l.GetLeftMs()) * time.Millisecond
-		rows = append(rows, []string{in.printable(l.GetName()), in.printable(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String()})
+		rows = append(rows, []string{g.out.printable(l.GetName()), g.out.printable(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String()})
 	}
-	return in.output(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
+	return g.out.message(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
 }
 
-func (in *invocation) leaseRunCommand() *cli.Command {
-	request := client.LeaseRequest{UntilRelease: true}
+func (g *leaseCommands) runCommand() *cli.Command {
 	return &cli.Command{
 		Name: "run", ArgsUsage: "NAME -- COMMAND...", Usage: "Run a command while holding a lease",
 		Description: `The lease is renewed until COMMAND and all processes of its process group have
@@ -130,23 +133,22 @@ everything that the lease protects, so that tokens lower than an earlier one can
 be rejected there: if this program gets SIGSTOP, COMMAND continues. If this
 program is killed, COMMAND gets SIGTERM on Linux, but not the processes that it
 has started. On other systems all continue.`,
-		Flags: in.flags("tenant", leaseTime(&request.TTL),
-			&cli.BoolFlag{Name: "wait", Destination: &request.Wait, Usage: "wait while another holder has the lease, and during outages; -timeout does not limit this"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			request.Name, request.Margin, request.OnWait = in.args[0], stopTime(request.TTL), in.reportWaiting(in.args[0])
-			return runWithLease(ctx, in, request)
-		}),
+		Flags: g.conn.flags("tenant", leaseTime(&g.ttl),
+			&cli.BoolFlag{Name: "wait", Destination: &g.wait, Usage: "wait while another holder has the lease, and during outages; -timeout does not limit this"}),
+		Action: g.run,
 	}
 }
 
-func runWithLease(ctx context.Context, in *invocation, request client.LeaseRequest) error {
-	c, err := in.endpoint().Client(client.Options{Tenant: in.tenant})
+func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
+	name := args(cmd)[0]
+	request := client.LeaseRequest{Name: name, TTL: g.ttl, Wait: g.wait, UntilRelease: true, Margin: stopTime(g.ttl), OnWait: g.reportWaiting(name)}
+	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	job := supervisor.Job{
-		Args: in.args[1:], Stdin: in.Stdin, Stdout: in.Stdout, Stderr: in.Stderr,
+		Args: args(cmd)[1:], Stdin: g.out.stdin, Stdout: g.out.stdout, Stderr: g.out.stderr,
 		Grace: request.Margin * 9 / 10, // SIGKILL must come before the lease ends
 	}
 	var lease *client.Lease
@@ -160,7 +162,7 @@ func runWithLease(ctx context.Context, in *invocation, request client.LeaseReque
 	}
 	if lease != nil {
 		if err := lease.Release(); err != nil {
-			in.notice("warning: the lease %s was not released, and ends within %v: %s", request.Name, request.TTL, in.explain(err).Message)
+			g.out.notice("warning: the lease %s was not released, and ends within %v: %s", request.Name, request.TTL, g.conn.endpoint.Describe(err).Message)
 		}
 	}
 	result.PassInterrupt()
@@ -174,24 +176,17 @@ func runWithLease(ctx context.Context, in *invocation, request client.LeaseReque
 }
 
 // reportWaiting returns a function that says why lease run waits, whenever that changes.
-func (in *invocation) reportWaiting(name string) func(error) {
+func (g *leaseCommands) reportWaiting(name string) func(error) {
 	var last string
 	return func(err error) {
-		p := in.explain(err)
+		p := g.conn.endpoint.Describe(err)
 		if held := (*client.Error)(nil); errors.Is(err, client.ErrLeaseHeld) && errors.As(err, &held) {
 			p.Message = fmt.Sprintf("another holder has the lease %s for up to %v, unless it renews it", name, held.RetryDelay.Round(time.Millisecond))
 		}
 		if p.Reason != last {
 			last = p.Reason
-			in.notice("waiting: %s", p.Message)
+			g.out.notice("waiting: %s", p.Message)
 		}
-	}
-}
-
-// notice prints a line on standard error, unless that is reserved for JSON.
-func (in *invocation) notice(format string, args ...any) {
-	if !in.json {
-		fmt.Fprintf(in.Stderr, format+"\n", args...)
 	}
 }
 

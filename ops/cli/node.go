@@ -14,15 +14,26 @@ import (
 	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (in *invocation) nodeCommands() *cli.Command {
+// nodeCommands are the subcommands of "node", and the command "recover".
+type nodeCommands struct {
+	conn *connection
+	out  *terminal
+
+	add                     pb.AddStorageNodeRequest
+	remove                  pb.RemoveStorageNodeRequest
+	plan, apply, check, yes bool
+}
+
+func (g *nodeCommands) command() *cli.Command {
 	return &cli.Command{Name: "node", Usage: "List, add and remove storage nodes", Commands: []*cli.Command{
-		{Name: "list", Usage: "List the storage nodes", Flags: in.flags(""), Action: in.does(listNodes)},
-		in.addNodeCommand(), in.removeNodeCommand(), in.scaleDownCommand(), in.zonesCommand(), in.acceptOlderCommand(),
+		{Name: "list", Usage: "List the storage nodes", Flags: g.conn.flags(""), Action: g.list},
+		g.addCommand(), g.removeCommand(), g.scaleDownCommand(), g.zonesCommand(), g.acceptOlderCommand(),
 	}}
 }
 
@@ -30,36 +41,34 @@ func planFlag(plan *bool) cli.Flag {
 	return &cli.BoolFlag{Name: "plan", Destination: plan, Usage: "show which data would move, and change nothing"}
 }
 
-func (in *invocation) addNodeCommand() *cli.Command {
-	var plan bool
-	req := new(pb.AddStorageNodeRequest)
+func (g *nodeCommands) addCommand() *cli.Command {
 	return &cli.Command{
 		Name: "add", ArgsUsage: "ID HOST:PORT", Usage: "Add a storage node",
-		Flags: in.flags("", planFlag(&plan),
-			&cli.Int32Flag{Name: "virtual-nodes", Destination: &req.VirtualNodes, Usage: "weight, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes)},
-			&cli.BoolFlag{Name: "accept-data-loss", Destination: &req.AcceptDataLoss, Usage: "rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them"},
-			&cli.StringFlag{Name: "zone", Destination: &req.Zone, Usage: "`ZONE` where the node runs; replicas of a key are in distinct zones"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			host, port, err := splitAddress(in.args[1])
+		Flags: g.conn.flags("", planFlag(&g.plan),
+			&cli.Int32Flag{Name: "virtual-nodes", Destination: &g.add.VirtualNodes, Usage: "weight, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes)},
+			&cli.BoolFlag{Name: "accept-data-loss", Destination: &g.add.AcceptDataLoss, Usage: "rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them"},
+			&cli.StringFlag{Name: "zone", Destination: &g.add.Zone, Usage: "`ZONE` where the node runs; replicas of a key are in distinct zones"}),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			host, port, err := splitAddress(args(cmd)[1])
 			if err != nil {
 				return err
 			}
-			req.NodeId, req.Host, req.Port = in.args[0], host, port
-			if plan {
-				return showPlan(ctx, in, &pb.PlanNodeChangeRequest{Add: req})
+			g.add.NodeId, g.add.Host, g.add.Port = args(cmd)[0], host, port
+			if g.plan {
+				return g.showPlan(ctx, &pb.PlanNodeChangeRequest{Add: &g.add})
 			}
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.AddStorageNode, req)
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AddStorageNode, &g.add)
 			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
 				if strings.Contains(err.Error(), "compare the catalog") { // the engine has one reason for both
 					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
 				}
-				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", in.args[1], err)
+				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", args(cmd)[1], err)
 			}
 			if err != nil {
 				return err
 			}
-			return in.output(a, printf("%s%s\n", cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
-		}),
+			return g.out.message(a, printf("%s%s\n", cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
+		},
 	}
 }
 
@@ -75,68 +84,97 @@ func splitAddress(address string) (host string, port int32, err error) {
 	return host, int32(number), nil
 }
 
-func (in *invocation) removeNodeCommand() *cli.Command {
-	var plan, yes bool
-	req := new(pb.RemoveStorageNodeRequest)
+func (g *nodeCommands) removeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "remove", ArgsUsage: "ID", Usage: "Remove a storage node",
-		Flags: in.flags("", planFlag(&plan),
-			&cli.BoolFlag{Name: "force", Destination: &req.Force, Usage: "the node is lost: rebuild its data from the other replicas"},
-			&cli.BoolFlag{Name: "accept-data-loss", Destination: &req.AcceptDataLoss, Usage: "with -force: remove the node even if some keys have no other replica"},
-			&cli.BoolFlag{Name: "yes", Destination: &yes, Usage: "with -force: do not ask for a confirmation"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			req.NodeId = in.args[0]
-			if plan {
-				return showPlan(ctx, in, &pb.PlanNodeChangeRequest{Remove: req})
+		Flags: g.conn.flags("", planFlag(&g.plan),
+			&cli.BoolFlag{Name: "force", Destination: &g.remove.Force, Usage: "the node is lost: rebuild its data from the other replicas"},
+			&cli.BoolFlag{Name: "accept-data-loss", Destination: &g.remove.AcceptDataLoss, Usage: "with -force: remove the node even if some keys have no other replica"},
+			&cli.BoolFlag{Name: "yes", Destination: &g.yes, Usage: "with -force: do not ask for a confirmation"}),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			g.remove.NodeId = args(cmd)[0]
+			if g.plan {
+				return g.showPlan(ctx, &pb.PlanNodeChangeRequest{Remove: &g.remove})
 			}
-			if req.Force {
-				if err := in.confirmOnTerminal(yes, "Give up the data of node "+req.NodeId+"?"); err != nil {
+			if g.remove.Force {
+				if err := g.out.confirmOnTerminal(ctx, g.yes, "Give up the data of node "+g.remove.NodeId+"?"); err != nil {
 					return err
 				}
 			}
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.RemoveStorageNode, req)
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.RemoveStorageNode, &g.remove)
 			if err != nil {
 				return err
 			}
 			next := "\n"
-			if !req.Force {
+			if !g.remove.Force {
 				next = "\nWhen coordinator migration list shows it as completed, stop the node. With -join it would join again at its next start.\n"
 			}
-			return in.output(a, printf("%s%s%s", cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next))
-		}),
+			return g.out.message(a, printf("%s%s%s", cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next))
+		},
 	}
 }
 
-func (in *invocation) acceptOlderCommand() *cli.Command {
-	var yes bool
+// showPlan prints which data a change of members would move.
+func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeRequest) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.PlanNodeChange, req)
+	if err != nil {
+		return err
+	}
+	return g.out.message(a, func(w io.Writer) error {
+		if _, err := fmt.Fprintf(w, "%d ranges would move; %d keys (%s) would be copied\n\n", a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes())); err != nil {
+			return err
+		}
+		moves := [][]string{{"FROM", "TO", "RANGES", "KEYS", "BYTES"}}
+		for _, m := range a.GetMoves() {
+			moves = append(moves, []string{m.GetFromNodeId(), m.GetToNodeId(), strconv.FormatInt(m.GetRanges(), 10),
+				strconv.FormatInt(m.GetKeys(), 10), human.Size(m.GetBytes())})
+		}
+		if len(moves) > 1 {
+			if err := table(w, moves); err != nil {
+				return err
+			}
+			if _, err := fmt.Fprintln(w); err != nil {
+				return err
+			}
+		}
+		nodes := [][]string{{"NODE", "KEYS BEFORE", "AFTER", "SHARE BEFORE", "AFTER"}}
+		for _, n := range a.GetNodes() {
+			nodes = append(nodes, []string{n.GetNodeId(), strconv.FormatInt(n.GetKeysBefore(), 10), strconv.FormatInt(n.GetKeysAfter(), 10),
+				percent(float32(100 * n.GetShareBefore())), percent(float32(100 * n.GetShareAfter()))})
+		}
+		return table(w, nodes)
+	})
+}
+
+func (g *nodeCommands) acceptOlderCommand() *cli.Command {
 	return &cli.Command{
 		Name: "accept-older", ArgsUsage: "ID...", Usage: "Accept the disks of storage nodes that were restored from older copies",
 		Description: `A storage node whose disk is an older copy has no vote. It is rebuilt from the
 other replicas. If these are not enough, because a whole cluster was restored
 from snapshots, this command gives the nodes their vote back.`,
-		Flags: in.flags("", yesFlag(&yes)),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			if err := in.confirm(yes, "Writes since the copies were made may be lost, and deleted keys may be back. Accept the disks of "+strings.Join(in.args, ", ")+"?"); err != nil {
+		Flags: g.conn.flags("", yesFlag(&g.yes)),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			if err := g.out.confirm(ctx, g.yes, "Writes since the copies were made may be lost, and deleted keys may be back. Accept the disks of "+strings.Join(args(cmd), ", ")+"?"); err != nil {
 				return err
 			}
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.AcceptOlderDisks, &pb.AcceptOlderDisksRequest{NodeIds: in.args})
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AcceptOlderDisks, &pb.AcceptOlderDisksRequest{NodeIds: args(cmd)})
 			if err != nil {
 				return err
 			}
 			if len(a.GetAcceptedNodeIds()) == 0 {
-				return in.output(a, printf("none of these disks is an older copy; nothing was changed\n"))
+				return g.out.message(a, printf("none of these disks is an older copy; nothing was changed\n"))
 			}
-			return in.output(a, printf("%s can vote again\n", strings.Join(a.GetAcceptedNodeIds(), ", ")))
-		}),
+			return g.out.message(a, printf("%s can vote again\n", strings.Join(a.GetAcceptedNodeIds(), ", ")))
+		},
 	}
 }
 
-func listNodes(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
+func (g *nodeCommands) list(ctx context.Context, _ *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
 	if err != nil {
 		return err
 	}
-	return in.output(a, func(w io.Writer) error {
+	return g.out.message(a, func(w io.Writer) error {
 		rows, zones := [][]string{nodeHeader}, false
 		for _, n := range a.GetNodes() {
 			rows = append(rows, nodeRow(n))
@@ -168,30 +206,29 @@ func nodeRow(n *pb.StorageNodeInfo) []string {
 
 func percent(p float32) string { return strconv.FormatFloat(float64(p), 'f', 1, 32) + "%" }
 
-func (in *invocation) zonesCommand() *cli.Command {
-	var plan, apply bool
+func (g *nodeCommands) zonesCommand() *cli.Command {
 	return &cli.Command{
 		Name: "zones", Usage: "Spread replicas over the zones of the storage nodes", UsageText: "coordinator node zones -plan | -apply",
 		Description: `Storage nodes record their zone when they join (coordinator storage -zone).
 Existing data stays where it is until the zones are applied.`,
-		Flags: in.flags("", planFlag(&plan),
-			&cli.BoolFlag{Name: "apply", Destination: &apply, Usage: "apply all recorded zones in one migration"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
+		Flags: g.conn.flags("", planFlag(&g.plan),
+			&cli.BoolFlag{Name: "apply", Destination: &g.apply, Usage: "apply all recorded zones in one migration"}),
+		Action: func(ctx context.Context, _ *cli.Command) error {
 			switch {
-			case plan == apply:
+			case g.plan == g.apply:
 				return wrongUsage("want -plan or -apply")
-			case plan:
-				return showPlan(ctx, in, &pb.PlanNodeChangeRequest{Zones: true})
+			case g.plan:
+				return g.showPlan(ctx, &pb.PlanNodeChangeRequest{Zones: true})
 			}
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.ApplyZones, &pb.ApplyZonesRequest{})
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ApplyZones, &pb.ApplyZonesRequest{})
 			if err != nil {
 				return err
 			}
 			if a.GetMigrationId() == "" {
-				return in.output(a, printf("nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n"))
+				return g.out.message(a, printf("nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n"))
 			}
-			return in.output(a, printf("spreading replicas over the recorded zones%s\n", migrationNote(a.GetMigrationId())))
-		}),
+			return g.out.message(a, printf("spreading replicas over the recorded zones%s\n", migrationNote(a.GetMigrationId())))
+		},
 	}
 }
 
@@ -215,28 +252,28 @@ func zoneNotes(nodes []*pb.StorageNodeInfo) (notes []string) {
 	return notes
 }
 
-func (in *invocation) recoverCommand() *cli.Command {
-	req := new(pb.RecoverMetadataRequest)
+func (g *nodeCommands) recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name: "recover", ArgsUsage: "HOST:PORT...", Usage: "Fill an empty or older metadata store from storage nodes",
 		Description: `Every storage node keeps a copy of the ring and of all tenants. Start a
 coordinator on the new store, and name the storage nodes. One is enough if the
 others still have their addresses. No data is changed or removed.`,
-		Flags: in.flags("", &cli.BoolFlag{Name: "plan", Destination: &req.Plan, Usage: "show what would be restored, and change nothing"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			for _, address := range in.args {
+		Flags: g.conn.flags("", &cli.BoolFlag{Name: "plan", Destination: &g.plan, Usage: "show what would be restored, and change nothing"}),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			req := &pb.RecoverMetadataRequest{Plan: g.plan}
+			for _, address := range args(cmd) {
 				host, port, err := splitAddress(address)
 				if err != nil {
 					return err
 				}
 				req.Nodes = append(req.Nodes, &pb.NodeAddress{Host: host, Port: port})
 			}
-			r, err := call(ctx, in, pb.CoordinatorServiceClient.RecoverMetadata, req)
+			r, err := call(ctx, g.conn, pb.CoordinatorServiceClient.RecoverMetadata, req)
 			if err != nil {
 				return err
 			}
-			return in.output(r, func(w io.Writer) error { return showRecovery(w, r, req.Plan) })
-		}),
+			return g.out.message(r, func(w io.Writer) error { return showRecovery(w, r, req.Plan) })
+		},
 	}
 }
 

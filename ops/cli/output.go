@@ -19,11 +19,11 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// output prints a message: as JSON with -json, otherwise with text. The JSON object also
+// message prints a message: as JSON with -json, otherwise with text. The JSON object also
 // has the fields of more.
-func (in *invocation) output(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
-	if !in.json {
-		return text(in.screen())
+func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
+	if !t.json {
+		return text(t.screen())
 	}
 	var raw []byte
 	for _, part := range append([]proto.Message{m}, more...) {
@@ -41,26 +41,26 @@ func (in *invocation) output(m proto.Message, text func(io.Writer) error, more .
 		return fmt.Errorf("print the response as JSON: %w", err)
 	}
 	out.WriteByte('\n')
-	_, err := in.Stdout.Write(out.Bytes())
+	_, err := t.stdout.Write(out.Bytes())
 	return err
 }
 
 // screen returns standard output, which has colours if it is a terminal and the user
 // does not object.
-func (in *invocation) screen() io.Writer {
-	if in.terminal(in.Stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
-		return colours{in.Stdout}
+func (t *terminal) screen() io.Writer {
+	if t.isTerminal(t.stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
+		return colours{t.stdout}
 	}
-	return in.Stdout
+	return t.stdout
 }
 
-// outputObject prints a value that is not a message: as JSON with -json, otherwise
+// object prints a value that is not a message: as JSON with -json, otherwise
 // with text.
-func (in *invocation) outputObject(v any, text func(io.Writer) error) error {
-	if !in.json {
-		return text(in.screen())
+func (t *terminal) object(v any, text func(io.Writer) error) error {
+	if !t.json {
+		return text(t.screen())
 	}
-	out := json.NewEncoder(in.Stdout)
+	out := json.NewEncoder(t.stdout)
 	out.SetIndent("", "  ")
 	if err := out.Encode(v); err != nil {
 		return fmt.Errorf("print the response as JSON: %w", err)
@@ -76,24 +76,15 @@ func printf(format string, args ...any) func(io.Writer) error {
 	}
 }
 
-// explain describes an error.
-func (in *invocation) explain(err error) remote.Problem {
-	p := in.endpoint().Describe(err)
-	if p.Reason == "INVALID_REPLICATION_FACTOR" && in.command != nil && in.command.Name == "create" {
-		p.Message += "; choose another with -rf"
-	}
-	return p
-}
-
-// print prints p on standard error, as JSON with -json.
-func (in *invocation) print(p remote.Problem) {
-	if !in.json {
-		fmt.Fprintf(in.Stderr, "error: %s\n", p)
+// problem prints p on standard error, as JSON with -json.
+func (t *terminal) problem(p remote.Problem) {
+	if !t.json {
+		fmt.Fprintf(t.stderr, "error: %s\n", p)
 		return
 	}
 	out, err := json.Marshal(p)
 	if err == nil {
-		_, _ = io.WriteString(in.Stderr, string(out)+"\n") // there is nobody else to tell
+		_, _ = io.WriteString(t.stderr, string(out)+"\n") // there is nobody else to tell
 	}
 }
 

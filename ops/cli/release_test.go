@@ -42,7 +42,7 @@ func TestRelease(t *testing.T) {
 		}
 	}
 	compare("-h")
-	for _, c := range new(invocation).root().Commands {
+	for _, c := range newInvocation(nil, Env{}).root().Commands {
 		compare(c.Name, "-h")
 		for _, sub := range c.Commands {
 			compare(c.Name, sub.Name, "-h")

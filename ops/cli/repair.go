@@ -15,24 +15,15 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (in *invocation) repairCommand() *cli.Command {
-	var only, tokens string
+func (g *clusterCommands) repairCommand() *cli.Command {
 	return &cli.Command{
 		Name: "repair", Usage: "Compare the replicas of all keys and repair differences",
 		Description: `Compares all tenants unless -tenant names one. Coordinators do this slowly in
 the background all the time; this command does it at once. If a replica does not
 respond, the command compares the others and then fails.`,
-		Flags: in.flags("", onlyTenant(&only),
-			&cli.StringFlag{Name: "range", Destination: &tokens, Usage: "only this range of tokens, `FIRST-LAST`, in hexadecimal"}),
-		Action: in.does(func(ctx context.Context, in *invocation) (err error) {
-			req := &pb.RepairReplicasRequest{TenantId: only}
-			if tokens != "" {
-				if req.FirstToken, req.LastToken, err = tokenRange(tokens); err != nil {
-					return err
-				}
-			}
-			return repair(ctx, in, req)
-		}),
+		Flags: g.conn.flags("", onlyTenant(&g.repairTenant),
+			&cli.StringFlag{Name: "range", Destination: &g.repairRange, Usage: "only this range of tokens, `FIRST-LAST`, in hexadecimal"}),
+		Action: g.repair,
 	}
 }
 
@@ -41,8 +32,14 @@ func onlyTenant(id *string) cli.Flag {
 	return &cli.StringFlag{Name: "tenant", Destination: id, Usage: "only this tenant `ID`; default: all tenants"}
 }
 
-func repair(ctx context.Context, in *invocation, req *pb.RepairReplicasRequest) error {
-	conn, err := in.endpoint().Dial()
+func (g *clusterCommands) repair(ctx context.Context, _ *cli.Command) (err error) {
+	req := &pb.RepairReplicasRequest{TenantId: g.repairTenant}
+	if g.repairRange != "" {
+		if req.FirstToken, req.LastToken, err = tokenRange(g.repairRange); err != nil {
+			return err
+		}
+	}
+	conn, err := g.conn.endpoint.Dial()
 	if err != nil {
 		return err
 	}
@@ -54,7 +51,7 @@ func repair(ctx context.Context, in *invocation, req *pb.RepairReplicasRequest) 
 		return err
 	}
 	var line repairLine
-	hide := in.show(&line)
+	hide := g.out.Show(&line)
 	for {
 		progress, err := stream.Recv()
 		if err == io.EOF {
@@ -67,7 +64,7 @@ func repair(ctx context.Context, in *invocation, req *pb.RepairReplicasRequest) 
 		line.Store(progress)
 		if progress.GetDone() {
 			hide()
-			if err := in.output(progress, printf("%s\n", &line)); err != nil {
+			if err := g.out.message(progress, printf("%s\n", &line)); err != nil {
 				return err
 			}
 			if progress.GetSkipped() > 0 {

@@ -16,25 +16,24 @@ import (
 // scaleInterval is the time between two looks at the migrations.
 const scaleInterval = time.Second
 
-func (in *invocation) scaleDownCommand() *cli.Command {
-	var check bool
+func (g *nodeCommands) scaleDownCommand() *cli.Command {
 	return &cli.Command{
 		Name: "scale-down", ArgsUsage: "NAME COUNT", Usage: "Remove numbered storage nodes, and wait for their data",
 		Description: `Keeps COUNT nodes, NAME-0 to NAME-(COUNT-1), and removes those with greater
 numbers, the last one first. It ends when their data is on the other nodes. Run
 it before you scale down a Kubernetes StatefulSet; the Helm chart checks that.
 It can be interrupted and repeated. A removal that has begun continues anyway.`,
-		Flags: in.flags("", &cli.BoolFlag{Name: "check", Destination: &check, Usage: "change nothing, and fail unless those nodes have been removed"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			count, err := strconv.Atoi(in.args[1])
+		Flags: g.conn.flags("", &cli.BoolFlag{Name: "check", Destination: &g.check, Usage: "change nothing, and fail unless those nodes have been removed"}),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			count, err := strconv.Atoi(args(cmd)[1])
 			if err != nil || count < 1 {
-				return wrongUsage("COUNT is %q, want a number of at least 1", in.args[1])
+				return wrongUsage("COUNT is %q, want a number of at least 1", args(cmd)[1])
 			}
-			step := scaleDown
-			if check {
-				step = checkScaledDown
+			step := g.scaleDown
+			if g.check {
+				step = g.checkScaledDown
 			}
-			removed, err := step(ctx, in, in.args[0], count)
+			removed, err := step(ctx, args(cmd)[0], count)
 			if err != nil && len(removed) > 0 {
 				return fmt.Errorf("%w; removed before that: %s; a node joins again when it restarts with -join", err, strings.Join(removed, ", "))
 			}
@@ -45,20 +44,20 @@ It can be interrupted and repeated. A removal that has begun continues anyway.`,
 			if len(removed) > 0 {
 				text = "removed " + strings.Join(removed, ", ")
 			}
-			return in.outputObject(struct {
+			return g.out.object(struct {
 				Removed []string `json:"removed_node_ids"`
 			}{removed}, printf("%s\n", text))
-		}),
+		},
 	}
 }
 
 // scaleDown removes nodes until only the first count are left. It returns those whose
 // data has been copied.
-func scaleDown(ctx context.Context, in *invocation, name string, count int) (removed []string, err error) {
+func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (removed []string, err error) {
 	removed = []string{}
 	var leaving, removal string // a node, and the migration that removes it
 	for {
-		busy, err := migrating(ctx, in, removal, func(id string) bool { return number(id, name) >= count })
+		busy, err := g.migrating(ctx, removal, func(id string) bool { return number(id, name) >= count })
 		if err != nil {
 			return removed, err
 		}
@@ -73,12 +72,12 @@ func scaleDown(ctx context.Context, in *invocation, name string, count int) (rem
 		if leaving != "" {
 			removed = append(removed, leaving)
 		}
-		last, err := lastNode(ctx, in, name)
+		last, err := g.lastNode(ctx, name)
 		if err != nil || last < count {
 			return removed, err
 		}
 		leaving = fmt.Sprintf("%s-%d", name, last)
-		a, err := call(ctx, in, pb.CoordinatorServiceClient.RemoveStorageNode, &pb.RemoveStorageNodeRequest{NodeId: leaving})
+		a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.RemoveStorageNode, &pb.RemoveStorageNodeRequest{NodeId: leaving})
 		if err != nil {
 			return removed, fmt.Errorf("remove node %s: %w", leaving, err)
 		}
@@ -87,12 +86,12 @@ func scaleDown(ctx context.Context, in *invocation, name string, count int) (rem
 }
 
 // checkScaledDown fails unless scaleDown would have nothing to do.
-func checkScaledDown(ctx context.Context, in *invocation, name string, count int) (removed []string, err error) {
-	busy, err := migrating(ctx, in, "", func(id string) bool { return number(id, name) >= count })
+func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count int) (removed []string, err error) {
+	busy, err := g.migrating(ctx, "", func(id string) bool { return number(id, name) >= count })
 	if err != nil {
 		return nil, err
 	}
-	last, err := lastNode(ctx, in, name)
+	last, err := g.lastNode(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -104,10 +103,10 @@ func checkScaledDown(ctx context.Context, in *invocation, name string, count int
 
 // migrating reports whether a migration of one of these nodes has not ended. It fails if
 // the removal did not succeed.
-func migrating(ctx context.Context, in *invocation, removal string, of func(node string) bool) (busy bool, err error) {
+func (g *nodeCommands) migrating(ctx context.Context, removal string, of func(node string) bool) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
-	err = in.endpoint().Retry(ctx, func(ctx context.Context) (err error) {
-		all, err = call(ctx, in, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
+	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) (err error) {
+		all, err = call(ctx, g.conn, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
 		return err
 	})
 	for _, m := range all.GetMigrations() {
@@ -124,10 +123,10 @@ func migrating(ctx context.Context, in *invocation, removal string, of func(node
 }
 
 // lastNode returns the highest number of a node with this name, or -1.
-func lastNode(ctx context.Context, in *invocation, name string) (last int, err error) {
+func (g *nodeCommands) lastNode(ctx context.Context, name string) (last int, err error) {
 	last = -1
-	err = in.endpoint().Retry(ctx, func(ctx context.Context) error {
-		all, err := call(ctx, in, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
+	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) error {
+		all, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
 		for _, n := range all.GetNodes() {
 			last = max(last, number(n.GetNodeId(), name))
 		}

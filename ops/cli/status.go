@@ -14,22 +14,30 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (in *invocation) statusCommand() *cli.Command {
-	return &cli.Command{Name: "status", Usage: "Show the coordinator and its storage nodes", Flags: in.flags(""), Action: in.does(showStatus)}
+// clusterCommands are the commands about the whole cluster: "status", "migration", "repair" and "upgrade".
+type clusterCommands struct {
+	conn *connection
+	out  *terminal
+
+	repairTenant, repairRange string
 }
 
-func showStatus(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetStatus, &pb.GetStatusRequest{})
+func (g *clusterCommands) statusCommand() *cli.Command {
+	return &cli.Command{Name: "status", Usage: "Show the coordinator and its storage nodes", Flags: g.conn.flags(""), Action: g.showStatus}
+}
+
+func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetStatus, &pb.GetStatusRequest{})
 	if err != nil {
 		return err
 	}
-	all, err := call(ctx, in, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
+	all, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
 	var notes []string
 	if err != nil { // the metadata store may be down, or the coordinator older
 		all = &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()}}}
-		notes = append(notes, "There may be other coordinators: "+in.explain(err).String())
+		notes = append(notes, "There may be other coordinators: "+g.conn.endpoint.Describe(err).String())
 	}
-	return in.output(a, func(w io.Writer) error {
+	return g.out.message(a, func(w io.Writer) error {
 		coordinators := [][]string{{"COORDINATOR", "VERSION", "STARTED"}}
 		for _, c := range all.GetCoordinators() {
 			coordinators = append(coordinators, []string{c.GetNodeId(), c.GetVersion(), human.Time(c.GetStartedAt())})

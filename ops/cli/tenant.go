@@ -10,48 +10,59 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-func (in *invocation) tenantCommands() *cli.Command {
+// tenantCommands are the subcommands of "tenant".
+type tenantCommands struct {
+	conn *connection
+	out  *terminal
+
+	replicationFactor int32
+	limits            struct{ operations, bytes, concurrency, stored string }
+	yes               bool
+}
+
+func (g *tenantCommands) command() *cli.Command {
 	return &cli.Command{Name: "tenant", Usage: "Create, show, change and delete tenants", Commands: []*cli.Command{
-		in.createTenantCommand(),
-		{Name: "get", ArgsUsage: "ID", Usage: "Show a tenant", Flags: in.flags(""), Action: in.does(getTenant)},
-		{Name: "list", Usage: "List all tenants", Flags: in.flags(""), Action: in.does(listTenants)},
-		{Name: "set-rf", ArgsUsage: "ID N", Usage: "Store each of a tenant's keys on N storage nodes", Flags: in.flags(""), Action: in.does(setReplicationFactor)},
-		in.limitsCommand(), in.setLimitsCommand(),
-		in.deleteTenantCommand(),
+		g.createCommand(),
+		{Name: "get", ArgsUsage: "ID", Usage: "Show a tenant", Flags: g.conn.flags(""), Action: g.get},
+		{Name: "list", Usage: "List all tenants", Flags: g.conn.flags(""), Action: g.conn.connected(g.list)},
+		{Name: "set-rf", ArgsUsage: "ID N", Usage: "Store each of a tenant's keys on N storage nodes", Flags: g.conn.flags(""), Action: g.setReplicationFactor},
+		{Name: "limits", ArgsUsage: "ID", Usage: "Show the limits of a tenant", Flags: g.conn.flags(""), Action: g.getLimits},
+		g.setLimitsCommand(),
+		{Name: "delete", ArgsUsage: "ID", Usage: "Delete a tenant and its data", Flags: g.conn.flags("", yesFlag(&g.yes)), Action: g.delete},
 	}}
 }
 
-func (in *invocation) createTenantCommand() *cli.Command {
-	req := new(pb.CreateTenantRequest)
+func (g *tenantCommands) createCommand() *cli.Command {
 	return &cli.Command{
 		Name: "create", ArgsUsage: "ID", Usage: "Create a tenant",
-		Flags: in.flags("", &cli.Int32Flag{Name: "rf", Destination: &req.ReplicationFactor, DefaultText: "3", Usage: "replication `FACTOR`: number of storage nodes that store each key",
+		Flags: g.conn.flags("", &cli.Int32Flag{Name: "rf", Destination: &g.replicationFactor, DefaultText: strconv.Itoa(entry.DefaultReplicationFactor), Usage: "replication `FACTOR`: number of storage nodes that store each key",
 			Validator: func(n int32) error {
 				if n < 1 {
 					return errors.New("a key needs at least 1 replica")
 				}
 				return nil
 			}}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			req.TenantId = in.args[0]
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.CreateTenant, req)
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.CreateTenant, &pb.CreateTenantRequest{TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor})
 			if err != nil {
 				return err
 			}
-			return in.output(a, printf("created tenant %s, replication factor %d\n", a.GetTenantId(), a.GetReplicationFactor()))
-		}),
+			return g.out.message(a, printf("created tenant %s, replication factor %d\n", a.GetTenantId(), a.GetReplicationFactor()))
+		},
 	}
 }
 
-func getTenant(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetTenant, &pb.GetTenantRequest{TenantId: in.args[0]})
+func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetTenant, &pb.GetTenantRequest{TenantId: args(cmd)[0]})
 	if err != nil {
 		return err
 	}
-	return in.output(a, func(w io.Writer) error { return table(w, tenantRows([]*pb.GetTenantResponse{a})) })
+	return g.out.message(a, func(w io.Writer) error { return table(w, tenantRows([]*pb.GetTenantResponse{a})) })
 }
 
 func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
@@ -63,12 +74,7 @@ func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
 	return rows
 }
 
-func listTenants(ctx context.Context, in *invocation) error {
-	conn, err := in.endpoint().Dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
+func (g *tenantCommands) list(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
 	all := &pb.ListTenantsResponse{}
 	for token := ""; ; {
 		page, err := conn.TenantPage(ctx, token)
@@ -80,42 +86,32 @@ func listTenants(ctx context.Context, in *invocation) error {
 			break
 		}
 	}
-	return in.output(all, func(w io.Writer) error { return table(w, tenantRows(all.GetTenants())) })
+	return g.out.message(all, func(w io.Writer) error { return table(w, tenantRows(all.GetTenants())) })
 }
 
-func setReplicationFactor(ctx context.Context, in *invocation) error {
-	n, err := strconv.ParseInt(in.args[1], 10, 32)
+func (g *tenantCommands) setReplicationFactor(ctx context.Context, cmd *cli.Command) error {
+	n, err := strconv.ParseInt(args(cmd)[1], 10, 32)
 	if err != nil {
-		return wrongUsage("N must be an integer, not %q", in.args[1])
+		return wrongUsage("N must be an integer, not %q", args(cmd)[1])
 	}
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.UpdateReplicationFactor,
-		&pb.UpdateReplicationFactorRequest{TenantId: in.args[0], NewReplicationFactor: int32(n)})
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.UpdateReplicationFactor,
+		&pb.UpdateReplicationFactorRequest{TenantId: args(cmd)[0], NewReplicationFactor: int32(n)})
 	if err != nil {
 		return err
 	}
-	return in.output(a, printf("tenant %s: replication factor %d, was %d%s\n",
+	return g.out.message(a, printf("tenant %s: replication factor %d, was %d%s\n",
 		a.GetTenantId(), a.GetNewReplicationFactor(), a.GetOldReplicationFactor(), migrationNote(a.GetMigrationId())))
 }
 
-func (in *invocation) deleteTenantCommand() *cli.Command {
-	var yes bool
-	return &cli.Command{
-		Name: "delete", ArgsUsage: "ID", Usage: "Delete a tenant and its data", Flags: in.flags("", yesFlag(&yes)),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			if err := in.confirmOnTerminal(yes, "Delete tenant "+in.args[0]+" and all its data?"); err != nil {
-				return err
-			}
-			return deleteTenant(ctx, in)
-		}),
+func (g *tenantCommands) delete(ctx context.Context, cmd *cli.Command) error {
+	if err := g.out.confirmOnTerminal(ctx, g.yes, "Delete tenant "+args(cmd)[0]+" and all its data?"); err != nil {
+		return err
 	}
-}
-
-func deleteTenant(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.DeleteTenant, &pb.DeleteTenantRequest{TenantId: in.args[0]})
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.DeleteTenant, &pb.DeleteTenantRequest{TenantId: args(cmd)[0]})
 	if err != nil {
 		return err
 	}
-	return in.output(a, printf("deleted tenant %s\n", in.args[0]))
+	return g.out.message(a, printf("deleted tenant %s\n", args(cmd)[0]))
 }
 
 func migrationNote(id string) string {
@@ -125,16 +121,12 @@ func migrationNote(id string) string {
 	return "; migration " + id
 }
 
-func (in *invocation) limitsCommand() *cli.Command {
-	return &cli.Command{Name: "limits", ArgsUsage: "ID", Usage: "Show the limits of a tenant", Flags: in.flags(""), Action: in.does(getLimits)}
-}
-
-func getLimits(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: in.args[0]})
+func (g *tenantCommands) getLimits(ctx context.Context, cmd *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: args(cmd)[0]})
 	if err != nil {
 		return err
 	}
-	return in.output(a, func(w io.Writer) error {
+	return g.out.message(a, func(w io.Writer) error {
 		if err := table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())); err != nil || a.StoredBytes == nil {
 			return err
 		}
@@ -143,29 +135,28 @@ func getLimits(ctx context.Context, in *invocation) error {
 	})
 }
 
-func (in *invocation) setLimitsCommand() *cli.Command {
-	var operations, bytes, concurrency, stored string
+func (g *tenantCommands) setLimitsCommand() *cli.Command {
 	return &cli.Command{
 		Name: "set-limits", ArgsUsage: "ID", Usage: "Change the limits of a tenant",
 		Description: `A limit is a number, none (no limit) or default (the value of the coordinators'
 configuration). Limits that are not given stay as they are. -stored-bytes
 applies to the whole cluster, the others to each coordinator separately. All
 coordinators apply a change within a second.`,
-		Flags: in.flags("",
-			&cli.StringFlag{Name: "operations", Destination: &operations, Usage: "`LIMIT` of operations per second"},
-			&cli.StringFlag{Name: "bytes", Destination: &bytes, Usage: "`LIMIT` of value bytes written and read per second"},
-			&cli.StringFlag{Name: "concurrency", Destination: &concurrency, Usage: "`LIMIT` of operations in flight"},
-			&cli.StringFlag{Name: "stored-bytes", Destination: &stored, Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are rejected"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error {
-			req := &pb.SetTenantLimitsRequest{TenantId: in.args[0]}
+		Flags: g.conn.flags("",
+			&cli.StringFlag{Name: "operations", Destination: &g.limits.operations, Usage: "`LIMIT` of operations per second"},
+			&cli.StringFlag{Name: "bytes", Destination: &g.limits.bytes, Usage: "`LIMIT` of value bytes written and read per second"},
+			&cli.StringFlag{Name: "concurrency", Destination: &g.limits.concurrency, Usage: "`LIMIT` of operations in flight"},
+			&cli.StringFlag{Name: "stored-bytes", Destination: &g.limits.stored, Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are rejected"}),
+		Action: func(ctx context.Context, cmd *cli.Command) error {
+			req := &pb.SetTenantLimitsRequest{TenantId: args(cmd)[0]}
 			for _, f := range []struct {
 				name, given string
 				dst         **int64
 			}{
-				{"-operations", operations, &req.OperationsPerSecond},
-				{"-bytes", bytes, &req.BytesPerSecond},
-				{"-concurrency", concurrency, &req.Concurrency},
-				{"-stored-bytes", stored, &req.StoredBytes},
+				{"-operations", g.limits.operations, &req.OperationsPerSecond},
+				{"-bytes", g.limits.bytes, &req.BytesPerSecond},
+				{"-concurrency", g.limits.concurrency, &req.Concurrency},
+				{"-stored-bytes", g.limits.stored, &req.StoredBytes},
 			} {
 				if f.given == "" {
 					continue
@@ -179,12 +170,12 @@ coordinators apply a change within a second.`,
 			if req.OperationsPerSecond == nil && req.BytesPerSecond == nil && req.Concurrency == nil && req.StoredBytes == nil {
 				return wrongUsage("tenant set-limits needs -operations, -bytes, -concurrency or -stored-bytes")
 			}
-			a, err := call(ctx, in, pb.CoordinatorServiceClient.SetTenantLimits, req)
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.SetTenantLimits, req)
 			if err != nil {
 				return err
 			}
-			return in.output(a, func(w io.Writer) error { return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())) })
-		}),
+			return g.out.message(a, func(w io.Writer) error { return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())) })
+		},
 	}
 }
 

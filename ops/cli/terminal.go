@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,10 +17,26 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/ctxio"
 )
 
-// show updates one line on a terminal every second until stop is
+// terminal holds the standard streams of a command. The terminal prints results as text or as JSON, shows progress
+// as a progress.Reporter, and asks for confirmations.
+type terminal struct {
+	stdin          io.Reader
+	stdout, stderr io.Writer
+	detect         func(stream any) bool // detect is Env.IsTerminal, and may be nil.
+	json           bool
+	mu             sync.Mutex // mu serialises Printf.
+}
+
+func (t *terminal) isTerminal(stream any) bool { return t.detect != nil && t.detect(stream) }
+
+func (t *terminal) jsonFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "json", Destination: &t.json, Usage: "print the response or error as JSON, with bytes in base64"}
+}
+
+// Show updates one line on a terminal every second until stop is
 // called. Without a terminal it does nothing.
-func (in *invocation) show(line fmt.Stringer) (stop func()) {
-	if !in.terminal(in.Stderr) {
+func (t *terminal) Show(line fmt.Stringer) (stop func()) {
+	if !t.isTerminal(t.stderr) {
 		return func() {}
 	}
 	done := make(chan struct{})
@@ -30,9 +47,9 @@ func (in *invocation) show(line fmt.Stringer) (stop func()) {
 		for {
 			select {
 			case <-ticker.C:
-				fmt.Fprintf(in.Stderr, "\r\x1b[K%s", line)
+				fmt.Fprintf(t.stderr, "\r\x1b[K%s", line)
 			case <-done:
-				_, _ = io.WriteString(in.Stderr, "\r\x1b[K")
+				_, _ = io.WriteString(t.stderr, "\r\x1b[K")
 				return
 			}
 		}
@@ -43,28 +60,26 @@ func (in *invocation) show(line fmt.Stringer) (stop func()) {
 // printable returns a key or a name for standard output. On a terminal, one with control
 // characters is quoted, because they could move the cursor or run commands. So is one that
 // looks quoted. Programs get the bytes as they are.
-func (in *invocation) printable(text string) string {
+func (t *terminal) printable(text string) string {
 	unsafe := func(r rune) bool { return !strconv.IsGraphic(r) || r == utf8.RuneError }
-	if in.terminal(in.Stdout) && (strings.HasPrefix(text, `"`) || strings.ContainsFunc(text, unsafe)) {
+	if t.isTerminal(t.stdout) && (strings.HasPrefix(text, `"`) || strings.ContainsFunc(text, unsafe)) {
 		return strconv.QuoteToGraphic(text)
 	}
 	return text
 }
 
-// reporter prints the progress of a job on standard error.
-type reporter struct {
-	in *invocation
-	mu sync.Mutex
+// Printf prints one line about the progress of a job on standard error. Printf is safe for concurrent use.
+func (t *terminal) Printf(format string, args ...any) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	fmt.Fprintf(t.stderr, format+"\n", args...)
 }
 
-func (in *invocation) reporter() *reporter { return &reporter{in: in} }
-
-func (r *reporter) Show(status fmt.Stringer) (stop func()) { return r.in.show(status) }
-
-func (r *reporter) Printf(format string, args ...any) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	fmt.Fprintf(r.in.Stderr, format+"\n", args...)
+// notice is like Printf, but prints nothing with -json, which reserves standard error for JSON.
+func (t *terminal) notice(format string, args ...any) {
+	if !t.json {
+		t.Printf(format, args...)
+	}
 }
 
 func yesFlag(yes *bool) cli.Flag {
@@ -72,24 +87,24 @@ func yesFlag(yes *bool) cli.Flag {
 }
 
 // confirmOnTerminal is like confirm, but asks only people: scripts go ahead.
-func (in *invocation) confirmOnTerminal(yes bool, question string) error {
-	return in.confirm(yes || !in.terminal(in.Stdin), question)
+func (t *terminal) confirmOnTerminal(ctx context.Context, yes bool, question string) error {
+	return t.confirm(ctx, yes || !t.isTerminal(t.stdin), question)
 }
 
 // confirm asks a question and fails unless the answer is yes. Scripts answer it with
 // the flag -yes.
-func (in *invocation) confirm(yes bool, question string) error {
+func (t *terminal) confirm(ctx context.Context, yes bool, question string) error {
 	if yes {
 		return nil
 	}
-	fmt.Fprintf(in.Stderr, "%s [yes/no] ", question)
-	answer, err := bufio.NewReader(ctxio.Reader(in.ctx, in.Stdin)).ReadString('\n')
+	fmt.Fprintf(t.stderr, "%s [yes/no] ", question)
+	answer, err := bufio.NewReader(ctxio.Reader(ctx, t.stdin)).ReadString('\n')
 	switch strings.ToLower(strings.TrimSpace(answer)) {
 	case "y", "yes":
 		return nil
 	}
 	if err != nil {
-		fmt.Fprintln(in.Stderr)
+		fmt.Fprintln(t.stderr)
 	}
 	return errors.New("not confirmed, nothing was changed; -yes skips this question")
 }

@@ -19,39 +19,39 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (in *invocation) traceFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "trace", Destination: &in.trace, Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required"}
+func (c *connection) traceFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "trace", Destination: &c.trace, Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required"}
 }
 
 // callTraced is like call. With -trace it also draws the trace of the call,
 // even if the call failed.
 func callTraced[Q, A any](
-	ctx context.Context, in *invocation,
+	ctx context.Context, c *connection,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
 ) (*A, error) {
-	if !in.trace {
-		return call(ctx, in, method, request)
+	if !c.trace {
+		return call(ctx, c, method, request)
 	}
 	var trailer metadata.MD
 	ctx = metadata.AppendToOutgoingContext(ctx, "pairdb-trace", "1")
-	response, err := call(ctx, in, func(c pb.CoordinatorServiceClient, ctx context.Context, q *Q, _ ...grpc.CallOption) (*A, error) {
-		return method(c, ctx, q, grpc.Trailer(&trailer))
+	response, err := call(ctx, c, func(client pb.CoordinatorServiceClient, ctx context.Context, q *Q, _ ...grpc.CallOption) (*A, error) {
+		return method(client, ctx, q, grpc.Trailer(&trailer))
 	}, request)
-	return response, errors.Join(err, in.drawTrailer(trailer))
+	return response, errors.Join(err, drawTrailer(c.out.stderr, trailer))
 }
 
 // drawTrailer draws the trace in a trailer.
-func (in *invocation) drawTrailer(trailer metadata.MD) error {
+func drawTrailer(w io.Writer, trailer metadata.MD) error {
 	sent := trailer.Get("pairdb-trace-bin")
 	if len(sent) == 0 {
-		_, err := fmt.Fprintln(in.Stderr, "no trace: the request did not reach the replicas")
+		_, err := fmt.Fprintln(w, "no trace: the request did not reach the replicas")
 		return err
 	}
 	var t pb.Trace
 	if err := proto.Unmarshal([]byte(sent[0]), &t); err != nil {
 		return fmt.Errorf("read the trace: %w", err)
 	}
-	return drawTrace(in.Stderr, &t)
+	return drawTrace(w, &t)
 }
 
 // chartWidth is the width of the time axis, in columns.

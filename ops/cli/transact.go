@@ -18,7 +18,7 @@ import (
 // maxTransactionFile has room for the largest transaction in base64.
 const maxTransactionFile = 2 * coord.MaxValueBytes
 
-func (in *invocation) transactCommand() *cli.Command {
+func (g *keyCommands) transactCommand() *cli.Command {
 	return &cli.Command{
 		Name: "transact", ArgsUsage: "FILE", Usage: "Read and change several keys at one moment; with - as FILE, read standard input",
 		Description: `FILE is a TransactRequest as JSON, with values in base64. If all comparisons
@@ -31,42 +31,43 @@ code is 4. The response is printed as JSON.
 
 Tests are absent, present, version and value. The other kinds are KIND_WRITE,
 KIND_DELETE and KIND_READ.`,
-		Flags: in.flags("tenant idempotency-key", in.traceFlag()), Action: in.does(transact),
+		Flags: g.conn.flags("tenant idempotency-key", g.conn.traceFlag()), Action: g.transact,
 	}
 }
 
-func transact(ctx context.Context, in *invocation) error {
-	req, err := readTransaction(ctx, in)
+func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
+	req, err := readTransaction(ctx, args(cmd)[0], g.out.stdin)
 	if err != nil {
 		return err
 	}
 	switch {
-	case req.TenantId != "" && req.TenantId != in.tenant && in.command.IsSet("tenant"):
-		return wrongUsage("the tenant is %q, but tenant_id in the file is %q", in.tenant, req.TenantId)
-	case req.IdempotencyKey != "" && in.idempotencyKey != "" && req.IdempotencyKey != in.idempotencyKey:
+	case req.TenantId != "" && req.TenantId != g.conn.tenant && cmd.IsSet("tenant"):
+		return wrongUsage("the tenant is %q, but tenant_id in the file is %q", g.conn.tenant, req.TenantId)
+	case req.IdempotencyKey != "" && g.conn.idempotencyKey != "" && req.IdempotencyKey != g.conn.idempotencyKey:
 		return wrongUsage("-idempotency-key differs from idempotency_key in the file")
 	}
-	req.TenantId, req.IdempotencyKey = cmp.Or(req.TenantId, in.tenant), cmp.Or(req.IdempotencyKey, in.idempotencyKey)
-	a, err := callTraced(ctx, in, pb.CoordinatorServiceClient.Transact, req)
+	req.TenantId, req.IdempotencyKey = cmp.Or(req.TenantId, g.conn.tenant), cmp.Or(req.IdempotencyKey, g.conn.idempotencyKey)
+	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.Transact, req)
 	if err != nil {
 		return err
 	}
-	in.json = true
-	if err := in.output(a, nil); err != nil || a.GetMatched() {
+	g.out.json = true
+	if err := g.out.message(a, nil); err != nil || a.GetMatched() {
 		return err
 	}
 	return &exit{code: ExitCondition}
 }
 
-func readTransaction(ctx context.Context, in *invocation) (*pb.TransactRequest, error) {
-	name, source := "standard input", in.Stdin
-	if in.args[0] != "-" {
-		file, err := os.Open(in.args[0])
+// readTransaction parses the file at path, or stdin if the path is "-".
+func readTransaction(ctx context.Context, path string, stdin io.Reader) (*pb.TransactRequest, error) {
+	name, source := "standard input", stdin
+	if path != "-" {
+		file, err := os.Open(path)
 		if err != nil {
 			return nil, err
 		}
 		defer file.Close()
-		name, source = in.args[0], file
+		name, source = path, file
 	}
 	text, err := io.ReadAll(io.LimitReader(ctxio.Reader(ctx, source), maxTransactionFile+1))
 	if err != nil {

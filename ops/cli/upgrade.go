@@ -12,25 +12,25 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (in *invocation) upgradeCommands() *cli.Command {
+func (g *clusterCommands) upgradeCommand() *cli.Command {
 	return &cli.Command{Name: "upgrade", Usage: "Follow and finish an upgrade", Commands: []*cli.Command{
-		{Name: "status", Usage: "Show the cluster version, and the build of every process", Flags: in.flags(""), Action: in.does(showUpgrade)},
+		{Name: "status", Usage: "Show the cluster version, and the build of every process", Flags: g.conn.flags(""), Action: g.showUpgrade},
 		{
 			Name: "finish", Usage: "Raise the cluster version; older builds cannot run afterwards",
 			Description: `Run it when every coordinator and storage node has the new build. Until then,
 any process can go back to the old one. The command changes nothing if a
 process is older or does not respond, and it can be repeated.`,
-			Flags: in.flags(""), Action: in.does(finishUpgrade),
+			Flags: g.conn.flags(""), Action: g.finishUpgrade,
 		},
 	}}
 }
 
-func showUpgrade(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.GetUpgradeStatus, &pb.GetUpgradeStatusRequest{})
+func (g *clusterCommands) showUpgrade(ctx context.Context, _ *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetUpgradeStatus, &pb.GetUpgradeStatusRequest{})
 	if err != nil {
 		return err
 	}
-	return in.output(a, func(w io.Writer) error {
+	return g.out.message(a, func(w io.Writer) error {
 		rows := [][]string{{"PROCESS", "KIND", "VERSION", "CLUSTER VERSIONS"}}
 		var obstacles []string
 		for _, p := range a.GetProcesses() {
@@ -63,15 +63,15 @@ func supportedVersions(p *pb.ProcessBuild) string {
 	}
 }
 
-func finishUpgrade(ctx context.Context, in *invocation) error {
-	a, err := call(ctx, in, pb.CoordinatorServiceClient.FinishUpgrade, &pb.FinishUpgradeRequest{})
+func (g *clusterCommands) finishUpgrade(ctx context.Context, _ *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.FinishUpgrade, &pb.FinishUpgradeRequest{})
 	if err != nil {
 		return err
 	}
 	if !a.GetRaised() {
-		return in.output(a, printf("nothing to do: the cluster has version %d, and no process supports a newer one\n", a.GetClusterVersion()))
+		return g.out.message(a, printf("nothing to do: the cluster has version %d, and no process supports a newer one\n", a.GetClusterVersion()))
 	}
-	return in.output(a, printf("finished the upgrade: the cluster has version %d\n", a.GetClusterVersion()))
+	return g.out.message(a, printf("finished the upgrade: the cluster has version %d\n", a.GetClusterVersion()))
 }
 
 // upgradeNotes describes an upgrade that is in progress.

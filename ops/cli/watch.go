@@ -13,8 +13,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (in *invocation) watchCommand() *cli.Command {
-	var request client.WatchRequest
+func (g *keyCommands) watchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "watch", Usage: "Print keys when they change",
 		Description: `The first lines are the keys that exist. After a failure the command continues
@@ -22,21 +21,21 @@ without missing a change, until it is interrupted. If keys may contain newlines
 or other control characters, use -json, which prints one JSON object per line.
 Its field resync is true for keys that exist and may not have changed. Its field
 value_omitted is true if there is a value that is not printed.`,
-		Flags: in.flags("tenant", prefixFlag(&request.Prefix),
-			&cli.BoolFlag{Name: "values", Destination: &request.Values, Usage: "print values, too, except those above 2 MiB"},
-			&cli.BoolFlag{Name: "from-now", Destination: &request.FromNow, Usage: "leave out the keys that exist"}),
-		Action: in.does(func(ctx context.Context, in *invocation) error { return watchKeys(ctx, in, request) }),
+		Flags: g.conn.flags("tenant", prefixFlag(&g.watchRequest.Prefix),
+			&cli.BoolFlag{Name: "values", Destination: &g.watchRequest.Values, Usage: "print values, too, except those above 2 MiB"},
+			&cli.BoolFlag{Name: "from-now", Destination: &g.watchRequest.FromNow, Usage: "leave out the keys that exist"}),
+		Action: g.watch,
 	}
 }
 
-func watchKeys(ctx context.Context, in *invocation, request client.WatchRequest) error {
-	c, err := in.endpoint().Client(client.Options{Tenant: in.tenant, MaxAttempts: remote.DefaultAttempts})
+func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
+	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant, MaxAttempts: remote.DefaultAttempts})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	out, listing := bufio.NewWriter(in.Stdout), true
-	for u, err := range c.Watch(ctx, request) {
+	out, listing := bufio.NewWriter(g.out.stdout), true
+	for u, err := range c.Watch(ctx, g.watchRequest) {
 		if ctx.Err() != nil {
 			return nil // the user has seen enough
 		}
@@ -44,15 +43,15 @@ func watchKeys(ctx context.Context, in *invocation, request client.WatchRequest)
 			return err
 		}
 		for i := range u.Changes {
-			if err := in.printChange(out, &u.Changes[i], request.Values, u.Resync); err != nil {
+			if err := g.printChange(out, &u.Changes[i], g.watchRequest.Values, u.Resync); err != nil {
 				return err
 			}
 		}
 		if err := out.Flush(); err != nil {
 			return err
 		}
-		if listing && !u.Resync && !in.json {
-			fmt.Fprintln(in.Stderr, "waiting for changes")
+		if listing && !u.Resync && !g.out.json {
+			fmt.Fprintln(g.out.stderr, "waiting for changes")
 		}
 		listing = u.Resync
 	}
@@ -60,8 +59,8 @@ func watchKeys(ctx context.Context, in *invocation, request client.WatchRequest)
 }
 
 // printChange prints a key in one line. Resync is set if it may not have changed.
-func (in *invocation) printChange(w io.Writer, k *client.Change, values, resync bool) error {
-	if in.json {
+func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync bool) error {
+	if g.out.json {
 		m := &pb.KeyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted || !values && !k.Deleted}
 		if !k.UpdatedAt.IsZero() {
 			m.UpdatedAt = k.UpdatedAt.UnixMilli()
@@ -94,6 +93,6 @@ func (in *invocation) printChange(w io.Writer, k *client.Change, values, resync 
 	if k.Type != "" {
 		value = " (" + k.Type + ")" + value
 	}
-	_, err := fmt.Fprintf(w, "%s %s%s\n", what, in.printable(k.Key), value)
+	_, err := fmt.Fprintf(w, "%s %s%s\n", what, g.out.printable(k.Key), value)
 	return err
 }

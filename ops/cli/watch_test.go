@@ -67,9 +67,9 @@ func TestWatch(t *testing.T) {
 // Without -values, an object does not look like that of an empty value.
 func TestWatchWithoutValues(t *testing.T) {
 	var out strings.Builder
-	in := &invocation{connection: connection{json: true}}
+	keys := &keyCommands{out: &terminal{json: true}}
 	for _, change := range []client.Change{{Key: "a"}, {Key: "b", Deleted: true}} {
-		if err := in.printChange(&out, &change, false, false); err != nil {
+		if err := keys.printChange(&out, &change, false, false); err != nil {
 			t.Fatal(err)
 		}
 	}
