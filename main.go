@@ -1,5 +1,6 @@
-// Coordinator is PairDB's coordinator, its storage node and its command-line
-// client in one binary.
+// Coordinator is PairDB's coordinator, storage node and command-line client in one binary.
+//
+// The command "go test ./ops/test/e2e" tests this package.
 package main
 
 import (
@@ -9,7 +10,7 @@ import (
 	"syscall"
 
 	"github.com/mattn/go-isatty"
-	_ "golang.org/x/crypto/x509roots/fallback" // for systems without certificate authorities, such as the image
+	_ "golang.org/x/crypto/x509roots/fallback" // Some systems, such as the container image, have no certificate authorities.
 
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/config"
@@ -17,8 +18,8 @@ import (
 )
 
 func main() {
-	// The first signal begins the shutdown. After that, signals have their default
-	// effect again: a second one ends the process at once.
+	// The first signal begins the shutdown. Signals then have the default effect again,
+	// so a second signal ends the process at once.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
 

@@ -101,7 +101,7 @@ restore -check reads every byte.`,
 	}
 }
 
-// printBackups prints the backups of a store. It names their clusters if there are several.
+// printBackups prints the backups of a store. The column CLUSTER appears only if the backups come from several clusters.
 func printBackups(w io.Writer, all []*backup.Entry) error {
 	if len(all) == 0 {
 		return printf("There are no backups here. Longer prefixes and subdirectories are not searched.\n")(w)
@@ -113,7 +113,7 @@ func printBackups(w io.Writer, all []*backup.Entry) error {
 		if e.Problem != "" {
 			problems = append(problems, at+" cannot be restored: "+e.Problem)
 		}
-		if e.Kind != "" { // the manifest is readable
+		if e.Kind != "" { // The manifest is readable.
 			clusters[e.Cluster] = true
 			rows = append(rows, []string{
 				at, e.Kind, cmp.Or(e.Only, "(all)"), fmt.Sprint(e.Versions), human.Size(e.Size), yesOrNo(len(e.Recipients) > 0), yesOrNo(e.Problem == ""), e.Cluster,
@@ -141,8 +141,8 @@ func (p *period) String() string { return time.Duration(*p).String() }
 
 func (p *period) Get() any { return time.Duration(*p) }
 
-// saveMemory collects garbage early, until undo is called. Backups hold a few large buffers,
-// which are cheap to collect, and often run with a tight limit of memory.
+// saveMemory makes the garbage collector run more often, until undo is called. A backup holds a few large buffers,
+// which are cheap to collect. Backups often run with a tight memory limit.
 func saveMemory() (undo func()) {
 	before := debug.SetGCPercent(25)
 	return func() { debug.SetGCPercent(before) }
@@ -157,7 +157,7 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 	var r *backup.Result
 	if g.place == "-" {
 		r, err = backup.WriteStream(ctx, conn, g.out.stdout, g.saving, g.out)
-		g.out.stdout = g.out.stderr // the result must not become part of the backup
+		g.out.stdout = g.out.stderr // The result must not become part of the backup.
 	} else if backup.IsLocation(g.place) {
 		var store backup.Store
 		if store, err = backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
@@ -256,7 +256,7 @@ func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error
 	}
 	for i, file := range files {
 		err := g.out.object(file, func(w io.Writer) error {
-			if i > 0 && len(files[i-1].Tenants) > 0 { // a table precedes it
+			if i > 0 && len(files[i-1].Tenants) > 0 { // The previous result has ended with a table.
 				fmt.Fprintln(w)
 			}
 			return printCheck(w, file)
@@ -292,8 +292,8 @@ func (t *texts) String() string { return strings.Join(*t, " ") }
 
 func (t *texts) Get() any { return []string(*t) }
 
-// printRestore prints the result of a restore. The command replace shows how -as-new would
-// replace newer values; it is empty with -as-new.
+// printRestore prints the result of a restore. The parameter replace is the command line that previews the same
+// restore with -as-new, and is empty if this restore had -as-new.
 func (g *backupCommands) printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
 	done, newer := "written", "kept because they are newer"
 	if r.Plan {

@@ -88,7 +88,7 @@ func (g *benchCommand) check() error {
 		name      string
 		n, lo, hi int
 	}{
-		{"-workers", g.load.Workers, 1, 1000}, // each holds two histograms
+		{"-workers", g.load.Workers, 1, 1000}, // The limit is low because each worker holds two histograms.
 		{"-connections", g.connections, 1, 1000},
 		{"-keys", g.load.Keys, 1, 100_000_000},
 	} {
@@ -129,7 +129,7 @@ func (g *benchCommand) check() error {
 // minInterval is the shortest time between two reports.
 const minInterval = 10 * time.Millisecond
 
-// printInterval ignores errors, because printing the final report then fails, too.
+// printInterval prints one line of progress. Write errors are ignored here, because the final report fails, too.
 func printInterval(w io.Writer, l loadgen.Interval) {
 	fmt.Fprintf(w, "# %6.1fs %9.0f ops/s  p50 %-9v p99 %-9v max %-9v errors %d\n", l.Seconds, l.OpsPerSecond,
 		time.Duration(l.P50Micros)*time.Microsecond, time.Duration(l.P99Micros)*time.Microsecond, time.Duration(l.MaxMicros)*time.Microsecond, l.Errors)

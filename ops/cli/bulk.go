@@ -100,7 +100,7 @@ the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
 	}
 }
 
-// Reads are fewer, because the size of their values is not known in advance.
+// The default concurrency is lower for reads than for writes, because the size of a value is unknown before the read.
 const readsInFlight, writesInFlight = 64, 1024
 
 func concurrencyFlag(n *int, usual int) cli.Flag {
@@ -118,7 +118,7 @@ func (g *bulkCommands) importCommand() *cli.Command {
 	}}
 }
 
-// importFlags returns the flags of an import.
+// importFlags is like connection.flags, and adds the flags that all imports have.
 func (g *bulkCommands) importFlags(uses string, own ...cli.Flag) []cli.Flag {
 	return g.conn.flags(uses, append(own,
 		&cli.BoolFlag{Name: "overwrite", Destination: &g.importing.Overwrite, Usage: "replace the values of existing keys"},

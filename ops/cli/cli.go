@@ -42,11 +42,12 @@ const (
 type Env struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
-	IsTerminal     func(stream any) bool // reports whether one of these is a terminal; nil: none is
-	Version        string
-	Commit         string
+	// IsTerminal reports whether one of the three streams is a terminal. If IsTerminal is nil, no stream is.
+	IsTerminal func(stream any) bool
+	Version    string
+	Commit     string
 
-	// Coordinator and Storage run a process until it ends.
+	// Coordinator and Storage each run a process, and return when the process has ended.
 	Coordinator func(context.Context, config.Source) error
 	Storage     func(context.Context, config.StorageProcess) error
 }
@@ -56,8 +57,8 @@ type invocation struct {
 	env     Env
 	out     *terminal
 	conn    *connection
-	words   []string     // words are the command line as the user gave it.
-	command *cli.Command // command is the command that the words name, once the parser has found it.
+	words   []string     // words are the command line as typed.
+	command *cli.Command // command is set when the parser has found the command to run.
 }
 
 func newInvocation(words []string, env Env) *invocation {
@@ -101,24 +102,24 @@ func (in *invocation) root() *cli.Command {
 		like := strings.TrimLeft(cli.SuggestFlag(c.Flags, name, false), "-")
 		return wrongUsage("unknown flag %q%s (put -- before arguments that begin with a dash)", "-"+name, didYouMean(name, "-", like))
 	}
-	root.ExitErrHandler = func(context.Context, *cli.Command, error) {} // Run reports errors
+	root.ExitErrHandler = func(context.Context, *cli.Command, error) {} // Run reports errors itself.
 	root.EnableShellCompletion = true
 	root.ConfigureShellCompletionCommand = func(c *cli.Command) {
 		c.Hidden, c.Category, c.Usage = false, "Tools", "Print a script that completes commands and flags in a shell"
 	}
 	_ = root.Walk(func(c *cli.Command) error {
 		c.ShellComplete = complete
-		c.HideHelpCommand = len(c.Commands) == 0 // otherwise help could not be the name of a key
+		c.HideHelpCommand = len(c.Commands) == 0 // A key may be named "help".
 		return nil
 	})
 	return root
 }
 
-// parserError is the end of an error about the value of a flag, as a parser wrote it.
-// That of the library for true and false has no details.
+// parserError matches the end of an error about a flag's value: the text from package strconv or time, or the
+// bare "parse error" that urfave/cli reports for a boolean flag.
 var parserError = regexp.MustCompile(`(?s): ((strconv\.Parse\w+|time): .*|parse error)$`)
 
-// expectation replaces the parser's error by what the flag expects.
+// expectation replaces the parser's part of an error text by a description of what the flag expects.
 func expectation(text string) string {
 	return parserError.ReplaceAllStringFunc(text, func(found string) string {
 		switch {
@@ -142,12 +143,12 @@ func category(name string, commands ...*cli.Command) []*cli.Command {
 	return commands
 }
 
-// mark begins an argument that the library would take for a flag or for the end of the
-// flags. Real arguments cannot contain it.
+// mark is put before an argument that urfave/cli would take for a flag or for the end of the flags.
+// A real argument cannot contain a NUL byte.
 const mark = "\x00"
 
-// markArguments marks negative numbers and texts such as " -x", unless they may be the
-// value of a flag.
+// markArguments puts mark before negative numbers and before texts such as " -x". A word that follows a flag stays
+// unmarked, because the word may be the flag's value.
 func markArguments(words []string) []string {
 	words = slices.Clone(words)
 	for i, a := range words {
@@ -163,7 +164,7 @@ func markArguments(words []string) []string {
 	return words
 }
 
-// args returns the arguments of a command, without marks.
+// args returns the arguments of a command, without the prefix that markArguments has added.
 func args(c *cli.Command) (all []string) {
 	for _, a := range c.Args().Slice() {
 		all = append(all, strings.TrimPrefix(a, mark))
@@ -181,7 +182,7 @@ func (in *invocation) accept(_ context.Context, c *cli.Command) error {
 	if err := in.rejectEmptyFlags(c); err != nil {
 		return err
 	}
-	// A command with subcommands also runs by itself if it has its own usage text.
+	// A command with subcommands needs a subcommand, unless the command has a usage text and thus an action of its own.
 	if len(c.Commands) > 1 && (c.Root() == c || c.UsageText == "" || len(given) > 0) {
 		if len(given) == 0 && c.Root() != c {
 			return wrongUsage("%s needs a command", c.Name)
@@ -198,9 +199,9 @@ func (in *invocation) accept(_ context.Context, c *cli.Command) error {
 	return in.conn.check()
 }
 
-// rejectEmptyFlags rejects a flag, or its environment variable, that is given with an empty
-// value. That usually comes from a variable which a script has failed to set, and would
-// remove a safeguard or select a default.
+// rejectEmptyFlags rejects a flag, or a flag's environment variable, that is given with an empty value.
+// An empty value usually comes from a variable that a script has failed to set. Accepting the value would remove a
+// safeguard or select a default.
 func (in *invocation) rejectEmptyFlags(c *cli.Command) error {
 	words := in.words
 	if end := slices.Index(words, "--"); end >= 0 {
@@ -211,7 +212,7 @@ func (in *invocation) rejectEmptyFlags(c *cli.Command) error {
 		if mayBeEmpty(c.Name, name) {
 			continue
 		}
-		// The library takes -name= for true if the flag is a switch.
+		// The parser reads "-name=" as true if the flag is boolean, so the original words are searched.
 		empty := slices.ContainsFunc(f.Names(), func(n string) bool {
 			return slices.Contains(words, "-"+n+"=") || slices.Contains(words, "--"+n+"=")
 		})
@@ -238,17 +239,17 @@ func (in *invocation) rejectEmptyFlags(c *cli.Command) error {
 // mayBeEmpty reports whether the empty value of a command's flag has a harmless meaning.
 func mayBeEmpty(command, flag string) bool {
 	switch flag {
-	case "prefix": // all keys, for commands that only read
+	case "prefix": // An empty prefix selects all keys, which is harmless for commands that only read.
 		return slices.Contains([]string{"keys", "watch", "dump", "list"}, command)
-	case "zone": // none; Kubernetes passes that for a machine without one
+	case "zone": // Kubernetes passes an empty zone for a machine without a zone.
 		return command == "coordinator" || command == "storage"
-	case "ops-listen", "trace-endpoint": // off
+	case "ops-listen", "trace-endpoint": // An empty address turns the feature off.
 		return command == "storage"
 	}
 	return false
 }
 
-// acceptNames checks that the arguments name a command.
+// acceptNames checks that names are a path of subcommands below c.
 func (in *invocation) acceptNames(c *cli.Command, names []string) error {
 	for _, name := range names {
 		next := c.Command(name)
@@ -261,7 +262,7 @@ func (in *invocation) acceptNames(c *cli.Command, names []string) error {
 	return nil
 }
 
-// didYouMean asks for the most similar name, unless that is very different.
+// didYouMean returns a suggestion of like for a mistyped name, or "" if the two differ too much.
 func didYouMean(name, dash, like string) string {
 	if levenshtein.Distance(name, like, nil) > min(2, len(name)/2) {
 		return ""
@@ -283,14 +284,14 @@ func argumentCount(usage string) (least, most int) {
 	return least, most
 }
 
-// usageError is a command line that makes no sense.
+// usageError is a mistake in the command line, and leads to ExitUsage.
 type usageError struct{ error }
 
 func wrongUsage(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
 
-// report prints err, if there is one, and returns the exit code.
+// report prints err, unless err is nil, and returns the exit code.
 func (in *invocation) report(ctx context.Context, err error) int {
 	if err == nil {
 		return ExitDone

@@ -17,7 +17,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// connection holds the flags that all client commands have in common, and calls the coordinator that they name.
+// connection holds the flags that all client commands have in common, and calls the coordinator at -addr.
 type connection struct {
 	out      *terminal
 	endpoint remote.Endpoint
@@ -26,8 +26,8 @@ type connection struct {
 	trace                               bool
 }
 
-// variable is an environment variable as the default of a flag. An empty one sets
-// nothing, and rejectEmptyFlags reports it.
+// variable is an environment variable that supplies the default of a flag. An empty variable sets nothing,
+// and rejectEmptyFlags reports the variable.
 type variable string
 
 func (v variable) Lookup() (string, bool) { s := os.Getenv(string(v)); return s, s != "" }
@@ -38,9 +38,9 @@ func (v variable) Key() string            { return string(v) }
 
 func fromEnv(name string) cli.ValueSourceChain { return cli.NewValueSourceChain(variable(name)) }
 
-// flags returns the flags of a command that calls a coordinator: its own, and the common
-// ones. All commands accept the common flags, so that scripts may give them the same.
-// Help shows the ones about data only for commands that use them.
+// flags returns the flags of a command that calls a coordinator: own, followed by the common flags.
+// Every such command accepts all common flags, so that a script can pass the same flags everywhere.
+// The help shows -tenant, -consistency and -idempotency-key only if uses names the flag.
 func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 	const group = "Connection"
 	common := []cli.Flag{
@@ -73,7 +73,7 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 	return flags
 }
 
-// atMostQuorum rejects a level that a command on keys without a choice of levels would not reach.
+// atMostQuorum rejects "-consistency all" for a command that always works at quorum.
 func atMostQuorum(level string) error {
 	if level == "all" {
 		return errors.New("this command always uses quorum")
@@ -83,7 +83,7 @@ func atMostQuorum(level string) error {
 
 // check reports invalid flags before anything is sent.
 func (c *connection) check() error {
-	if c.endpoint.Addr == "" { // the command does not connect
+	if c.endpoint.Addr == "" { // The command does not call a coordinator.
 		return nil
 	}
 	for addr := range strings.SplitSeq(c.endpoint.Addr, ",") {
@@ -117,7 +117,7 @@ func (c *connection) connected(run func(context.Context, *cli.Command, *remote.C
 	}
 }
 
-// call makes one call on its own connection.
+// call dials the coordinator, makes one call within -timeout, and closes the connection.
 func call[Q, A any](
 	ctx context.Context, c *connection,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,

@@ -47,7 +47,7 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 	rows := [][]string{{"#", "NODE", "ADDRESS", "PLACE", "STANDING", "LATENCY", "P95", "CALLS"}}
 	zones := slices.ContainsFunc(a.GetReplicas(), func(r *pb.ExplainedReplica) bool { return r.GetZone() != "" })
 	if zones {
-		rows[0][3] = "ZONE" // instead of the place, because the table must fit the screen
+		rows[0][3] = "ZONE" // The zone replaces the column PLACE, because the table must fit the screen.
 	}
 	var notes []string
 	for i, r := range a.GetReplicas() {
@@ -106,7 +106,7 @@ func describeLock(l *pb.ExplainedLock) string {
 		l.GetTransactionId(), time.UnixMilli(l.GetSinceMs()).UTC().Format(time.RFC3339), l.GetRecord(), state)
 }
 
-// readPlan and writePlan describe an operation. Replicas are in the order in which they are asked.
+// readPlan describes what a read would do. The response lists the replicas in the order in which a read asks.
 func readPlan(a *pb.ExplainResponse) string {
 	asked := firstNodes(a, need(a))
 	if asked == "" {
@@ -144,7 +144,7 @@ func need(a *pb.ExplainResponse) int {
 	return 0
 }
 
-// firstNodes lists the first n replicas. It returns "" if fewer can be asked.
+// firstNodes lists the first n available replicas, or returns "" if fewer are available.
 func firstNodes(a *pb.ExplainResponse, n int) string {
 	var names []string
 	for _, r := range a.GetReplicas() {
@@ -166,7 +166,7 @@ func micros(us int64) string {
 		return "-"
 	}
 	d := time.Duration(us) * time.Microsecond
-	switch { // for narrow columns
+	switch { // Long durations are rounded to keep columns narrow.
 	case d >= 10*time.Second:
 		d = d.Round(100 * time.Millisecond)
 	case d >= 10*time.Millisecond:

@@ -81,12 +81,11 @@ func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 	if err != nil {
 		return fmt.Errorf("ask %s: %w", endpoint, err)
 	}
-	// Its own transport, so that connections end with the command and no
-	// proxy of the environment is used.
+	// A private transport closes the connection with the command, and ignores the environment's proxy settings.
 	transport := &http.Transport{DisableKeepAlives: true}
 	response, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {
-		var wrapped *url.Error // it repeats the method and the address
+		var wrapped *url.Error // The text of a url.Error would repeat the method and the address.
 		if errors.As(err, &wrapped) {
 			err = wrapped.Err
 		}

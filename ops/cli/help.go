@@ -13,7 +13,7 @@ import (
 	"github.com/urfave/cli/v3"
 )
 
-// The library has one printer for all commands.
+// Package urfave/cli has one global help printer for all commands.
 func init() { cli.HelpPrinter = printHelp }
 
 // These widths leave room for the longest command and the longest flag on a terminal of
@@ -23,8 +23,7 @@ const (
 	flagTextWidth    = 50
 )
 
-// printHelp prints the help of a command: flags with one dash, in the order of their
-// definition.
+// printHelp prints the help of a command. Flags are shown with one dash, in the order of definition.
 func printHelp(w io.Writer, _ string, data any) {
 	c, ok := data.(*cli.Command)
 	if !ok {
@@ -55,11 +54,10 @@ func printHelp(w io.Writer, _ string, data any) {
 	if len(c.VisibleCommands()) > 0 {
 		fmt.Fprintf(t, "\n%s COMMAND -h describes a command.\n", c.FullName())
 	}
-	_ = t.Flush() // there is nobody to tell
+	_ = t.Flush() // A failure to print the help cannot be reported either.
 }
 
-// complete prints how a command line may continue: flags with as many dashes as were
-// typed.
+// complete prints the shell completions of a command line. Flags get as many dashes as the user has typed.
 func complete(ctx context.Context, c *cli.Command) {
 	root, typed := c.Root(), ""
 	if n := c.NArg(); n > 0 {

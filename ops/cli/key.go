@@ -57,7 +57,7 @@ func versionFlag(version *string) cli.Flag {
 	return &cli.StringFlag{Name: "if-version", Destination: version, Usage: "only if the value has this `VERSION`, as get -json prints it"}
 }
 
-// ifVersion returns the condition that a value has a version, nil if the flag is not given.
+// ifVersion returns the condition that a key has the given version, or nil if version is empty.
 func ifVersion(version string) *pb.Condition {
 	if version == "" {
 		return nil

@@ -30,7 +30,7 @@ type leaseCommands struct {
 	wait   bool
 }
 
-// stopTime returns how long before the end of a lease its command is stopped.
+// stopTime returns how long before the end of a lease "lease run" stops the child process.
 func stopTime(ttl time.Duration) time.Duration { return min(5*time.Second, ttl/3) }
 
 func (g *leaseCommands) command() *cli.Command {
@@ -149,7 +149,7 @@ func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 	defer c.Close()
 	job := supervisor.Job{
 		Args: args(cmd)[1:], Stdin: g.out.stdin, Stdout: g.out.stdout, Stderr: g.out.stderr,
-		Grace: request.Margin * 9 / 10, // SIGKILL must come before the lease ends
+		Grace: request.Margin * 9 / 10, // SIGKILL must come before the lease ends.
 	}
 	var lease *client.Lease
 	result, err := supervisor.Run(ctx, job, func() (_ supervisor.Lease, err error) {
@@ -175,7 +175,7 @@ func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 	return &exit{code: result.Code}
 }
 
-// reportWaiting returns a function that says why lease run waits, whenever that changes.
+// reportWaiting returns a function that prints why "lease run" waits, each time that the reason changes.
 func (g *leaseCommands) reportWaiting(name string) func(error) {
 	var last string
 	return func(err error) {
@@ -190,7 +190,7 @@ func (g *leaseCommands) reportWaiting(name string) func(error) {
 	}
 }
 
-// exit is an error with an exit code of its own. Nothing is printed if text is empty.
+// exit is an error that chooses the exit code. Nothing is printed if text is empty.
 type exit struct {
 	code int
 	text string

@@ -59,7 +59,7 @@ func (g *nodeCommands) addCommand() *cli.Command {
 			}
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AddStorageNode, &g.add)
 			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
-				if strings.Contains(err.Error(), "compare the catalog") { // the engine has one reason for both
+				if strings.Contains(err.Error(), "compare the catalog") { // The reason code does not say which nodes are silent.
 					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
 				}
 				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", args(cmd)[1], err)
@@ -195,7 +195,7 @@ var nodeHeader = []string{"NODE", "ADDRESS", "STATUS", "VNODES", "KEYS", "DISK"}
 
 func nodeRow(n *pb.StorageNodeInfo) []string {
 	keys, disk := strconv.FormatInt(n.GetKeysCount(), 10), percent(n.GetDiskUsagePercent())
-	if n.GetKeysCount() == 0 && n.GetDiskUsagePercent() == 0 { // the coordinator has no heartbeat of it yet
+	if n.GetKeysCount() == 0 && n.GetDiskUsagePercent() == 0 { // The coordinator has no heartbeat from the node yet.
 		keys, disk = "-", "-"
 	}
 	return []string{
@@ -232,7 +232,8 @@ Existing data stays where it is until the zones are applied.`,
 	}
 }
 
-// zoneNotes describes what is unusual about the zones of storage nodes, if some have one.
+// zoneNotes returns warnings about nodes without a zone and zones that are not applied yet. A cluster without
+// any zone gets no warning.
 func zoneNotes(nodes []*pb.StorageNodeInfo) (notes []string) {
 	var without []string
 	waits := false

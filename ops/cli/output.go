@@ -19,8 +19,8 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// message prints a message: as JSON with -json, otherwise with text. The JSON object also
-// has the fields of more.
+// message prints m as JSON with -json, and otherwise calls text. The JSON object also gets the fields of the
+// messages in more.
 func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
 	if !t.json {
 		return text(t.screen())
@@ -45,8 +45,7 @@ func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...
 	return err
 }
 
-// screen returns standard output, which has colours if it is a terminal and the user
-// does not object.
+// screen returns standard output. The writer has the type colours on a terminal, unless the environment forbids colours.
 func (t *terminal) screen() io.Writer {
 	if t.isTerminal(t.stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
 		return colours{t.stdout}
@@ -54,8 +53,7 @@ func (t *terminal) screen() io.Writer {
 	return t.stdout
 }
 
-// object prints a value that is not a message: as JSON with -json, otherwise
-// with text.
+// object is like message, for a value that is not a protobuf message.
 func (t *terminal) object(v any, text func(io.Writer) error) error {
 	if !t.json {
 		return text(t.screen())
@@ -68,7 +66,7 @@ func (t *terminal) object(v any, text func(io.Writer) error) error {
 	return nil
 }
 
-// printf returns a function that prints text, for output.
+// printf returns a function that prints formatted text, as terminal.message and terminal.object need.
 func printf(format string, args ...any) func(io.Writer) error {
 	return func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, format, args...)
@@ -84,7 +82,7 @@ func (t *terminal) problem(p remote.Problem) {
 	}
 	out, err := json.Marshal(p)
 	if err == nil {
-		_, _ = io.WriteString(t.stderr, string(out)+"\n") // there is nobody else to tell
+		_, _ = io.WriteString(t.stderr, string(out)+"\n") // A failure of standard error cannot be reported.
 	}
 }
 
@@ -96,7 +94,7 @@ func appendObject(b []byte, m protoreflect.Message) ([]byte, error) {
 	for i := range fields.Len() {
 		f := fields.Get(i)
 		if !m.Has(f) && (f.HasPresence() || f.Name() == "error_message" || f.Name() == "type") {
-			continue // errors are printed elsewhere, and only collections name their type
+			continue // Errors are printed elsewhere, and only collections have a type.
 		}
 		if b[len(b)-1] != '{' {
 			b = append(b, ',')
@@ -138,7 +136,7 @@ func appendValue(b []byte, f protoreflect.FieldDescriptor, v protoreflect.Value)
 	case f.Kind() == protoreflect.BytesKind:
 		plain = base64.StdEncoding.EncodeToString(v.Bytes())
 	case f.Name() == "fencing_token":
-		// Many programs read numbers as floating point, which is not precise enough.
+		// A fencing token is printed as a string, because many programs round JSON numbers to floating point.
 		plain = v.String()
 	}
 	var out bytes.Buffer
@@ -167,7 +165,7 @@ func table(w io.Writer, rows [][]string) error {
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i := range row {
-			row[i] = human.OneLine(row[i]) // errors may contain newlines
+			row[i] = human.OneLine(row[i]) // An error text may contain newlines.
 			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
 		}
 	}
@@ -191,7 +189,7 @@ func table(w io.Writer, rows [][]string) error {
 
 func isState(header string) bool { return header == "STATUS" || header == "UP" || header == "STANDING" }
 
-// properties prints names and values below each other.
+// properties prints a table of two columns. The arguments alternate between a name and a value.
 func properties(w io.Writer, pairs ...string) error {
 	var rows [][]string
 	for i := 0; i < len(pairs); i += 2 {
@@ -200,7 +198,7 @@ func properties(w io.Writer, pairs ...string) error {
 	return table(w, rows)
 }
 
-// paragraphs prints an empty line and texts that are as wide as the screen.
+// paragraphs prints an empty line, and then each text wrapped to the screen's width. Without texts, nothing is printed.
 func paragraphs(w io.Writer, texts ...string) error {
 	var b strings.Builder
 	for i, text := range texts {
@@ -213,7 +211,7 @@ func paragraphs(w io.Writer, texts ...string) error {
 	return err
 }
 
-// age formats the time since Unix seconds, such as 5m or 3d.
+// age formats the time that has passed since a Unix time in seconds, such as 5m or 3d.
 func age(unix int64) string {
 	d := time.Since(time.Unix(unix, 0))
 	switch {

@@ -75,7 +75,7 @@ func (g *clusterCommands) repair(ctx context.Context, _ *cli.Command) (err error
 	}
 }
 
-// tokenRange parses two tokens in hexadecimal.
+// tokenRange parses FIRST-LAST, two positions on the ring in hexadecimal.
 func tokenRange(s string) (first, last uint64, err error) {
 	from, to, ok := strings.Cut(s, "-")
 	if ok {

@@ -13,7 +13,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// scaleInterval is the time between two looks at the migrations.
+// scaleInterval is how often "node scale-down" polls the migrations.
 const scaleInterval = time.Second
 
 func (g *nodeCommands) scaleDownCommand() *cli.Command {
@@ -51,11 +51,11 @@ It can be interrupted and repeated. A removal that has begun continues anyway.`,
 	}
 }
 
-// scaleDown removes nodes until only the first count are left. It returns those whose
-// data has been copied.
+// scaleDown removes the nodes NAME-N with N >= count, one at a time. The result lists the nodes whose data has
+// been copied, also after an error.
 func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (removed []string, err error) {
 	removed = []string{}
-	var leaving, removal string // a node, and the migration that removes it
+	var leaving, removal string // leaving is a node's id, and removal is the id of the migration that removes the node.
 	for {
 		busy, err := g.migrating(ctx, removal, func(id string) bool { return number(id, name) >= count })
 		if err != nil {
@@ -101,8 +101,8 @@ func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count i
 	return []string{}, nil
 }
 
-// migrating reports whether a migration of one of these nodes has not ended. It fails if
-// the removal did not succeed.
+// migrating reports whether a migration is unfinished for a node that the predicate selects. The call fails if the
+// migration with the id removal has failed or was cancelled.
 func (g *nodeCommands) migrating(ctx context.Context, removal string, of func(node string) bool) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
 	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) (err error) {
@@ -122,7 +122,7 @@ func (g *nodeCommands) migrating(ctx context.Context, removal string, of func(no
 	return busy, err
 }
 
-// lastNode returns the highest number of a node with this name, or -1.
+// lastNode returns the highest N among the storage nodes called NAME-N, or -1 if there is no such node.
 func (g *nodeCommands) lastNode(ctx context.Context, name string) (last int, err error) {
 	last = -1
 	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) error {

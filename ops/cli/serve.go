@@ -27,7 +27,7 @@ type processCommands struct {
 	clientNames, allowedHosts, traceEndpoint, traceCA string
 }
 
-// coordinatorCommand runs a coordinator. It is the root of all other commands.
+// coordinatorCommand returns the root command, which runs a coordinator.
 func (g *processCommands) coordinatorCommand() *cli.Command {
 	return &cli.Command{
 		Name: "coordinator", Usage: "PairDB's coordinator, its storage node and its command line",
@@ -64,7 +64,7 @@ func (g *processCommands) coordinatorCommand() *cli.Command {
 	}
 }
 
-// ended prints the error of a process as it is, because it may have several lines.
+// ended prints the error of a process verbatim, because the error may have several lines.
 func (g *processCommands) ended(err error) error {
 	if err == nil {
 		return nil
@@ -133,7 +133,7 @@ func (g *processCommands) storageCommand() *cli.Command {
 	}
 }
 
-// tracing returns where spans go, nil without an endpoint.
+// tracing returns the settings for -trace-endpoint and -trace-ca, or nil without an endpoint.
 func tracing(endpoint, ca string) (*config.Tracing, error) {
 	if endpoint == "" {
 		if ca != "" {

@@ -33,7 +33,7 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 	}
 	all, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
 	var notes []string
-	if err != nil { // the metadata store may be down, or the coordinator older
+	if err != nil { // The metadata store may be down, or the coordinator may be too old for this call.
 		all = &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()}}}
 		notes = append(notes, "There may be other coordinators: "+g.conn.endpoint.Describe(err).String())
 	}
@@ -131,7 +131,7 @@ func nodeNotes(n *pb.NodeStatus) (notes []string) {
 
 func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// shortAddress leaves out the end of a long host name, which node list shows.
+// shortAddress truncates a long host name to fit a table. The command "node list" shows the whole name.
 func shortAddress(address string) string {
 	const longest = len("255.255.255.255:65535")
 	port := strings.LastIndexByte(address, ':')

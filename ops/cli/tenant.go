@@ -179,7 +179,7 @@ coordinators apply a change within a second.`,
 	}
 }
 
-// Limits that are words.
+// The API's values for the limits "none" and "default".
 const (
 	noLimit      = -1
 	defaultLimit = 0

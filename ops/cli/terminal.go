@@ -33,8 +33,8 @@ func (t *terminal) jsonFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "json", Destination: &t.json, Usage: "print the response or error as JSON, with bytes in base64"}
 }
 
-// Show updates one line on a terminal every second until stop is
-// called. Without a terminal it does nothing.
+// Show redraws a line on standard error every second until stop is called. Show does nothing unless standard error
+// is a terminal.
 func (t *terminal) Show(line fmt.Stringer) (stop func()) {
 	if !t.isTerminal(t.stderr) {
 		return func() {}
@@ -57,9 +57,9 @@ func (t *terminal) Show(line fmt.Stringer) (stop func()) {
 	return func() { close(done); printer.Wait() }
 }
 
-// printable returns a key or a name for standard output. On a terminal, one with control
-// characters is quoted, because they could move the cursor or run commands. So is one that
-// looks quoted. Programs get the bytes as they are.
+// printable returns a key or a name for standard output. On a terminal, a text with control characters is quoted,
+// because control characters could move the cursor or run commands. A text that begins with a quote is quoted, too.
+// A pipe or a file gets the bytes unchanged.
 func (t *terminal) printable(text string) string {
 	unsafe := func(r rune) bool { return !strconv.IsGraphic(r) || r == utf8.RuneError }
 	if t.isTerminal(t.stdout) && (strings.HasPrefix(text, `"`) || strings.ContainsFunc(text, unsafe)) {
@@ -86,13 +86,12 @@ func yesFlag(yes *bool) cli.Flag {
 	return &cli.BoolFlag{Name: "yes", Destination: yes, Usage: "do not ask for a confirmation"}
 }
 
-// confirmOnTerminal is like confirm, but asks only people: scripts go ahead.
+// confirmOnTerminal is like confirm, but succeeds without a question unless standard input is a terminal.
 func (t *terminal) confirmOnTerminal(ctx context.Context, yes bool, question string) error {
 	return t.confirm(ctx, yes || !t.isTerminal(t.stdin), question)
 }
 
-// confirm asks a question and fails unless the answer is yes. Scripts answer it with
-// the flag -yes.
+// confirm asks a question and fails unless the answer is yes. The parameter yes, from the flag -yes, skips the question.
 func (t *terminal) confirm(ctx context.Context, yes bool, question string) error {
 	if yes {
 		return nil

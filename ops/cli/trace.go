@@ -23,8 +23,7 @@ func (c *connection) traceFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "trace", Destination: &c.trace, Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required"}
 }
 
-// callTraced is like call. With -trace it also draws the trace of the call,
-// even if the call failed.
+// callTraced is like call. With -trace, callTraced also draws the trace of the call, even if the call has failed.
 func callTraced[Q, A any](
 	ctx context.Context, c *connection,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
@@ -40,7 +39,7 @@ func callTraced[Q, A any](
 	return response, errors.Join(err, drawTrailer(c.out.stderr, trailer))
 }
 
-// drawTrailer draws the trace in a trailer.
+// drawTrailer draws the trace that the coordinator has sent in a gRPC trailer.
 func drawTrailer(w io.Writer, trailer metadata.MD) error {
 	sent := trailer.Get("pairdb-trace-bin")
 	if len(sent) == 0 {
@@ -85,7 +84,7 @@ func drawTrace(w io.Writer, t *pb.Trace) error {
 	return err
 }
 
-// bar draws the time of a row between two bars. A step without duration is a point.
+// bar draws the time span of a row on an axis from 0 to end. A step without duration is a point.
 func bar(r timeline.Row, end int64) string {
 	column := func(at int64) int {
 		if end == 0 {

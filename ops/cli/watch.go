@@ -37,7 +37,7 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 	out, listing := bufio.NewWriter(g.out.stdout), true
 	for u, err := range c.Watch(ctx, g.watchRequest) {
 		if ctx.Err() != nil {
-			return nil // the user has seen enough
+			return nil // An interrupt is the normal end of a watch.
 		}
 		if err != nil {
 			return err
@@ -58,7 +58,7 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 	return nil
 }
 
-// printChange prints a key in one line. Resync is set if it may not have changed.
+// printChange prints a key in one line. The parameter resync means that the key exists and may not have changed.
 func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync bool) error {
 	if g.out.json {
 		m := &pb.KeyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted || !values && !k.Deleted}

@@ -26,16 +26,16 @@ const maxPoolSize, postgresPort = 100_000, 5432
 // postgresAddress is the address of Postgres, in parts that the environment can
 // override individually.
 type postgresAddress struct {
-	url      secret.Value // from the file; then the other fields override its parts
+	url      secret.Value // url comes from the file. The other fields override parts of url.
 	host     string
 	port     int
 	database string
 	user     string
 	password secret.Value
-	tls      *certs.Files // from the file's tls block, not from the url
+	tls      *certs.Files // tls is the file's tls block, and does not reflect parameters of url.
 }
 
-// complete returns one URL. Fields that are not empty override the parts of url.
+// complete joins the parts into one URL, with the parameters for TLS. Fields that are not empty override parts of url.
 func (a postgresAddress) complete() (secret.Value, error) {
 	plain, err := a.plain()
 	if err != nil {
@@ -51,7 +51,7 @@ func (a postgresAddress) plain() (secret.Value, error) {
 			return a.url, nil
 		}
 		parsed, err := url.Parse(a.url.Reveal())
-		if err != nil { // the error would quote the URL with its password
+		if err != nil { // The parser's error would quote the URL with the password.
 			return secret.Value{}, errors.New("metadata.url cannot be parsed; use host, port, database, user and password instead")
 		}
 		u = parsed
@@ -71,7 +71,7 @@ func (a postgresAddress) plain() (secret.Value, error) {
 			a.password = secret.New(password)
 		}
 	}
-	if strings.HasPrefix(a.host, "/") { // the directory of a Unix socket
+	if strings.HasPrefix(a.host, "/") { // The host is the directory of a Unix socket.
 		q := u.Query()
 		q.Set("host", a.host)
 		q.Set("port", strconv.Itoa(a.port))
@@ -116,8 +116,8 @@ func alternatives(names []string) string {
 	return strings.Join(quoted[:last], ", ") + " or " + quoted[last]
 }
 
-// metadata decodes into dst. It returns the address of Postgres separately, because
-// the environment may override it.
+// metadata decodes the metadata block into dst. The address of Postgres is returned separately, because the
+// environment may still override parts of the address.
 func (b *block) metadata(dst *Metadata) (address postgresAddress) {
 	b.backend("metadata", []string{"postgres", "sqlite"}, func(b *block) {
 		switch b.label {
@@ -179,8 +179,8 @@ func (b *block) postgresURL(dst *secret.Value, name string) {
 	}
 }
 
-// isPostgresURL reports whether s looks like a Postgres URL: with one host, with several
-// separated by commas, or without any, for a Unix socket or a host in the parameters.
+// isPostgresURL reports whether s looks like a Postgres URL. The URL may have one host, several hosts separated by
+// commas, or no host, as for a Unix socket or a host in the parameters.
 func isPostgresURL(s string) bool {
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok || scheme != "postgres" && scheme != "postgresql" {

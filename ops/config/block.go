@@ -17,18 +17,17 @@ const (
 
 // block decodes one block of the file, or the file itself.
 //
-// There is no separate schema. Looking up an attribute or a nested block declares it,
-// and close rejects everything else, so a decoder must look up all of its names on
-// every path. Methods that decode a value leave their target unchanged if the attribute
-// is absent, null or invalid.
+// There is no separate schema. Looking up an attribute or a nested block declares the name, and close rejects all
+// undeclared names. A decoding function must therefore look up every name on every path. A method that decodes a
+// value leaves the target unchanged if the attribute is absent, null or invalid.
 type block struct {
 	*decoder
-	path    string // such as "server.tls"; "" at the top of the file
+	path    string // path is the block's full name, such as "server.tls", or "" for the file.
 	body    *hclsyntax.Body
-	at      hcl.Range // of the header
+	at      hcl.Range // The block's header is at this position.
 	label   string
 	labelAt hcl.Range
-	schema  hcl.BodySchema // the names looked up so far
+	schema  hcl.BodySchema // schema holds the names that were looked up so far.
 }
 
 // qualify returns the full name of an attribute or a nested block.
@@ -39,7 +38,7 @@ func (b *block) qualify(name string) string {
 	return b.path + "." + name
 }
 
-// attr declares an attribute and returns it, or nil if it is absent.
+// attr declares an attribute, and returns the attribute or nil if the block lacks it.
 func (b *block) attr(name string) *hcl.Attribute {
 	if s := (hcl.AttributeSchema{Name: name}); !slices.Contains(b.schema.Attributes, s) {
 		b.schema.Attributes = append(b.schema.Attributes, s)
@@ -50,12 +49,12 @@ func (b *block) attr(name string) *hcl.Attribute {
 	return nil
 }
 
-// blocks declares a kind of nested block and returns its occurrences, which the caller
-// must close. Label names the label of such a block, if it has one.
+// blocks declares a kind of nested block and returns the occurrences, which the caller must close.
+// For a kind with a label, label says what the label means, such as "id".
 func (b *block) blocks(kind string, label ...string) (found []*block) {
 	b.schema.Blocks = append(b.schema.Blocks, hcl.BlockHeaderSchema{Type: kind, LabelNames: label})
 	for _, raw := range b.body.Blocks {
-		if raw.Type != kind || len(raw.Labels) != len(label) { // close reports wrong labels
+		if raw.Type != kind || len(raw.Labels) != len(label) { // The method close reports wrong labels.
 			continue
 		}
 		nested := &block{decoder: b.decoder, path: b.qualify(kind), body: raw.Body, at: raw.DefRange()}
@@ -68,7 +67,7 @@ func (b *block) blocks(kind string, label ...string) (found []*block) {
 	return found
 }
 
-// single decodes a kind of block that may occur once, and returns its occurrences.
+// single decodes a kind of block that may occur once, and returns the occurrences.
 // Duplicates are reported and decoded too, so that one run finds all faults.
 func (b *block) single(kind string, decode func(*block)) []*block {
 	found := b.blocks(kind)

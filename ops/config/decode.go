@@ -16,7 +16,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Limits that allow every sensible value and catch mistakes with units.
+// These bounds of settings allow every sensible value, and catch mistakes with units.
 const (
 	minTimeout = time.Millisecond
 	maxTimeout = time.Hour
@@ -26,8 +26,7 @@ const (
 	maxCount    = 1_000_000_000
 )
 
-// file decodes the whole file into c, except for the metadata
-// store's address, which it returns.
+// file decodes the whole file into c, except for the address of the metadata store, which is returned.
 func (b *block) file(c *Config) postgresAddress {
 	defer b.close()
 	b.text(&c.NodeID, "node_id", checkID)
@@ -104,7 +103,7 @@ func (b *block) serverTLS(dst **certs.Files) {
 	})
 }
 
-// pair reports a certificate without its key, or a key without its certificate.
+// pair reports cert_file without key_file, and key_file without cert_file.
 func (b *block) pair() {
 	cert, key := b.attr("cert_file"), b.attr("key_file")
 	switch {
@@ -148,7 +147,7 @@ func storageNodes(c *Config, blocks []*block) {
 	}
 }
 
-// clientTLS decodes the tls block of a client, and returns its occurrences.
+// clientTLS decodes the tls block of a client, and returns the occurrences of the block.
 func (b *block) clientTLS(dst **certs.Files) []*block {
 	return b.single("tls", func(b *block) {
 		c := &certs.Files{}

@@ -9,9 +9,8 @@ import (
 	"github.com/hashicorp/hcl/v2"
 )
 
-// exposed reports a non-loopback address without TLS or without a token.
-// The ops server is exempt: its health and metrics are public, and package process
-// protects the rest.
+// exposed reports each listener on a non-loopback address that lacks TLS or authentication. The ops server is exempt:
+// health and metrics are public, and package process protects the other routes.
 func (d *decoder) exposed(c *Config, src Source) {
 	if c.Insecure {
 		c.Warnings = append(c.Warnings, "insecure = true: non-loopback addresses may lack TLS and tokens")

@@ -15,14 +15,14 @@ import (
 
 // Fault is a mistake in a configuration.
 type Fault struct {
-	Range   hcl.Range // in the file; zero for a fault outside it
-	Setting string    // outside the file: the setting, such as "flag -listen"
+	Range   hcl.Range // Range is the position in the file, or zero for a fault outside the file.
+	Setting string    // Setting locates a fault outside the file, such as "flag -listen".
 	Summary string
-	Detail  string // empty, or full sentences
-	Source  string // the line with the fault, without secrets; may be empty
+	Detail  string // Detail is empty or consists of full sentences.
+	Source  string // Source is the faulty line without secrets, and may be empty.
 }
 
-// String returns FILE:LINE,COL-COL: SUMMARY; DETAIL and, below it, the line with the fault.
+// String returns "FILE:LINE,COL-COL: SUMMARY; DETAIL", followed by the faulty line of the file.
 func (f Fault) String() string {
 	var b strings.Builder
 	if f.Setting != "" {
@@ -42,8 +42,8 @@ func (f Fault) String() string {
 	return b.String()
 }
 
-// Faults are all faults of a configuration. Those of the file come first, ordered by
-// position. As an error it is never empty.
+// Faults are all faults of a configuration. The faults of the file come first, ordered by position.
+// A list that is returned as an error is never empty.
 type Faults []Fault
 
 func (fs Faults) Error() string {
@@ -69,20 +69,20 @@ func (fs Faults) sort() {
 	})
 }
 
-// sourceText prints lines of a file without its secrets.
+// sourceText returns lines of a file with the secrets redacted.
 type sourceText struct {
 	src     []byte
 	secrets []span
 }
 
-type span struct{ start, end int } // byte offsets, end exclusive
+type span struct{ start, end int } // A span is a range of bytes that excludes end.
 
-// secretName matches the names of passwords, and names that users might choose
-// by mistake, because the line of an unknown attribute is also printed.
+// secretName matches the names of attributes with passwords. Likely misspellings match too, because the line of an
+// unknown attribute is also printed.
 var secretName = regexp.MustCompile(`(?i)^(url|uri|dsn)$|pas+w|passwd|pwd|secret|credential|^headers?$`)
 
 // newSourceText finds the values of all attributes whose names match secretName.
-// It works on tokens, because lines of files with syntax errors are printed, too.
+// The search works on tokens, because lines of files with syntax errors are printed, too.
 func newSourceText(src []byte, filename string) sourceText {
 	t := sourceText{src: src}
 	tokens, _ := hclsyntax.LexConfig(src, filename, hcl.InitialPos)

@@ -20,8 +20,8 @@ import (
 // Flags, Env, the file at Path, the defaults.
 type Source struct {
 	Flags Flags
-	Env   func(name string) (value string, ok bool) // nil: no environment
-	Path  string                                    // empty: no file
+	Env   func(name string) (value string, ok bool) // The environment is ignored if Env is nil.
+	Path  string                                    // No file is read if Path is empty.
 	// Dev selects defaults for a process without external dependencies: embedded
 	// storage nodes, SQLite and Badger in the data directory.
 	Dev bool
@@ -32,9 +32,8 @@ type Source struct {
 // maxFileBytes limits the size of a configuration file.
 const maxFileBytes = 1 << 20
 
-// Load reads, decodes and checks a configuration. If it is invalid, the error is of
-// type Faults and contains all its faults. If the file cannot
-// be read, it is another error.
+// Load reads, decodes and checks a configuration. The error for an invalid configuration has the type Faults and
+// contains all faults. The error for an unreadable file has another type.
 func Load(src Source) (*Config, error) {
 	if src.Path == "" {
 		return parse(src, nil)
@@ -57,7 +56,7 @@ func Load(src Source) (*Config, error) {
 func parse(src Source, text []byte) (*Config, error) {
 	d := &decoder{text: newSourceText(text, src.Path), opened: map[string][]*block{}}
 	top := &block{decoder: d, body: new(hclsyntax.Body)}
-	var end hcl.Range // where missing blocks could be added
+	var end hcl.Range // end is the position at which a missing block is reported.
 	present := map[string]bool{}
 	if src.Path != "" {
 		file, diags := hclparse.NewParser().ParseHCL(text, src.Path)
@@ -95,9 +94,8 @@ func parse(src Source, text []byte) (*Config, error) {
 	return c, nil
 }
 
-// stores selects the embedded stores in dev mode. A production
-// process needs explicit stores. Present contains the kinds of blocks that
-// are in the file, including those that could not be decoded.
+// stores handles a missing metadata or idempotency block: dev mode uses the embedded store, and other modes report a
+// fault. The map present has the kinds of all blocks in the file, including blocks that could not be decoded.
 func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl.Range) {
 	missing := func(what, detail string) {
 		if src.Path == "" {
@@ -124,8 +122,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 	}
 }
 
-// finish derives settings from several others, and checks what only
-// a combination of settings shows.
+// finish computes derived settings, and reports faults that involve several settings.
 func (d *decoder) finish(c *Config, address postgresAddress) {
 	if c.Metadata.Postgres != nil {
 		url, err := address.complete()
@@ -163,8 +160,7 @@ func sameListener(a, b string) bool {
 	return errA == nil && errB == nil && portA == portB && portA != "0" && strings.EqualFold(hostA, hostB)
 }
 
-// InDataDir returns c with dir as its data directory. It is for dev mode, which
-// creates a temporary one.
+// InDataDir returns a copy of c that has dir as the data directory. Stores without a path get a path in dir.
 func (c *Config) InDataDir(dir string) *Config {
 	out := *c
 	out.DataDir = dir

@@ -10,22 +10,22 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Flags are settings from the command line. Empty ones were not given.
+// Flags are settings from the command line. An empty field means that the flag was not given.
 type Flags struct {
-	NodeID       string // -node-id
-	Zone         string // -zone
-	DataDir      string // -data
-	Listen       string // -listen
-	OpsListen    string // -ops-listen
-	RedisListen  string // -redis-listen
-	HTTPListen   string // -http-listen
-	LogLevel     string // -log-level
-	LogFormat    string // -log-format
-	Insecure     bool   // -insecure
-	AllowedHosts string // -allowed-hosts, with commas between
+	NodeID       string
+	Zone         string
+	DataDir      string
+	Listen       string
+	OpsListen    string
+	RedisListen  string
+	HTTPListen   string
+	LogLevel     string
+	LogFormat    string
+	Insecure     bool
+	AllowedHosts string // AllowedHosts is a comma-separated list.
 }
 
-// set sets dst to value, unless value is empty or invalid.
+// set sets dst to value, unless value is empty or invalid. An invalid value is reported as a fault of setting.
 func (d *decoder) set(dst *string, setting, value string, check func(string) error) {
 	if value == "" {
 		return
@@ -55,8 +55,8 @@ func (d *decoder) flags(c *Config, f Flags) {
 	}
 }
 
-// environment applies the variables that override the file. Empty ones
-// count as unset. Variables of a store that is not used cause a warning.
+// environment applies the variables that override the file. An empty variable counts as unset.
+// A variable for a store that is not in use causes a warning.
 func (d *decoder) environment(c *Config, address *postgresAddress, lookup func(string) (string, bool)) {
 	get := func(name string) string {
 		value, _ := lookup(name)

@@ -8,8 +8,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
-// postgresTLS decodes a tls block and adds it to address, a URL to
-// which it also applies, unless that is empty.
+// postgresTLS decodes and returns a tls block, and adds the block's files to the URL address, unless the URL is empty.
 func (b *block) postgresTLS(address *secret.Value) *certs.Files {
 	var t *certs.Files
 	blocks := b.clientTLS(&t)
@@ -32,7 +31,7 @@ func withTLS(address secret.Value, t *certs.Files) (secret.Value, error) {
 		return address, nil
 	}
 	u, err := url.Parse(address.Reveal())
-	if err != nil { // the error would quote the URL with its password
+	if err != nil { // The parser's error would quote the URL with the password.
 		return secret.Value{}, errors.New("it cannot be parsed; use the parameters sslmode, sslrootcert, sslcert and sslkey instead")
 	}
 	q := u.Query()

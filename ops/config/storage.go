@@ -21,18 +21,18 @@ type StorageProcess struct {
 	ID           string
 	Listen       string
 	DataDir      string
-	Advertise    string // empty: the listen address
-	OpsListen    string // empty: none
-	PProf        bool   // serve profiles at OpsListen
+	Advertise    string // Advertise defaults to the listen address.
+	OpsListen    string // There is no ops server if OpsListen is empty.
+	PProf        bool   // PProf serves profiles at OpsListen.
 	Sync         bool
-	Memory       int64 // budget of the process in bytes; 0: from the cgroup or the machine
-	WatchLog     int64 // MiB for remembered changes
+	Memory       int64 // Memory is the process's budget in bytes. With 0, the cgroup or the machine decides.
+	WatchLog     int64 // WatchLog is the disk space for the change log, in MiB.
 	Logging      logging.Options
-	TLS          certs.Files // of connections to it; zero: no TLS
-	Insecure     bool        // others may connect without a client certificate
-	AllowedHosts []string    // names of OpsListen besides localhost and IP addresses
+	TLS          certs.Files // Connections to the node are plain text if TLS is zero.
+	Insecure     bool        // Insecure lets other machines connect without a client certificate.
+	AllowedHosts []string    // AllowedHosts are the ops server's names besides localhost and IP addresses.
 	Join         Join
-	Tracing      *Tracing // nil: nothing is traced
+	Tracing      *Tracing // Nothing is traced if Tracing is nil.
 }
 
 // MinStorageMemory is the least budget of a storage node, in bytes.
@@ -67,16 +67,16 @@ func (s *StorageProcess) Check() error {
 
 // Join says how a storage node registers with a coordinator.
 type Join struct {
-	Coordinator  string // HOST:PORT, or several with commas between; empty: the node does not register
-	VirtualNodes int32  // 0: the coordinator's default
-	Zone         string // where the node runs; may be empty
+	// Coordinator is HOST:PORT, or a comma-separated list. The node does not register if Coordinator is empty.
+	Coordinator  string
+	VirtualNodes int32  // The coordinator's default applies if VirtualNodes is 0.
+	Zone         string // Zone is where the node runs, and may be empty.
 
-	TokenFile     string // empty: the token in $COORDINATOR_TOKEN, if any
-	CA, Cert, Key string // PEM files; CA or Cert enables TLS
+	TokenFile     string // The token in $COORDINATOR_TOKEN, if any, is used if TokenFile is empty.
+	CA, Cert, Key string // CA, Cert and Key are PEM files. CA or Cert enables TLS.
 }
 
-// Check reports invalid flags. Coordinators reach the node at the address
-// advertise.
+// Check reports invalid flags. The parameter advertise is the address at which coordinators reach the node.
 func (j *Join) Check(advertise string) error {
 	if err := coord.CheckZone(j.Zone); err != nil {
 		return fmt.Errorf("-zone is %.50q, %w", j.Zone, err)

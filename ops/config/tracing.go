@@ -72,7 +72,7 @@ func (b *block) fraction(dst *float64, name string) {
 // headerName matches valid names of gRPC headers. The prefix grpc- is reserved.
 var headerName = regexp.MustCompile(`^[0-9a-z_.-]+$`)
 
-// secrets decodes an object of strings, which are never shown.
+// secrets decodes an object of gRPC headers, whose values are never printed.
 func (b *block) secrets(dst *map[string]secret.Value, name string) {
 	attr := b.attr(name)
 	if attr == nil {
@@ -112,8 +112,8 @@ const (
 	TracingHeadersVariable  = "OTEL_EXPORTER_OTLP_HEADERS"
 )
 
-// tracingEnvironment applies the environment variables. They do not enable tracing,
-// because they are often set for all processes of a machine.
+// tracingEnvironment applies OpenTelemetry's environment variables. The variables do not enable tracing,
+// because operators often set the variables for all processes of a machine.
 func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 	if c.Tracing == nil {
 		if get(TracingEndpointVariable) != "" {
@@ -122,7 +122,7 @@ func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 		return
 	}
 	if get(TracingHeadersVariable) != "" {
-		c.Tracing.Headers = nil // the exporter reads the variable itself
+		c.Tracing.Headers = nil // The exporter reads the variable itself.
 	}
 	if value := get(TracingEndpointVariable); value != "" {
 		if err := c.Tracing.SetEndpoint(value); err != nil {
@@ -131,8 +131,8 @@ func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 	}
 }
 
-// SetEndpoint parses an endpoint as given in the environment: a URL, whose scheme
-// is https for TLS or http without it, or HOST:PORT.
+// SetEndpoint sets the collector's address from https://HOST:PORT, http://HOST:PORT or HOST:PORT.
+// The scheme http turns TLS off, and https turns TLS on.
 func (t *Tracing) SetEndpoint(value string) error {
 	if checkAddress(value) == nil {
 		t.Exporter.Endpoint = value

@@ -22,7 +22,7 @@ import (
 type decoder struct {
 	text   sourceText
 	faults Faults
-	opened map[string][]*block // by path, for checks that span several blocks
+	opened map[string][]*block // opened holds the decoded blocks by path, for checks that span several blocks.
 }
 
 func (d *decoder) report(subject hcl.Range, summary, detail string) {
@@ -54,8 +54,7 @@ func words(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
 func capital(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
-// constant evaluates an attribute. It does not convert types: a number in
-// quotes is usually a mistake.
+// constant evaluates an attribute. Types are not converted, because a number in quotes is usually a mistake.
 func (b *block) constant(attr *hcl.Attribute, want cty.Type, expected string) (cty.Value, bool) {
 	if attr == nil {
 		return cty.NilVal, false
@@ -156,7 +155,7 @@ func shortDuration(v time.Duration) string {
 	return s
 }
 
-// text decodes a string. The function check, if there is one, validates it.
+// text decodes a string. The function check validates the string, and may be nil.
 func (b *block) text(dst *string, name string, check func(string) error) {
 	attr := b.attr(name)
 	v, ok := b.constant(attr, cty.String, "a string")
@@ -211,8 +210,7 @@ func (b *block) secret(dst *secret.Value, name string) {
 	}
 }
 
-// Checks of strings, shared by the file, the environment and flags. Their
-// errors say what is expected.
+// The following checks of strings serve the file, the environment and flags. Each error says what is expected.
 
 func checkID(s string) error {
 	switch {

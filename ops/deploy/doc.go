@@ -1,4 +1,3 @@
 // Package deploy contains everything to run PairDB in production: the container image, a
-// Helm chart, systemd units, alerts and a dashboard. The tests check that they match the
-// program.
+// Helm chart, systemd units, alerts and a dashboard. The tests compare the files with the program.
 package deploy

@@ -1,7 +1,7 @@
 // Package pairdbtest runs a PairDB cluster inside a test, with faults on demand.
 //
-// The cluster is that of "coordinator -dev -test": the real engine with three storage nodes and
-// the tenant "default". It listens on free ports of 127.0.0.1, and keeps its data in memory.
+// The cluster is the same as with "coordinator -dev -test": the real engine with three storage nodes and
+// the tenant "default". The cluster listens on free ports of 127.0.0.1, and keeps all data in memory.
 //
 //	func TestSessionEnds(t *testing.T) {
 //		db := pairdbtest.Start(t)
@@ -10,7 +10,7 @@
 //		...
 //	}
 //
-// Faults, the clock and Reset affect all tenants. A test that uses them starts its own cluster.
+// Faults, the clock and Reset affect all tenants. A test that uses any of the three needs a separate cluster.
 package pairdbtest
 
 import (
@@ -26,13 +26,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Cluster is a running cluster. Its methods are safe for concurrent use. If one cannot do its
-// work, it fails the test that was passed to Start, like t.Fatal.
+// Cluster is a running cluster. The methods are safe for concurrent use. A method that cannot do the work
+// fails the test that was passed to Start, like t.Fatal.
 type Cluster struct {
 	// Client uses the tenant "default".
 	Client *client.Client
 	// GRPC, HTTP and Redis are the addresses of the protocols, as HOST:PORT. Ops is
-	// that of the console, health and metrics.
+	// the address of the console, health and metrics.
 	GRPC, HTTP, Redis, Ops string
 
 	t       testing.TB
@@ -43,7 +43,7 @@ type Cluster struct {
 	clients []*client.Client
 }
 
-// Start returns a cluster that can serve. It logs to the test, and ends after the test and its subtests.
+// Start returns a cluster that is ready. The cluster logs to the test, and ends after the test and all subtests.
 func Start(t testing.TB) *Cluster {
 	t.Helper()
 	running, err := process.StartTestCluster(t.Output())
@@ -61,7 +61,7 @@ func (c *Cluster) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, cl := range c.clients {
-		_ = cl.Close() // the test may have closed it
+		_ = cl.Close() // The test may have closed the client already.
 	}
 	if err := c.running.Close(); err != nil {
 		c.t.Errorf("pairdbtest: %v", err)
@@ -97,14 +97,14 @@ func (c *Cluster) NewTenant() *Tenant {
 	return &Tenant{id, c.Dial(client.Options{Tenant: id})}
 }
 
-// StopNode makes a storage node unreachable: "storage-1", "storage-2" or "storage-3". With two of
-// them stopped, requests at quorum fail.
+// StopNode makes a storage node unreachable: "storage-1", "storage-2" or "storage-3". With two
+// nodes stopped, requests at quorum fail.
 func (c *Cluster) StopNode(id string) {
 	c.t.Helper()
 	c.check("StopNode", c.running.StopNode(id))
 }
 
-// StartNode makes a stopped node reachable again. It receives the writes that it has missed in the background.
+// StartNode makes a stopped node reachable again. The node receives the missed writes in the background.
 func (c *Cluster) StartNode(id string) {
 	c.t.Helper()
 	c.check("StartNode", c.running.StartNode(id))
@@ -112,7 +112,7 @@ func (c *Cluster) StartNode(id string) {
 
 // LoseResponses makes the next n writes take effect and then fail with the outcome client.InDoubt.
 // Deletes, increments and repeated requests count as writes. Requests for leases, and
-// those whose condition does not hold, do not. It replaces an earlier n.
+// writes whose condition does not hold, do not count. A later call replaces the remaining count.
 func (c *Cluster) LoseResponses(n int) {
 	c.t.Helper()
 	c.check("LoseResponses", c.running.LoseResponses(n))
