@@ -15,9 +15,8 @@ type readResult struct {
 	err   error
 }
 
-// ReadKeys reads keys at quorum in a mode, all at the same time, and waits until their
-// stale replicas are repaired. It returns the size of the values found, and the first
-// error. It is not an error if a key no longer exists.
+// ReadKeys reads keys at quorum in a mode, all at the same time, and waits until the stale replicas are repaired. The
+// results are the total size of the values found, and the first error. A key that no longer exists is not an error.
 func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key) (bytes int64, err error) {
 	results := make(chan readResult, len(keys))
 	started := 0
@@ -50,15 +49,14 @@ func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key)
 type Key struct {
 	Tenant *coord.Tenant
 	Name   string
-	// Transfer receives the version that is found, and provides the one to restore. It may be nil.
+	// Transfer receives the version that is found, and provides the version to restore. Transfer may be nil.
 	Transfer *protocol.Transfer
 }
 
-// resultWaiter receives the results of background reads. Its capacity must be the
-// number of background reads.
+// resultWaiter receives the results of background reads. The capacity must be the number of reads.
 type resultWaiter chan readResult
 
-// Written implements coord.Waiter. It is never called.
+// Written implements coord.Waiter, and is never called.
 func (w resultWaiter) Written(coord.WriteResult, error) {}
 
 // Found implements coord.Waiter.
@@ -69,13 +67,11 @@ func (w resultWaiter) Found(r coord.ReadResult, err error) {
 	w <- readResult{len(r.Value), err}
 }
 
-// StartTransfer starts a quorum read of a key in a mode, and returns at once. The
-// waiter is called when the transfer contains the version that was found. Ctx
-// limits only the wait for the tenant.
+// StartTransfer starts a quorum read of a key in a mode, and returns at once. The waiter is called when the transfer
+// contains the version that was found. ctx limits only the wait for the tenant.
 //
-// Watches use it instead of ReadKeys, because a slow key must not delay the events of
-// other keys: it needs no goroutine for each key, and responds as soon as a client's
-// read would.
+// Watches use StartTransfer instead of ReadKeys, because a slow key must not delay the events of other keys.
+// StartTransfer needs no goroutine for each key, and responds as soon as a client's read would.
 func (x *Executor) StartTransfer(ctx context.Context, tenant, key string, mode protocol.ReadMode, into *protocol.Transfer, w coord.Waiter) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)

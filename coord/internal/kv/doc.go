@@ -1,19 +1,17 @@
-// Package kv runs the state machines of package protocol over real replicas and
-// the idempotency store. It serves the reads, writes, updates and listings of
-// clients, and reads keys in a mode for repair, rebalancing, backups and watches.
+// Package kv runs the state machines of package protocol over real replicas and the idempotency store. The package
+// serves the reads, writes, updates and listings of clients, and reads keys for repair, rebalancing, backups and watches.
 //
 // The invariants:
 //
-//   - A caller gets exactly one result, by its deadline. A version that was
-//     assigned or sent continues without the caller.
-//   - A state machine sees one event at a time, and its effects are dispatched
-//     without its lock.
-//   - A phase counts responses of one epoch. An operation that meets a newer ring
-//     waits until the cluster knows it, and restarts the phase.
-//   - One coordinator has one proposal in flight for each key. Updates that
-//     arrive meanwhile are proposed together in the next one.
+//   - A caller gets exactly one result, by the caller's deadline. A version that was assigned or sent continues
+//     without the caller.
+//   - A state machine sees one event at a time, and the effects are dispatched without the operation's lock.
+//   - A phase counts responses of one epoch. An operation that meets a newer ring waits until this coordinator knows
+//     that ring, and restarts the phase.
+//   - One coordinator has one proposal in flight for each key. Updates that arrive meanwhile share the next proposal.
 //
-// The only background work, Executor.Run, fetches newer rings. An Executor has no
-// Stats, because it keeps no totals: it reports through coord.Events, and package
-// cluster counts the operations in flight.
+// The only background work, Executor.Run, fetches newer rings. An Executor keeps no totals and so has no Stats:
+// coord.Events reports what happens, and package cluster counts the operations in flight.
+//
+// The command "go test ./coord/engine ./ops/test/cluster" tests this package.
 package kv

@@ -11,8 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Options configures an Executor. The fields mean the same as in engine.Options,
-// and have no defaults.
+// Options configures an Executor. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
 	Idempotency    coord.Idempotency
 	DefaultLevel   coord.Level
@@ -23,22 +22,22 @@ type Options struct {
 	Events         coord.Events
 }
 
-// Executor runs operations on keys. It is safe for concurrent use.
+// Executor runs operations on keys. An Executor is safe for concurrent use.
 type Executor struct {
 	options Options
 	cluster *cluster.Cluster
 	handoff *handoff.Handoff
 
 	env     protocol.Environment
-	queue   Queue     // of conditional operations
-	rings   rings     // operations that wait for a newer ring
-	pool    sync.Pool // of operations
+	queue   Queue     // queue orders the conditional operations on each key.
+	rings   rings     // rings holds the operations that wait for a newer ring.
+	pool    sync.Pool // pool holds *operation values.
 	futures sync.Pool
 
-	reservesSlowly atomic.Bool // see operation.standAside
+	reservesSlowly atomic.Bool // reservesSlowly is set while the idempotency store is slow (see operation.standAside).
 }
 
-// New returns an Executor that passes the versions that replicas miss to hints.
+// New returns an Executor that gives hints the versions that replicas have missed.
 // Operations that meet a newer ring continue only while Run is running.
 func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
 	return &Executor{

@@ -10,8 +10,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Explain describes where a key is stored, and in which order its replicas
-// would be asked now. It does not ask any of them.
+// Explain describes where a key is stored, and in which order the replicas would be asked now. No replica is asked.
 func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.Explanation{}, err
@@ -56,7 +55,7 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	return e, nil
 }
 
-// Trip returns the usual round trip to the faster majority of a key's replicas.
+// Trip returns the usual round-trip time to the faster majority of a key's replicas.
 func (x *Executor) Trip(tenant, key string) time.Duration {
 	v, t, ok := x.cluster.Tenants.Ready(tenant)
 	if !ok {

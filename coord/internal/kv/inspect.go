@@ -10,9 +10,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Inspect reads a key from each of its replicas, in the ring's order. It
-// changes and repairs nothing. It waits for all replicas, up to the read
-// timeout or the deadline of ctx.
+// Inspect reads a key from each replica, in the ring's order, and changes and repairs nothing. Inspect waits for all
+// replicas, up to the read timeout or the deadline of ctx.
 func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		return nil, err
@@ -26,7 +25,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	peers := v.Natural(token, t.ReplicationFactor)
 	copies := make([]coord.Copy, len(peers))
 	calls := make([]inspected, len(peers))
-	responses := make(chan *inspected, len(peers)) // room for all, because Done must not block
+	responses := make(chan *inspected, len(peers)) // The channel has room for all calls, because Done must not block.
 	deadline := time.Now().Add(x.options.ReadTimeout)
 	if own, ok := ctx.Deadline(); ok && own.Before(deadline) {
 		deadline = own
@@ -41,8 +40,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 		p.Sending(x.cluster.Clock.Now())
 		p.Replica.Do(&call.Call)
 	}
-	// Calls use their memory until their deadline, so this waits for all of
-	// them even if ctx has ended.
+	// A call uses its memory until the deadline, so the loop waits for all calls even if ctx has ended.
 	for range peers {
 		call := <-responses
 		out := &copies[call.at]
@@ -59,7 +57,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	return copies, nil
 }
 
-// relate compares the copies with the highest of them.
+// relate compares each copy with the highest copy, and sets Highest and Relation.
 func relate(copies []coord.Copy) {
 	var highest *coord.Head
 	for i := range copies {
@@ -77,8 +75,7 @@ func relate(copies []coord.Copy) {
 		}
 		out.Highest = out.Version.Compare(highest) == 0
 		if out.Relation = out.Version.Clock.Compare(highest.Clock); out.Relation == coord.After {
-			// Pruning may have removed an entry from the higher version's
-			// clock.
+			// Pruning may have removed an entry from the higher version's vector clock.
 			out.Relation = coord.Concurrent
 		}
 	}
@@ -87,7 +84,7 @@ func relate(copies []coord.Copy) {
 // inspected is a call of Inspect.
 type inspected struct {
 	coord.Call
-	at        int // index of the replica
+	at        int // The replica has this index among the copies.
 	responses chan<- *inspected
 }
 

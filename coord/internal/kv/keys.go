@@ -12,17 +12,16 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Locks waits for transactions.
+// Locks waits for the locks of transactions.
 type Locks interface {
-	// Settle replaces each locked version by the one that a client's read finds. It may omit
-	// their values if headOnly is set.
+	// Settle replaces each locked version by the version that a client's read finds after waiting for the lock.
+	// Values may be omitted if headOnly is set.
 	Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error
 }
 
-// Keys lists a page of a tenant's keys or leases in the order of their tokens. Dead
-// ones are omitted. It asks every node, and works as long as a majority of
-// each key's replicas includes a node that responds. A key that is written or
-// deleted at the same time may or may not be listed. Locks may be nil with req.Undecided, which
+// Keys lists a page of a tenant's keys or leases in the order of tokens. Deleted and expired keys are omitted. Keys
+// asks every node, and works as long as every majority of each key's replicas includes a node that responds. A key
+// that is written or deleted at the same time may or may not be listed. locks may be nil with req.Undecided, which
 // lists all locked keys.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
@@ -45,17 +44,17 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 	}
 }
 
-// Only the responses of several nodes together show that a key is dead, so nodes cannot
-// skip dead records. Keys of other databases are skipped like them. A page that they have left short continues
-// with further scans, until it has skipped maxSkipped of them or taken skipTime.
+// Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
+// records, not the nodes. Keys of other databases are skipped, too. A page that is short because of skipped records
+// continues with further scans, until maxSkipped records were skipped or skipTime has passed.
 const (
 	maxSkipped  = 10_000
 	skipTime    = 250 * time.Millisecond
-	maxSkipScan = 4096 // keys in one of the further scans
+	maxSkipScan = 4096 // maxSkipScan limits the keys in each further scan.
 )
 
-// keys lists a page with the ring and tenant of one moment. It fails with a
-// *coord.StaleRingError if a node knows a newer ring.
+// keys lists a page with one view of the ring and tenant. The error is a *coord.StaleRingError if a node knows a
+// newer ring.
 func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
 	scan := coord.ScanRequest{
@@ -78,13 +77,13 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		if err != nil && skipped == 0 {
 			return coord.KeysPage{}, err
 		} else if err != nil {
-			break // the page so far is valid
+			break // The page so far is valid.
 		}
 		scan.After = l.add(found, next, responses, x.cluster.Clock.Wall())
 		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
-		// Twice what fills the page, if dead records stay as frequent.
+		// The next scan asks for twice the records that would fill the page if skipped records stay as frequent.
 		listed := len(l.page.Keys) + len(l.page.Leases)
 		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
 	}
@@ -92,7 +91,7 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 	return l.page, nil
 }
 
-// settle waits for the locks of keys, and gives them the heads that they have afterwards.
+// settle waits for the locks of the found keys, and replaces each locked head by the head after the wait.
 func settle(ctx context.Context, tenant *coord.Tenant, found []cluster.FoundKey, locks Locks) error {
 	var locked []*cluster.FoundKey
 	var keys []coord.KeyVersion
@@ -115,16 +114,16 @@ type listing struct {
 	tenant *coord.Tenant
 
 	page    coord.KeysPage
-	room    int // for further entries
-	skipped int // records
-	bytes   int // of the values
+	room    int // room is how many more entries fit into the page.
+	skipped int // skipped counts the records that were not listed.
+	bytes   int // bytes is the size of the listed values.
 }
 
-// maxListedBytes limits the values of a page. A scan asks for half of it, and may get twice what it asks for.
+// maxListedBytes limits the values of a page. A scan asks for half as many bytes, and may get twice what it asks for.
 const maxListedBytes = 512 << 10
 
-// add adds the live entries of a scan, as far as there is room. It returns the position
-// after which the listing continues, or nil at its end.
+// add adds the live entries of a scan, as far as there is room. The result is the position after which the listing
+// continues, or nil at the end of the listing.
 func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses []cluster.ScanResponse, now time.Time) *coord.Position {
 	for i := range found {
 		key := &found[i]
@@ -156,8 +155,8 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses 
 	return next
 }
 
-// leaseOf returns the newest version of a lease as the replica sees it that has held it
-// longest, because one replica is enough to end it. It is nil if none can read it.
+// leaseOf returns the state of the newest version of a lease, with the shortest remaining time that any replica reports,
+// because one replica is enough to end a lease. The result is nil if no replica can read the lease.
 func leaseOf(key *cluster.FoundKey, responses []cluster.ScanResponse) (lease *coord.LeaseState) {
 	for i := range responses {
 		items := responses[i].Page.Items
@@ -172,13 +171,11 @@ func leaseOf(key *cluster.FoundKey, responses []cluster.ScanResponse) (lease *co
 	return lease
 }
 
-// behindTenant, appended to a tenant's id or keyspace, gives a string that is
-// higher than it and less than all others: no id contains this character, and
-// keyspaces contain a higher one.
+// behindTenant, appended to a tenant's id or keyspace, gives a string that sorts after that name and before all higher
+// names: no id contains this character, and keyspaces contain only higher characters.
 const behindTenant = "\x00"
 
-// insideKeyspace converts a position among a tenant's keys to the form that
-// replicas use, which contains the keyspace.
+// insideKeyspace converts a position among a tenant's keys to the replicas' form, which contains the keyspace.
 func insideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 	switch {
 	case p == nil || p.Keyspace < t.ID:
@@ -189,10 +186,9 @@ func insideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 	return &coord.Position{Token: p.Token, Keyspace: t.Keyspace + behindTenant}
 }
 
-// outsideKeyspace converts a replica's position to one that the tenant may see.
-// If the position is not at a key of this tenant, the result only tells on
-// which side of the tenant's keys it is. The key may belong to a deleted
-// tenant with the same id.
+// outsideKeyspace converts a replica's position to a position that the tenant may see. If the position is not at a key
+// of this tenant, the result only tells whether the position is before or after the tenant's keys. Such a key may
+// belong to a deleted tenant with the same id.
 func outsideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 	switch {
 	case p == nil:

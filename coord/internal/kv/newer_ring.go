@@ -10,20 +10,19 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// If a replica knows a newer ring, its operation stops asking. It waits until
-// this coordinator knows that ring too, and then continues with it, because a
-// phase counts the responses of one ring only.
+// If a replica knows a newer ring, the operation stops asking replicas, because a phase counts the responses of one
+// ring only. The operation waits until this coordinator knows the newer ring too, and then continues with that ring.
 
-// outdate records that a replica knows a newer epoch. mu is held. It adds a
-// reference to the operation, which resume or abort removes.
+// outdate records that a replica knows a newer epoch, and adds a reference to the operation, which resume or abort
+// removes. The caller holds mu.
 func (o *operation) outdate(epoch uint64) {
 	o.machine.Plan().Outdate()
 	o.refs++
 	o.x.rings.await(ringWait{o, epoch, o.deadline})
 }
 
-// doubtRing is for an operation that waits for unreachable replicas, because a newer ring may not
-// need them. mu is held.
+// doubtRing looks for a newer ring while the operation waits for unreachable replicas, because a newer ring may not
+// need these replicas. The caller holds mu.
 func (o *operation) doubtRing() {
 	if epoch := o.x.cluster.View().Topology.Epoch; epoch > o.machine.Plan().Epoch {
 		o.outdate(epoch)
@@ -35,7 +34,7 @@ func (o *operation) doubtRing() {
 	}
 }
 
-// checkRings looks for a newer ring whenever operations doubt theirs, until ctx ends.
+// checkRings looks for a newer ring whenever an operation has called doubtRing, until ctx ends.
 func (x *Executor) checkRings(ctx context.Context) {
 	for {
 		select {
@@ -48,8 +47,8 @@ func (x *Executor) checkRings(ctx context.Context) {
 	}
 }
 
-// resume continues an operation with the newer ring that it waited for, unless
-// it has ended. No lock is held. It removes the reference of outdate.
+// resume continues the operation with the newer ring, unless the operation has ended, and removes the reference that
+// outdate has added. The caller holds no lock.
 func (o *operation) resume() {
 	x := o.x
 	o.mu.Lock()
@@ -59,9 +58,8 @@ func (o *operation) resume() {
 		return
 	}
 	if now := x.cluster.Clock.Now(); now >= o.deadline {
-		// After a pause of the process, the operation's timer may fire later
-		// than this. The clocks that nodes reported before the pause are then
-		// too old for a new call.
+		// The process may have been paused, so that the operation's timer has not fired yet. The operation must end
+		// here: the clocks that nodes reported before the pause are too old for a new call.
 		o.machine.Wake(now, &o.fx)
 		o.refs--
 		o.dispatch()
@@ -69,7 +67,7 @@ func (o *operation) resume() {
 	}
 	v, t, ok := x.cluster.Tenants.Ready(o.tenantID)
 	if !ok {
-		// The tenant may have another replication factor.
+		// The tenant's record must be loaded again, because the replication factor may have changed.
 		id, due := o.tenantID, o.expires
 		o.mu.Unlock()
 		go func() {
@@ -103,8 +101,8 @@ func (o *operation) abort(err error) {
 type rings struct {
 	mu      sync.Mutex
 	waiting []ringWait
-	wake    chan struct{} // capacity 1
-	doubted chan struct{} // capacity 1; see operation.doubtRing
+	wake    chan struct{} // wake holds a token when Run has something to do.
+	doubted chan struct{} // doubted holds a token when checkRings has something to do.
 }
 
 type ringWait struct {
@@ -120,7 +118,7 @@ func (r *rings) await(w ringWait) {
 	r.notify()
 }
 
-// notify makes Run look again.
+// notify makes Run look at the waiting operations again.
 func (r *rings) notify() {
 	select {
 	case r.wake <- struct{}{}:
@@ -128,8 +126,8 @@ func (r *rings) notify() {
 	}
 }
 
-// take removes and returns the operations that wait for at most epoch, or whose
-// deadline is not after now. Left is the highest epoch that the others wait for, or 0.
+// take removes and returns the operations that wait for at most epoch, or whose deadline is not after now. left is the
+// highest epoch that the remaining operations wait for, or 0.
 func (r *rings) take(epoch uint64, now protocol.Instant) (ready []*operation, left uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,8 +152,8 @@ const (
 	ringRetryMax = 500 * time.Millisecond
 )
 
-// Run gets newer rings for the operations that wait for one, until ctx
-// ends. Operations still respond by their own deadlines, and are released soon after.
+// Run fetches newer rings for the operations that wait for a newer ring, until ctx ends. If no ring arrives, an
+// operation still responds by its deadline, and is released soon after.
 func (x *Executor) Run(ctx context.Context) {
 	var checks sync.WaitGroup
 	defer checks.Wait()

@@ -9,28 +9,25 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// operation runs one write, read or update over real replicas and stores. It passes
-// each event to the state machine, one at a time under its lock, and then
-// runs the machine's effects without the lock. It starts no goroutine
-// for calls on replicas: the goroutine that finishes a call continues the
-// operation.
+// operation runs one write, read or update over real replicas and stores. The operation passes one event at a time to
+// the state machine while holding mu, and then runs the machine's effects without mu. Calls on replicas need no
+// goroutine: the goroutine that finishes a call continues the operation.
 //
-// Operations are pooled. An operation returns to the pool when its caller has
-// left and all its calls and store steps have ended. Each of them has a
-// deadline.
+// Operations are pooled. An operation returns to the pool when the caller has left and all calls and store steps have
+// ended. Every call and store step has a deadline.
 type operation struct {
 	x *Executor
 
 	mu      sync.Mutex
 	kind    operationKind
-	machine machine // write, read or update
+	machine machine // machine points to write, read or update.
 	write   protocol.Write
 	read    protocol.Read
-	update  *protocol.Update // nil before the first update
-	fx      protocol.Effects // of the current event; protected by mu
-	refs    int              // references: the caller, and calls and store steps in flight
-	wakeAt  protocol.Instant // when the timer fires
-	timer   *time.Timer      // calls wake; nil before its first use
+	update  *protocol.Update // update is nil before the first use for an update.
+	fx      protocol.Effects // fx holds the effects of the current event.
+	refs    int              // refs counts the caller, and the calls and store steps in flight.
+	wakeAt  protocol.Instant // wakeAt is when the timer fires.
+	timer   *time.Timer      // timer calls wake, and is nil before the first use.
 
 	tenantID  string
 	key       string
@@ -38,14 +35,14 @@ type operation struct {
 	transfers bool // transfers is set if a backup or a watch reads. Write-backs then do not count as read repairs.
 
 	record   coord.IdempotentRequest
-	began    time.Time // by the wall clock
+	began    time.Time // began is started as a time of the cluster's wall clock.
 	started  protocol.Instant
 	deadline protocol.Instant
-	expires  time.Time               // deadline as wall clock time, for calls
-	limit    protocol.Instant        // the caller's own deadline; Never if it is not before deadline
-	queued   *protocol.UpdateRequest // set while an update has its key's turn in the queue
-	trace    *coord.Trace            // nil: not traced
-	waiter   coord.Waiter            // receives the response; nil once it has, and for an update
+	expires  time.Time               // expires is deadline as a time.Time, for calls.
+	limit    protocol.Instant        // limit is the caller's own deadline, or Never if deadline comes first.
+	queued   *protocol.UpdateRequest // queued is set while an update has the turn in the key's queue.
+	trace    *coord.Trace            // trace is nil if the operation is not traced.
+	waiter   coord.Waiter            // waiter receives the response. The field is nil afterwards, and for an update.
 
 	route route
 }
@@ -67,18 +64,18 @@ const (
 	opUpdate
 )
 
-// outCall is a call, with the data needed to process its response.
+// outCall is a call to a replica, with the data needed to process the response.
 type outCall struct {
 	coord.Call
 	o       *operation
 	peer    *cluster.Peer
 	sentAt  protocol.Instant
-	attempt uint32 // of the operation
+	attempt uint32 // attempt is route.attempt at the time of the call.
 	send    protocol.Send
 }
 
-// acquire takes an operation from the pool. It has one reference, for its
-// caller. It is locked, because the timer of its previous use may still fire.
+// acquire takes an operation from the pool, with one reference for the caller. The operation is returned locked,
+// because the timer of the previous use may still fire.
 func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation {
 	o := x.pool.Get().(*operation)
 	o.mu.Lock()
@@ -101,7 +98,7 @@ func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation
 	return o
 }
 
-// start starts the operation. It must be locked, and is unlocked afterwards.
+// start starts the operation. mu is held before, and released after.
 func (o *operation) start() {
 	o.machine.Start(o.started, &o.fx)
 	o.dispatch()
@@ -130,7 +127,7 @@ func (out *outCall) Done(call *coord.Call) {
 		o.outdate(newer)
 	default:
 		if out.send.Phase == protocol.PhasePrepare {
-			// The operation may have waited for longer than a message lives.
+			// The replica's clock is taken again, because the earlier reading may be too old for the proposal by now.
 			o.route.clocks[out.send.Target] = out.peer.NodeClock()
 		}
 		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
@@ -139,8 +136,7 @@ func (out *outCall) Done(call *coord.Call) {
 	o.dispatch()
 }
 
-// wake tells the state machine that time has passed. It does nothing if the
-// operation has ended or was reused.
+// wake tells the state machine that time has passed, unless the operation has ended or has no timer set.
 func (o *operation) wake() {
 	o.mu.Lock()
 	if o.refs == 0 || o.wakeAt == protocol.Never {
@@ -150,8 +146,8 @@ func (o *operation) wake() {
 	o.wakeAt = protocol.Never
 	if plan := o.machine.Plan(); plan.Waiting() && !o.machine.Responded() {
 		o.doubtRing()
-		// The nodes' clocks are read before the time. If the process is paused
-		// in between, the nodes reject what is sent afterwards as too old.
+		// The nodes' clocks are read before the local time. If the process is paused in between, the nodes reject
+		// the calls that are sent afterwards as too old.
 		cluster.Revisit(o.route.peers, plan.Targets, o.route.clocks[:])
 	}
 	now := o.x.cluster.Clock.Now()
@@ -163,9 +159,8 @@ func (o *operation) wake() {
 	o.dispatch()
 }
 
-// dispatch runs the effects of the last event. mu is held before, and
-// released after. Calls may finish before Do returns, and then continue the
-// operation.
+// dispatch runs the effects of the last event. mu is held before, and released after. A call may finish before
+// Replica.Do returns, and then continues the operation on the same goroutine.
 func (o *operation) dispatch() {
 	fx := o.fx
 	o.fx.Reset()
@@ -194,8 +189,8 @@ func (o *operation) dispatch() {
 		callback = o.waiter != nil || o.kind == opUpdate
 	}
 	o.setTimer()
-	// The operation may be recycled once mu is released and no reference is
-	// left. The code below uses only what it has counted as references.
+	// The operation may be recycled once mu is released and no reference is left. The code after the unlock uses
+	// only the calls, store step and waiter that hold a reference.
 	if o.refs == 0 {
 		o.recycle()
 		return
@@ -240,11 +235,11 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 
 func (o *operation) setTimer() {
 	at := o.machine.WakeAt()
-	if at != protocol.Never { // it has no response yet
+	if at != protocol.Never { // The machine has not responded yet.
 		at = min(at, o.limit)
 	}
 	if at >= o.wakeAt {
-		return // the timer is early enough; waking too early is harmless
+		return // The timer is early enough, and waking too early is harmless.
 	}
 	o.wakeAt = at
 	wait := time.Duration(at - o.x.cluster.Clock.Now())
@@ -261,8 +256,7 @@ func (o *operation) leave() {
 	o.dispatch()
 }
 
-// recycle returns the operation to the pool. mu is held before, and released
-// after. There are no references.
+// recycle returns an operation without references to the pool. mu is held before, and released after.
 func (o *operation) recycle() {
 	x := o.x
 	if o.timer != nil {
@@ -289,14 +283,14 @@ func (o *operation) recycle() {
 	x.cluster.InFlight.End()
 }
 
-// takeWrite fills in a write from its request. The operation is locked.
+// takeWrite fills in a write from the request. The caller holds mu.
 func (o *operation) takeWrite(req *coord.WriteRequest) {
 	o.traceFrom(req.Trace)
 	o.deletes = req.Delete
 	o.write.Prepare(o.x.env, o.deadline, req, o.newAttempt(req.IdempotencyKey))
 }
 
-// takeRead fills in a read. The operation is locked.
+// takeRead fills in a read. The caller holds mu.
 func (o *operation) takeRead(trace *coord.Trace, options protocol.ReadOptions) {
 	o.traceFrom(trace)
 	o.transfers = options.Transfer != nil

@@ -9,8 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// store takes one step on the operation's idempotency record, and passes the
-// result to the state machine.
+// store takes one step on the operation's idempotency record, and passes the result to the state machine.
 func (o *operation) store(step protocol.StoreStep) {
 	machine := o.machine.(protocol.Recorder)
 	a := machine.RecordArguments()
@@ -41,35 +40,36 @@ func (o *operation) store(step protocol.StoreStep) {
 	case protocol.StepReserve, protocol.StepAssignVersion, protocol.StepRetract:
 		machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx)
 	default:
-		// A failure of either only costs a later request some work.
+		// A failure to complete or release a record only costs a later request some work.
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
 	}
 	o.refs--
 	o.dispatch()
 }
 
-// minReservation is how long a reservation blocks other attempts at least, if its owner has died.
+// minReservation is the shortest time for which the reservation of an idempotency record blocks other attempts,
+// if the reservation's owner dies.
 const minReservation = 700 * time.Millisecond
 
-// reservationTime grows with the age of the operation. An owner that is slower than its
-// reservation must reserve again, and then gets enough time.
+// reservationTime returns how long a reservation lasts. The time grows with the age of the operation, so that an
+// operation whose reservation has run out gets enough time with the next reservation.
 func (o *operation) reservationTime() time.Duration {
 	return minReservation + time.Duration(o.x.cluster.Clock.Now()-o.started)
 }
 
-// reserveWait is how long an update keeps others from its key while it waits for its reservation.
+// reserveWait is how long an update that waits for a reservation may block the other updates of the same key.
 const reserveWait = 100 * time.Millisecond
 
-// standAside runs a reservation. If that is slow, an update lets the others in its key's queue go
-// first, because they may not need the idempotency store. It has no proposal in flight during a
-// reservation, and has its turn again before standAside returns nil.
+// standAside runs the reservation of an idempotency record. If the reservation is slow, an update lets the other
+// updates in the key's queue go first, which may not need the idempotency store. The update has no proposal in flight
+// during a reservation, and has the turn again before standAside returns nil.
 func (o *operation) standAside(reserve func() error) error {
 	if o.kind != opUpdate {
 		return reserve()
 	}
 	x, wait := o.x, reserveWait
 	if x.reservesSlowly.Load() {
-		wait = 0 // otherwise the waits in a queue would add up
+		wait = 0 // Otherwise the waits in a queue would add up.
 	}
 	left := make(chan *protocol.UpdateRequest, 1)
 	timer := time.AfterFunc(wait, func() {
@@ -89,8 +89,8 @@ func (o *operation) standAside(reserve func() error) error {
 	return o.awaitTurn(&protocol.UpdateRequest{Request: request.Request, Turn: make(chan struct{})})
 }
 
-// passTurn starts the next update of the key, and returns the request that had the turn. It
-// returns nil if the update has ended.
+// passTurn starts the next update of the key, and returns the request that had the turn. The result is nil if the
+// update has ended.
 func (o *operation) passTurn() *protocol.UpdateRequest {
 	o.mu.Lock()
 	queued := o.queued
@@ -102,7 +102,7 @@ func (o *operation) passTurn() *protocol.UpdateRequest {
 	return queued
 }
 
-// awaitTurn waits in the key's queue. The updates before it end by their deadlines.
+// awaitTurn waits in the key's queue. The wait is bounded, because each earlier update has a deadline.
 func (o *operation) awaitTurn(place *protocol.UpdateRequest) error {
 	first, err := o.x.queue.Join(place)
 	if err != nil {
@@ -121,8 +121,8 @@ func (o *operation) awaitTurn(place *protocol.UpdateRequest) error {
 	return nil
 }
 
-// newAttempt names the operation's idempotency record and returns a random id for
-// this attempt at it. Without an idempotency key it returns the zero id.
+// newAttempt names the operation's idempotency record, and returns a random id for this attempt. Without an
+// idempotency key, the id is zero.
 func (o *operation) newAttempt(idempotencyKey string) coord.AttemptID {
 	if idempotencyKey == "" {
 		return coord.AttemptID{}

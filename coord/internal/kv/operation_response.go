@@ -10,9 +10,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// leaveWrite returns the result of a write and removes the caller's reference.
-// If there is no result yet, the write is abandoned. mu is held before, and
-// released after.
+// leaveWrite returns the result of a write and removes the caller's reference. If there is no result yet, the write is
+// abandoned. mu is held before, and released after.
 func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
 	x, w := o.x, &o.write
 	result, err := w.Response()
@@ -29,7 +28,7 @@ func (o *operation) leaveWrite(ctx context.Context) (coord.WriteResult, error) {
 	return result, err
 }
 
-// leaveRead does the same for a read.
+// leaveRead returns the result of a read and removes the caller's reference. mu is held before, and released after.
 func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 	x, r := o.x, &o.read
 	result, err := r.Response()
@@ -38,15 +37,15 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 	}
 	o.leave()
 	if errors.Is(err, coord.ErrKeyNotFound) {
-		// The storage nodes count the grace, by clocks that may run faster than this one.
+		// Only half of the tombstone grace is counted, because the storage nodes' clocks may run faster than this clock.
 		result.Remembered = time.Now().Add(x.options.TombstoneGrace/2 - x.options.ReadTimeout)
 	}
 	x.noteFailure("read", err)
 	return result, err
 }
 
-// leaveUpdate passes the results of an update to its requests, and starts the next update of the
-// key. mu is held before, and released after.
+// leaveUpdate passes the results of an update to the requests, and starts the next update of the key. mu is held
+// before, and released after.
 func (o *operation) leaveUpdate() {
 	x := o.x
 	requests, results, err := o.update.Response()
@@ -66,15 +65,14 @@ func (o *operation) leaveUpdate() {
 	}
 }
 
-// callBack passes the response to the waiter. The waiter's reference keeps the
-// operation alive until then.
+// callBack passes the response to the waiter. The waiter's reference keeps the operation alive until then.
 func (o *operation) callBack() {
 	o.mu.Lock()
 	o.callBackLocked(context.Background())
 }
 
-// callBackLocked does the same. If there is no response yet, ctx provides the cause of
-// the error. mu is held before, and released after.
+// callBackLocked passes the response to the waiter. If there is no response yet, ctx provides the cause of the error.
+// mu is held before, and released after.
 func (o *operation) callBackLocked(ctx context.Context) {
 	waiter := o.waiter
 	o.waiter = nil
@@ -88,8 +86,7 @@ func (o *operation) callBackLocked(ctx context.Context) {
 	}
 }
 
-// expire ends the wait of a caller whose deadline has passed. mu is held
-// before, and released after.
+// expire ends the wait of a caller whose deadline has passed. mu is held before, and released after.
 func (o *operation) expire() {
 	o.limit = protocol.Never
 	if o.waiter != nil {
@@ -99,8 +96,8 @@ func (o *operation) expire() {
 	o.dispatch()
 }
 
-// abandon ends the wait of w, because ctx has ended. It does nothing if w has its
-// response or is about to receive it. The operation may then belong to another caller.
+// abandon ends the wait of w, because ctx has ended. Nothing happens if w has received the response or is about to.
+// The operation may then already belong to another caller.
 func (o *operation) abandon(ctx context.Context, w coord.Waiter) {
 	o.mu.Lock()
 	if o.waiter != w || o.machine.Responded() {
@@ -123,7 +120,7 @@ func (o *operation) noteResponse() {
 	}
 }
 
-// noteStragglers keeps later reads from waiting for the replicas that this one has waited for in vain.
+// noteStragglers keeps later reads from waiting for the replicas that did not respond to this read in time.
 func (o *operation) noteStragglers() {
 	for i, p := range o.route.peers {
 		if waited := o.read.WaitedInVain(i); waited > 0 {
@@ -136,7 +133,7 @@ func (x *Executor) noteFailure(operation string, err error) {
 	if err == nil || x.options.Events.QuorumFailure == nil {
 		return
 	}
-	quorum := (*coord.QuorumError)(nil) // allocates, so only after a failure
+	quorum := (*coord.QuorumError)(nil) // The variable allocates, and so is declared only after a failure.
 	if errors.As(err, &quorum) {
 		x.options.Events.QuorumFailure(operation, quorum)
 	}

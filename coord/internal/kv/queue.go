@@ -8,9 +8,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Queue makes conditional operations on the same key wait for each other, so that this
-// coordinator has one proposal in flight for each key. The next update runs all that
-// have waited.
+// Queue makes conditional operations on the same key wait for each other, so that this coordinator has one proposal in
+// flight for each key. The next update runs the waiting operations together.
 type Queue struct {
 	shards [queueShards]struct {
 		mu sync.Mutex
@@ -29,7 +28,7 @@ func (k *queueKey) shard() int {
 	return int(sum % queueShards)
 }
 
-// Join adds a request. It reports whether the caller must start an update with it.
+// Join adds a request. If first is set, the key was free, and the caller must start an update with the request.
 func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 	k := queueKey{t.Request.Tenant, t.Request.Key}
 	s := &q.shards[k.shard()]
@@ -50,8 +49,8 @@ func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 	return false, nil
 }
 
-// Next returns the requests for the next update of a key, after one has ended. If there are
-// none, the key is free again.
+// Next returns the requests for the next update of a key, after an update has ended. If no request waits, the key is
+// free again.
 func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
 	k := queueKey{tenant, key}
 	s := &q.shards[k.shard()]
@@ -73,7 +72,7 @@ func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
 const (
 	// maxBatch is how many conditional operations an update runs at once.
 	maxBatch = 64
-	// maxWaiting limits those that wait for one key.
+	// maxWaiting limits the conditional operations that wait for one key.
 	maxWaiting  = 1024
 	queueShards = 64
 )

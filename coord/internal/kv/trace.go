@@ -7,8 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// traceFrom starts to record the operation in a trace, which may be nil. The
-// replicas must already be chosen.
+// traceFrom starts to record the operation in a trace, which may be nil. The replicas must already be chosen.
 func (o *operation) traceFrom(t *coord.Trace) {
 	o.trace = t
 	if t == nil {
@@ -35,7 +34,7 @@ func (o *operation) traceReply(out *outCall, now protocol.Instant) {
 	o.trace.Record(s)
 }
 
-// traceEffects records what an event made the operation do besides calls.
+// traceEffects records the store step, the hints and the response that an event has caused.
 func (o *operation) traceEffects(fx *protocol.Effects) {
 	at := time.Duration(o.x.cluster.Clock.Now() - o.started)
 	if fx.Store != protocol.NoStep {

@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// The size of a value is unknown until it has arrived. So the number of keys that are collected
-// at once starts small, grows with each short value, and shrinks with each large one.
+// The window is the number of keys that are collected at once. The size of a value is unknown until the value has
+// arrived, so the window starts small, grows with each short value, and shrinks with each large value.
 const (
 	minWindow   = 4
 	firstWindow = 32
@@ -28,8 +28,8 @@ type finding struct {
 	err   error
 }
 
-// gather starts an operation for each key, at most window at once, and passes the findings to take.
-// If it fails, the operations in flight go on without it.
+// gather starts an operation for each key, and passes the findings to take. window is the initial number of operations
+// in flight. If gather fails, the operations in flight continue, and their findings are dropped.
 func (t *transaction) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding) error) error {
 	most := max(window, maxWindow)
 	findings := make(chan finding, min(len(keys), most))
@@ -52,7 +52,7 @@ func (t *transaction) gather(keys []*key, window int, start func(*key, chan<- fi
 	return nil
 }
 
-// collect locks or reads the keys that are not collected. Those with an obstacle stay so.
+// collect locks or reads the keys that are not collected yet. A key that another request holds stays uncollected.
 func (t *transaction) collect() error {
 	began, size := time.Now(), 0
 	defer func() { t.collectTook = time.Since(began) }()
@@ -85,7 +85,8 @@ func (t *transaction) collect() error {
 	})
 }
 
-// startLock locks a key unless it has another lock or an older claim. It finds the key as it is afterwards.
+// startLock locks a key, unless the key has another lock or an older request has priority. The finding is the key's
+// state after the operation.
 func (t *transaction) startLock(k *key, to chan<- finding) {
 	k.tried = true
 	lock := t.record.lock
@@ -114,7 +115,7 @@ type finder struct {
 	to  chan<- finding
 }
 
-// Written implements coord.Waiter. It is never called.
+// Written implements coord.Waiter, and is never called.
 func (*finder) Written(coord.WriteResult, error) {}
 
 // Found implements coord.Waiter.
@@ -122,7 +123,7 @@ func (f *finder) Found(r coord.ReadResult, err error) {
 	f.to <- finding{f.key, r.State(err == nil), unlessAbsent(err)}
 }
 
-// unlessAbsent returns the error of a read, unless it has found no value.
+// unlessAbsent returns the error of a read, or nil if the error only says that the key was not found.
 func unlessAbsent(err error) error {
 	if errors.Is(err, coord.ErrKeyNotFound) {
 		return nil
@@ -130,8 +131,8 @@ func unlessAbsent(err error) error {
 	return err
 }
 
-// notice records the lock and the claim that a key was found with. It reports whether the key has
-// the transaction's lock if it is writable, and otherwise none.
+// notice records the lock and the priority that a key was found with. The result reports whether the transaction can
+// use the key: a writable key must have the transaction's own lock, and any other key must have no lock.
 func (t *transaction) notice(k *key, found *coord.State) bool {
 	lock := found.Lock
 	k.locked, k.obstacle = lock != nil && t.record != nil && lock.ID == t.record.lock.ID, 0
@@ -148,8 +149,8 @@ func (t *transaction) notice(k *key, found *coord.State) bool {
 	return false
 }
 
-// check reads the heads of all keys and of the record again, and judges expiry at now. Keys that have
-// changed are no longer collected. If the record is not open any more, the attempt ends.
+// check reads the heads of all keys and of the record again, and judges expiry at now. Keys that have changed become
+// uncollected. If the record is not open any more, the attempt ends.
 func (t *transaction) check(now time.Time) error {
 	began := time.Now()
 	defer func() { t.checkTook = time.Since(began) }()

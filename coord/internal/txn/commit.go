@@ -10,10 +10,10 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// maxBadRecords is how many records a transaction tries. If they all fail, the others will, too.
+// maxBadRecords is how many records a transaction tries. After so many failures, further records would fail too.
 const maxBadRecords = 3
 
-// open begins an attempt: it takes a record, which is usually open already.
+// open begins an attempt by taking a record from the pool. The record is usually open already.
 func (t *transaction) open() error {
 	r, err := t.m.pools.take(t.ctx, t.Tenant, t.m.options.NodeID)
 	if err != nil {
@@ -33,12 +33,13 @@ func (t *transaction) open() error {
 	return nil
 }
 
-// recordDeadline leaves time for another record, if the replicas of this one are silent.
+// recordDeadline returns the deadline of an operation on the record. Half of the remaining time is kept for another
+// record, in case this record's replicas are silent.
 func (t *transaction) recordDeadline() time.Time {
 	return time.Now().Add(time.Until(t.Deadline) / 2)
 }
 
-// distrustRecord ends an attempt whose record has failed with err. It returns nil if another record may work.
+// distrustRecord ends an attempt whose record has failed with err. The result is nil if another record may work.
 func (t *transaction) distrustRecord(err error) error {
 	t.record.failure = err
 	t.release(nil)
@@ -50,8 +51,8 @@ func (t *transaction) distrustRecord(err error) error {
 
 var errCommitInDoubt = errors.New("commit")
 
-// commit stores the changes in the record, and ends the attempt. It reports false without an error if
-// the transaction was aborted.
+// commit stores the changes in the record, and ends the attempt. The result is false without an error if the
+// transaction was aborted.
 func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool, err error) {
 	m, r := t.m, t.record
 	if t.receipt != nil && mutant.Planted == mutant.ReceiptAfter {
@@ -99,7 +100,7 @@ func (t *transaction) writeReceiptAlone(receipt coord.Mutation, committed *bool)
 	}
 }
 
-// detach ends the attempt, and returns its record, which may be nil, and the keys that it has tried to lock.
+// detach ends the attempt. The results are the attempt's record, or nil, and the keys that the attempt tried to lock.
 func (t *transaction) detach() (r *record, tried []string) {
 	r, t.record = t.record, nil
 	for _, k := range t.keys {
@@ -111,8 +112,8 @@ func (t *transaction) detach() (r *record, tried []string) {
 	return r, tried
 }
 
-// release ends the attempt, if there is one. Changes is nil unless it has committed. The unlocks are
-// queued when it returns, so they precede this coordinator's later operations on the keys.
+// release ends the current attempt, if any, and unlocks the keys. changes is nil unless the attempt has committed.
+// The unlocks are queued before release returns, and so precede this coordinator's later operations on the keys.
 func (t *transaction) release(changes map[string]coord.Mutation) {
 	r, keys := t.detach()
 	if r == nil {
@@ -120,7 +121,7 @@ func (t *transaction) release(changes map[string]coord.Mutation) {
 	}
 	m := t.m
 	if r.failure != nil && len(keys) == 0 {
-		m.recycle(r, false, nil) // does not wait
+		m.recycle(r, false, nil) // recycle does not block for a record that has failed.
 		return
 	}
 	unlocks := m.startUnlocks(r.tenant, r.id, keys, changes)
@@ -133,7 +134,7 @@ func (t *transaction) release(changes map[string]coord.Mutation) {
 	})
 }
 
-// releaseInDoubt ends an attempt whose commit may have taken effect. Only an abort finds out.
+// releaseInDoubt ends an attempt whose commit may have taken effect. An abort in the background decides the outcome.
 func (t *transaction) releaseInDoubt() {
 	r, keys := t.detach()
 	if r == nil {
@@ -149,8 +150,8 @@ func (t *transaction) releaseInDoubt() {
 	})
 }
 
-// recycle opens a record for the next transaction, and returns it to its pool. Err is that of the
-// unlocks. Those who wait for the remaining locks will remove them.
+// recycle opens a record for the next transaction, and returns the record to the pool. err is the error of the
+// unlocks. A lock that remains after an error is removed by the next request that waits for the lock.
 func (m *Manager) recycle(r *record, committed bool, err error) {
 	m.options.Report(m.life, "unlock the keys of a transaction", err)
 	if committed && err == nil {
@@ -166,7 +167,7 @@ func (m *Manager) recycle(r *record, committed bool, err error) {
 	m.pools.put(r)
 }
 
-// open opens a record for its id.
+// open stores in the record that transaction r.id is open.
 func (m *Manager) open(ctx context.Context, r *record) (err error) {
 	next := coord.Mutation{Kind: coord.MutationSet, Value: encodeOpen(r.id)}
 	r.change, err = m.replace(ctx, r.tenant, r.key, r.finished, func(*coord.State) coord.Mutation { return next })
@@ -174,11 +175,11 @@ func (m *Manager) open(ctx context.Context, r *record) (err error) {
 	return err
 }
 
-// replace changes a record as next says. If that holds a commit other than finished, it applies
-// the changes first.
+// replace changes a record as next says. If the record holds the commit of a transaction other than finished, replace
+// first applies that commit's changes.
 func (m *Manager) replace(ctx context.Context, tenant, key string, finished coord.TransactionID, next func(*coord.State) coord.Mutation) (coord.ChangeID, error) {
 	for {
-		applied := finished // the function may outlive this call
+		applied := finished // The closure needs a copy, because the closure may outlive this call.
 		result, err := m.store.Update(ctx, coord.UpdateRequest{
 			Tenant: tenant, Key: key, NeedsValue: true,
 			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
@@ -206,8 +207,8 @@ func (m *Manager) replace(ctx context.Context, tenant, key string, finished coor
 	}
 }
 
-// abort deletes the record of a lock if it is still open. It returns the changes if the transaction
-// has committed, and nil if it never will.
+// abort deletes the record of a lock if the record is still open for the lock's transaction. The result is the changes
+// if the transaction has committed, and nil if the transaction will never commit.
 func (m *Manager) abort(ctx context.Context, tenant string, lock *coord.Lock) (map[string]coord.Mutation, error) {
 	result, err := m.store.Update(ctx, coord.UpdateRequest{
 		Tenant: tenant, Key: coord.RecordKey(lock.Record), NeedsValue: true,

@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	// graceTrips is how many round trips a request waits before it claims its keys, and before
-	// it suspects that the owner of a lock has died.
+	// graceTrips is how many round trips a request waits before claiming priority on a key, and before suspecting
+	// that the owner of a lock has died.
 	graceTrips = 8
-	// claimTrips is how many round trips a claim lasts at least.
+	// claimTrips is the least number of round trips for which replicas remember a request's priority.
 	claimTrips = 4
 	// minTrip is the shortest result of Store.Trip.
 	minTrip = 2 * time.Millisecond
 )
 
-// obstacle returns the oldest lock or claim in the way, or 0.
+// obstacle returns the start time of the oldest request whose lock or priority blocks a key, or 0.
 func (t *transaction) obstacle() (oldest coord.Since) {
 	for _, k := range t.keys {
 		if k.obstacle != 0 && (oldest == 0 || k.obstacle < oldest) {
@@ -32,8 +32,8 @@ func (t *transaction) obstacle() (oldest coord.Since) {
 	return oldest
 }
 
-// wait pauses, and looks at the keys again. It first unlocks them if it waits for an older request,
-// which may be waiting for this one.
+// wait pauses, and then checks the keys again. A transaction that waits for an older request first unlocks all keys,
+// because the older request may be waiting for this transaction.
 func (t *transaction) wait() error {
 	if !t.waited {
 		t.m.count(&t.m.stats.Waits, 1)
@@ -48,7 +48,7 @@ func (t *transaction) wait() error {
 	return t.check(time.Time{})
 }
 
-// claiming adds the transaction's claim to the options of a read, if it is old enough. The claim
+// claiming adds the transaction's priority to the options of a read, if the transaction is old enough. The priority
 // must last until the next read, however many keys there are.
 func (t *transaction) claiming(options protocol.ReadOptions) protocol.ReadOptions {
 	age := time.Since(t.began)

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// The value of a record:
+// The value of a transaction record has this format:
 //
 //	state (1 byte) | transaction (16 bytes) | changes, if it is committed
 //
@@ -49,7 +49,7 @@ func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation) []b
 	return b
 }
 
-// decodeEntry returns the entry in a record. It refers to the record's value.
+// decodeEntry returns the entry in a record. The entry shares memory with the record's value.
 func decodeEntry(record *coord.State) (e entry, err error) {
 	b := record.Value
 	switch {
@@ -63,7 +63,7 @@ func decodeEntry(record *coord.State) (e entry, err error) {
 
 func (e *entry) openFor(id coord.TransactionID) bool { return e.id == id && !e.committed }
 
-// changesOf returns the changes if the entry is the commit of a transaction, and otherwise nil.
+// changesOf returns the changes if the entry is the commit of transaction id, and otherwise nil.
 func (e *entry) changesOf(id coord.TransactionID) (map[string]coord.Mutation, error) {
 	if e.id != id || !e.committed {
 		return nil, nil

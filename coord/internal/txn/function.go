@@ -31,12 +31,12 @@ func (t *transaction) declare() error {
 	return nil
 }
 
-// add adds a key of the client, or makes a known one writable.
+// add adds a client's key to the transaction, or makes a known key writable.
 func (t *transaction) add(name string, writable bool) error {
 	k := t.byName[name]
 	switch {
 	case k != nil:
-	case name == "" || len(name) > keyname.MaxBytes: // nobody else has seen a key that the function computes
+	case name == "" || len(name) > keyname.MaxBytes: // A key that the function computes has not been validated yet.
 		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
 	case coord.IsInternalKey(name):
 		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
@@ -52,7 +52,7 @@ func (t *transaction) add(name string, writable bool) error {
 	return nil
 }
 
-// discover adds a key that the function needs.
+// discover adds a key that the transaction's function has read or changed, and enforces the limit of undeclared keys.
 func (t *transaction) discover(name string, writable bool) error {
 	if t.byName[name] == nil && (t.Expected == nil || !t.Expected(name)) {
 		if t.undeclared++; t.undeclared > coord.MaxUndeclaredKeys {
@@ -62,7 +62,7 @@ func (t *transaction) discover(name string, writable bool) error {
 	return t.add(name, writable)
 }
 
-// at returns the state of a collected key at a later time.
+// at returns the state of a collected key at the time now, when the value may have expired.
 func (k *key) at(now time.Time) coord.State {
 	s := coord.State{Change: k.state.Change}
 	if k.state.Exists && (k.state.Expires == 0 || now.UnixNano() < k.state.Expires) {
@@ -71,8 +71,8 @@ func (k *key) at(now time.Time) coord.State {
 	return s
 }
 
-// decide runs the function on the checked keys, unless a receipt has its response. If it needs other
-// keys or locks, the transaction is incomplete afterwards.
+// decide runs the transaction's function on the checked keys, unless a receipt already holds the response. If the
+// function needs further keys or locks, t.complete is false afterwards.
 func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, result coord.TransactionResult, err error) {
 	if t.receipt != nil {
 		if stored := t.receipt.at(now); stored.Exists {
@@ -94,7 +94,7 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 	if err != nil {
 		return nil, result, err
 	}
-	changes = maps.Collect(maps.All(changes)) // the function may have returned nil, or a map that it keeps
+	changes = maps.Collect(maps.All(changes)) // The function may have returned nil, or a map that must not change.
 	size := 0
 	for name, change := range changes {
 		if change.Kind == coord.MutationNone {
@@ -102,7 +102,7 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 		} else if err := t.discover(name, true); err != nil {
 			return nil, result, err
 		}
-		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0) // the record has no other room for escapes
+		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0) // Escapes that lengthen a key count towards the limit.
 	}
 	if size > coord.MaxChangedBytes {
 		return nil, result, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
@@ -113,9 +113,9 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 	return changes, result, err
 }
 
-// A receipt makes a transaction with an idempotency key take effect at most once. It is one more key of
-// the transaction, so it is committed together with the changes. Its value is the fingerprint of the
-// request, followed by the response.
+// A receipt makes a transaction with an idempotency key take effect at most once. The receipt is one more key of the
+// transaction, and so is committed together with the changes. The receipt's value is the fingerprint of the request,
+// followed by the response.
 
 // remember returns the change that creates the receipt.
 func (t *transaction) remember(response any, now time.Time) (coord.Mutation, error) {

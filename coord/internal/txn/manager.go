@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Store runs operations on single keys, and does not wait for locks. It is a *kv.Executor.
+// Store runs operations on single keys, and does not wait for locks. *kv.Executor implements Store.
 type Store interface {
 	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
 	StartRead(coord.ReadRequest, protocol.ReadOptions, coord.Waiter)
@@ -24,31 +24,31 @@ type Store interface {
 
 // Options configures a Manager. All fields are required.
 type Options struct {
-	// These mean the same as in engine.Options.
+	// The following fields mean the same as in engine.Options.
 	DefaultLevel                              coord.Level
 	WriteTimeout, ReadTimeout, IdempotencyTTL time.Duration
 
-	NodeID func() string    // of this coordinator, for the names of its records
-	Wall   func() time.Time // the cluster's clock
-	// Report receives the result of background work, which may be nil.
+	NodeID func() string    // NodeID returns this coordinator's id, for the names of records.
+	Wall   func() time.Time // Wall returns the time by the cluster's clock.
+	// Report receives the result of background work. err is nil after a success.
 	Report func(ctx context.Context, what string, err error)
 }
 
-// Manager runs the transactions of one coordinator, and the reads and conditional operations that may
-// meet a lock. It is safe for concurrent use.
+// Manager runs the transactions of one coordinator, and the reads and conditional operations that may meet a lock.
+// A Manager is safe for concurrent use.
 type Manager struct {
 	options Options
 	store   Store
 	pools   pools
 	waits   waits
-	readers sync.Pool // of *reader
+	readers sync.Pool // readers holds *reader values.
 
-	life context.Context // of the background work
+	life context.Context // life ends when the background work must stop.
 	stop context.CancelFunc
 
 	mu       sync.Mutex
 	draining bool
-	active   sync.WaitGroup // transactions, until their keys are unlocked
+	active   sync.WaitGroup // active counts each transaction until the keys are unlocked.
 	stats    coord.TransactionStats
 }
 
@@ -71,7 +71,7 @@ func (m *Manager) Run(ctx context.Context) {
 	m.waits.running.Wait()
 }
 
-// Drain rejects new transactions, and waits until the others have unlocked their keys or ctx ends.
+// Drain rejects new transactions, and waits until the running transactions have unlocked all keys or ctx ends.
 func (m *Manager) Drain(ctx context.Context) error {
 	m.mu.Lock()
 	m.draining = true
@@ -114,7 +114,7 @@ func (m *Manager) count(total *uint64, n int) {
 	*total += uint64(n)
 }
 
-// bound returns ctx with the earliest of its own deadline, a request's, which may be zero, and a timeout.
+// bound returns ctx limited by both a deadline and a timeout. A zero deadline is ignored.
 func bound(ctx context.Context, deadline time.Time, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if own := time.Now().Add(timeout); deadline.IsZero() || own.Before(deadline) {
 		deadline = own

@@ -18,25 +18,25 @@ import (
 const (
 	// maxRecords limits the records of a coordinator for one tenant. Further transactions wait.
 	maxRecords = 256
-	// restTime is how long a record that has failed is avoided.
+	// restTime is how long a record is avoided after a failure.
 	restTime = time.Minute
-	// poolLifetime is how long an unused pool is kept. Its records are deleted some time later.
+	// poolLifetime is how long an unused pool is kept. The pool's records are deleted some time later, by Sweep.
 	poolLifetime = coord.RecordLifetime / 4
 )
 
-// record is the key in which transactions commit, one after another. Reusing it leaves no tombstone
-// per transaction. Whoever has taken it from its pool owns it.
+// record is an internal key in which transactions commit, one after another. Reusing the key avoids a tombstone for
+// each transaction. The transaction that has taken a record from the pool owns the record.
 type record struct {
 	pool              *pool
 	tenant, name, key string
 
-	id       coord.TransactionID // of the current or next attempt
-	open     bool                // for id, when it had change
+	id       coord.TransactionID // id identifies the current or next attempt.
+	open     bool                // open is set if the record was opened for id, by the version in change.
 	change   coord.ChangeID
-	lock     *coord.Lock         // of the current attempt
-	finished coord.TransactionID // the last commit whose changes were all applied
-	failure  error               // why it must rest: it lacks a quorum, or its commit could not be applied
-	rests    time.Time           // since
+	lock     *coord.Lock         // lock is what the current attempt sets on keys.
+	finished coord.TransactionID // finished is the last commit whose changes were all applied.
+	failure  error               // failure is why the record must rest: no quorum, or a commit that was not applied.
+	rests    time.Time           // rests is when the record's rest began.
 }
 
 // renew gives the record the id of another attempt.
@@ -47,11 +47,11 @@ func (r *record) renew() {
 
 // pool holds the records of one tenant.
 type pool struct {
-	places  chan struct{} // has a token for each record in use
+	places  chan struct{} // places holds a token for each record in use.
 	ready   []*record
-	resting []*record // the one that has rested longest first
+	resting []*record // resting holds the records that have failed, oldest failure first.
 	made    int
-	users   int // that have a record or wait for one
+	users   int // users counts the transactions that have a record or wait for a record.
 	used    time.Time
 }
 
@@ -62,7 +62,7 @@ type pools struct {
 	pruned   time.Time
 }
 
-// take returns a record, after waiting for one if all are in use.
+// take returns a record of the tenant, and waits if all records are in use.
 func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) (*record, error) {
 	p := ps.join(tenant)
 	select {
@@ -108,7 +108,7 @@ func (ps *pools) join(tenant string) *pool {
 	return p
 }
 
-// put returns a record. Requests for a tenant that does not exist leave no pool behind.
+// put returns a record to the pool. Requests for a tenant that does not exist leave no pool behind.
 func (ps *pools) put(r *record) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

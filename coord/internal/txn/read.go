@@ -32,7 +32,7 @@ func (m *Manager) StartRead(req coord.ReadRequest, w coord.Waiter) {
 	m.store.StartRead(req, protocol.ReadOptions{}, r)
 }
 
-// reader passes the result of a read on, unless the key is locked.
+// reader passes the result of a read to the Waiter. If the key is locked, the reader first waits for the lock.
 type reader struct {
 	coord.Waiter
 	m   *Manager
@@ -55,9 +55,10 @@ func (r *reader) wait(found coord.ReadResult, err error) {
 	r.Waiter.Found(r.m.readPast(context.Background(), r.req, protocol.ReadOptions{}, found, err))
 }
 
-// readPast continues a read that has found a lock, until that is gone. Even an open transaction
-// may already have taken place, because a plain write may have replaced another of its locks since
-// its check. A later lock was set during the read, so the value under it was current then.
+// readPast continues a read that has found a lock, until that lock is gone. The read must wait even for an open
+// transaction, which may already be ordered before a plain write that has replaced another lock of the transaction
+// since the check. The read need not wait for a later lock: such a lock was set during the read, so the value under
+// the lock was current during the read.
 func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error) (coord.ReadResult, error) {
 	if mutant.Planted == mutant.ReadsUnder || mutant.Planted == mutant.ReadsAbsent && err != nil || mutant.Planted == mutant.ReadsWhileOpen && m.isOpen(ctx, req.Tenant, found.Lock) {
 		return found, err
@@ -72,7 +73,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 		waiting, cancel = context.WithTimeout(ctx, min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
 		defer cancel()
 	}
-	req.Trace = nil // it ends with the first operation
+	req.Trace = nil // The trace has ended with the first read.
 	for first := found; ; {
 		if failure := m.await(waiting, address{req.Tenant, req.Key}, waiter{lock: first.Lock.ID}); failure != nil {
 			if one {
@@ -80,7 +81,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 			}
 			return coord.ReadResult{}, failure
 		}
-		// The value under a later lock may expire before that transaction renews it.
+		// Expiry is judged as of the first read, because a later lock's transaction may be renewing the value.
 		now := m.options.Wall()
 		if options.At = first.Now; mutant.Planted == mutant.ExpiryAfterWait {
 			options.At = now
@@ -93,7 +94,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 		case found.Expires == 0 || now.UnixNano() < found.Expires:
 			found.Now = now
 			return found, err
-		default: // it may have been written after its expiry, so only a read that begins now can tell
+		default: // The value may have been written after the expiry time, so only a new read can tell.
 			options.At = time.Time{}
 			if found, err = m.store.Read(ctx, req, options); found.Lock == nil {
 				return found, err
@@ -112,8 +113,8 @@ func (m *Manager) isOpen(ctx context.Context, tenant string, lock *coord.Lock) b
 // settleWindow is how many locked keys Settle reads at once.
 const settleWindow = 64
 
-// Settle replaces each locked version by the one that Read finds, which may have a later lock. It
-// may omit their values if headOnly is set.
+// Settle replaces each locked version by the version that a quorum read finds after waiting for the lock. The new
+// version may have a later lock. Values may be omitted if headOnly is set.
 func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(settleWindow)
@@ -138,8 +139,8 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 // inspectTimeout is how long LockOf waits for a silent replica.
 const inspectTimeout = protocol.RequestStragglerWait
 
-// LockOf returns the lock of a key, or nil. It goes by the highest versions among the replicas that
-// respond, and changes nothing.
+// LockOf returns the lock of a key, or nil. LockOf uses the highest versions of the key and the record among the
+// replicas that respond, and changes nothing.
 func (m *Manager) LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error) {
 	version, err := m.highest(ctx, tenant, key)
 	if err != nil || version.Lock == nil {
@@ -162,7 +163,7 @@ func (m *Manager) LockOf(ctx context.Context, tenant, key string) (*coord.LockSt
 	return status, nil
 }
 
-// highest returns the highest version of a key. It fails if no replica responds.
+// highest returns the highest version of a key among the replicas that respond, and fails if no replica responds.
 func (m *Manager) highest(ctx context.Context, tenant, key string) (highest coord.Version, err error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()

@@ -14,8 +14,8 @@ import (
 // sweepWindow limits the deletions of records in flight.
 const sweepWindow = 8
 
-// Sweep removes what no request may ever meet: the locks of keys that a scan has found, and the records
-// of coordinators that are gone. A record stays if it has changed since the scan.
+// Sweep cleans up after dead coordinators, in case no request does. found holds locked keys, whose locks are removed,
+// and abandoned transaction records, which are deleted. A record stays if the record has changed since the scan.
 func (m *Manager) Sweep(ctx context.Context, found []cluster.FoundKey) error {
 	if mutant.Planted == mutant.NoSweep {
 		return nil

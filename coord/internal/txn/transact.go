@@ -12,25 +12,25 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// transaction is one request. Only the goroutine of its caller uses it.
+// transaction is the state of one request. Only the goroutine that calls Transact uses the state.
 type transaction struct {
 	coord.TransactionRequest
 	m     *Manager
-	ctx   context.Context // ends at Deadline
+	ctx   context.Context // ctx ends at Deadline.
 	began time.Time
 	since coord.Since
 
 	keys       []*key
 	byName     map[string]*key
 	undeclared int
-	receipt    *key // nil without an idempotency key
-	locks      bool // some key is writable
+	receipt    *key // receipt is nil without an idempotency key.
+	locks      bool // locks is set if some key is writable.
 
-	record     *record // of the current attempt; nil between attempts, and without locks
-	badRecords int     // that could not be used
-	heldUp     bool    // by other requests
-	waited     bool    // for a lock or a claim
-	// collectTook and checkTook are the durations of the last such phases.
+	record     *record // record belongs to the current attempt, and is nil between attempts or without writes.
+	badRecords int     // badRecords counts the records that could not be used.
+	heldUp     bool    // heldUp is set once other requests have delayed the transaction.
+	waited     bool    // waited is set once the transaction has waited for a lock or a priority.
+	// collectTook and checkTook are the durations of the last collect phase and the last check phase.
 	collectTook, checkTook time.Duration
 }
 
@@ -39,10 +39,10 @@ type key struct {
 	name      string
 	writable  bool
 	state     coord.State
-	collected bool        // state is current as far as is known, and a writable key is locked
-	tried     bool        // this attempt has tried to lock it
-	locked    bool        // by this attempt, when it was seen last
-	obstacle  coord.Since // of the oldest lock or claim in the way; 0: none
+	collected bool        // collected is set if state is current as far as is known, and a writable key is locked.
+	tried     bool        // tried is set if this attempt has tried to lock the key.
+	locked    bool        // locked is set if the key had this attempt's lock at the last read.
+	obstacle  coord.Since // obstacle is the start time of the oldest request that blocks the key, or 0.
 }
 
 // Transact runs a transaction. Every error is a *coord.WriteError with the outcome.
@@ -64,7 +64,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		t.Trace.Begin(wall)
 		defer t.endTrace()
 	}
-	defer t.release(nil) // also if the function panics, or its record would never return to the pool
+	defer t.release(nil) // The record must return to the pool even if the transaction's function panics.
 	result, err := t.run()
 	failure, _ := errors.AsType[*coord.WriteError](err)
 	switch {
@@ -76,7 +76,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		m.count(&m.stats.InDoubt, 1)
 		return result, &coord.WriteError{Outcome: coord.InDoubt, Err: err}
 	default:
-		// The outcome of a lock says nothing about that of the transaction.
+		// The outcome of a failed lock operation says nothing about the outcome of the transaction.
 		if failure != nil {
 			err = failure.Err
 		}
@@ -120,8 +120,8 @@ func (t *transaction) run() (coord.TransactionResult, error) {
 	}
 }
 
-// inTime fails if the deadline has passed. A transaction that others have held up ends a little earlier,
-// so that its client learns why, and no commit begins that cannot end.
+// inTime fails if the deadline has passed. A transaction that other requests have delayed fails a little earlier, so
+// that the client learns the reason, and no commit begins without the time to finish.
 func (t *transaction) inTime() error {
 	const trips, responseMargin = 4, 10 * time.Millisecond
 	left := time.Until(t.Deadline)
@@ -134,10 +134,11 @@ func (t *transaction) inTime() error {
 	return nil
 }
 
-// conclude checks the keys, runs the function, and commits its changes. It returns neither a result
-// nor an error if the transaction must go on.
+// conclude checks the keys, runs the transaction's function, and commits the changes. Both results are nil if the
+// transaction must go on.
 func (t *transaction) conclude() (*coord.TransactionResult, error) {
-	// With a later time, a value that is renewed just after its check would count as expired.
+	// The time is taken before the check. With a later time, a value that is renewed just after the check would
+	// count as expired.
 	now := t.m.options.Wall()
 	if err := t.phase("check", func() error { return t.check(now) }); err != nil {
 		return nil, err
@@ -146,7 +147,7 @@ func (t *transaction) conclude() (*coord.TransactionResult, error) {
 		t.heldUp = true
 		return nil, nil
 	}
-	// A later check could miss that a key was written, deleted and collected.
+	// A check after the deadline could miss that a key was written and deleted, and the tombstone garbage-collected.
 	if !time.Now().Before(t.Deadline) {
 		return nil, cluster.AbandonError(t.ctx)
 	}
@@ -175,7 +176,7 @@ func (t *transaction) complete() bool {
 	return !slices.ContainsFunc(t.keys, func(k *key) bool { return !k.collected })
 }
 
-// trip returns the usual round trip. The first key stands for all.
+// trip returns the usual round-trip time to the replicas of the first key, as an estimate for all keys.
 func (t *transaction) trip() time.Duration {
 	name := ""
 	if len(t.keys) > 0 {
@@ -184,7 +185,7 @@ func (t *transaction) trip() time.Duration {
 	return t.m.store.Trip(t.Tenant, name)
 }
 
-// phase runs a part of the transaction, and records it in the trace.
+// phase runs a part of the transaction, and records the duration in the trace.
 func (t *transaction) phase(name string, run func() error) error {
 	if t.Trace == nil {
 		return run()

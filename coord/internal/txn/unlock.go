@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// unlockTries is how often a key is tried. An unlock can be repeated, because it acts only on its own lock.
+// unlockTries is how often the unlock of a key is tried. Repeats are safe: an unlock affects only one transaction's lock.
 const unlockTries = 2
 
 // unlocks are the unlocks of one transaction that are in flight.
@@ -21,7 +21,7 @@ type unlocks struct {
 	tenant  string
 	id      coord.TransactionID
 	changes map[string]coord.Mutation
-	results chan unlockResult // has room for all
+	results chan unlockResult // results has room for one result per key.
 }
 
 type unlockResult struct {
@@ -30,7 +30,7 @@ type unlockResult struct {
 	err error
 }
 
-// startUnlocks queues the removal of a transaction's locks. Changes is nil unless it has committed.
+// startUnlocks queues the removal of a transaction's locks. changes is nil unless the transaction has committed.
 func (m *Manager) startUnlocks(tenant string, id coord.TransactionID, keys []string, changes map[string]coord.Mutation) *unlocks {
 	u := &unlocks{m.store, tenant, id, changes, make(chan unlockResult, len(keys))}
 	for _, key := range keys {
@@ -53,7 +53,7 @@ func (u *unlocks) start(key string, try int) {
 	}, func(_ coord.UpdateResult, err error) { u.results <- unlockResult{key, try, err} })
 }
 
-// await waits for all unlocks, and returns the error of one that has failed.
+// await waits for all unlocks. If any unlock has failed, await returns the last failure.
 func (u *unlocks) await(ctx context.Context) (failure error) {
 	for left := cap(u.results); left > 0; {
 		select {
@@ -70,7 +70,7 @@ func (u *unlocks) await(ctx context.Context) (failure error) {
 	return failure
 }
 
-// apply unlocks the keys that a commit changes.
+// apply applies the changes of a commit to the keys that still have the commit's lock, and unlocks the keys.
 func (m *Manager) apply(ctx context.Context, tenant string, commit *entry) error {
 	changes, err := commit.changesOf(commit.id)
 	if err != nil {

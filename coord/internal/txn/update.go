@@ -32,13 +32,13 @@ func (m *Manager) callBackLater(req coord.UpdateRequest, blocked coord.UpdateRes
 	callback(m.updateLater(context.Background(), req, blocked))
 }
 
-// updateLater repeats an operation that was blocked, and so has had no effect.
+// updateLater waits for the key, and repeats an operation that was blocked. A blocked operation has had no effect.
 func (m *Manager) updateLater(ctx context.Context, req coord.UpdateRequest, result coord.UpdateResult) (_ coord.UpdateResult, err error) {
 	m.count(&m.stats.Waits, 1)
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	req.Since = coord.NewSince(m.options.Wall())
-	req.Trace = nil // it ends with the first operation
+	req.Trace = nil // The trace has ended with the first try.
 	for began := time.Now(); result.Blocked; {
 		if err := m.await(ctx, address{req.Tenant, req.Key}, waiter{lock: result.Lock, since: req.Since, began: began}); err != nil {
 			return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}

@@ -9,24 +9,24 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// abortAfter is how long a transaction may keep others waiting.
+// abortAfter is how long a transaction may keep other requests waiting before being aborted.
 const abortAfter = time.Second
 
-// verdict is what this coordinator knows about the end of a transaction. The waits for its
-// keys share it, so that they do not all read the record. waits.mu protects what changes.
+// verdict is what this coordinator knows about the end of a transaction. The waits for the transaction's keys share
+// one verdict, so that only one wait reads the record. waits.mu guards the fields that change.
 type verdict struct {
 	lock  *coord.Lock
-	found time.Time // the first of its locks
+	found time.Time // found is when the first lock of the transaction was found.
 	users int
 
 	asking  bool
 	asked   time.Time
-	failure error // of the last question
+	failure error // failure is the error of the last call of ask.
 	ended   bool
-	changes map[string]coord.Mutation // nil unless it has committed
+	changes map[string]coord.Mutation // changes is nil unless the transaction has committed.
 }
 
-// join returns the verdict for the lock that a wait has found, instead of an earlier one, which may be nil.
+// join returns the verdict for the lock that w has found, and leaves w's earlier verdict, which may be nil.
 func (ws *waits) join(earlier *verdict, w *wait, lock *coord.Lock) *verdict {
 	if earlier != nil && earlier.lock.ID == lock.ID {
 		return earlier
@@ -58,7 +58,7 @@ func (ws *waits) leave(v *verdict) {
 	}
 }
 
-// resolve removes the lock of the key if its transaction has ended, and ends one that takes too long.
+// resolve removes the key's lock if the lock's transaction has ended, and aborts a transaction that takes too long.
 func (w *wait) resolve(v *verdict, trip time.Duration) error {
 	m, age := w.m, time.Since(v.found)
 	if age < graceTrips*trip || mutant.Planted == mutant.WaitsForever {
@@ -83,7 +83,8 @@ func (w *wait) resolve(v *verdict, trip time.Duration) error {
 	return err
 }
 
-// ask finds out whether the transaction of a lock has ended, and returns its changes if it has committed.
+// ask finds out whether the transaction of a lock has ended, and returns the changes of a committed transaction.
+// If abort is set, an open transaction is aborted.
 func (m *Manager) ask(ctx context.Context, tenant string, lock *coord.Lock, abort bool) (changes map[string]coord.Mutation, ended bool, err error) {
 	if abort && mutant.Planted != mutant.NoAbort {
 		changes, err = m.abort(ctx, tenant, lock)

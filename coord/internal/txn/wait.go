@@ -17,44 +17,44 @@ import (
 )
 
 const (
-	// maxWaits limits the keys that are polled. A tenant gets only as many as stay free for the others.
+	// maxWaits limits the keys that are polled. One tenant may use only as many waits as stay free for other tenants.
 	maxWaits = 1 << 15
-	// maxFailures is after how many failures in a row a key is not polled any more, unless a request waits.
+	// maxFailures is the number of failures in a row after which polling of a key stops, unless a request waits.
 	maxFailures = 3
 	maxPause    = 100 * time.Millisecond
 )
 
 type address struct{ tenant, key string }
 
-// waits holds the keys whose locks or claims this coordinator waits for.
+// waits holds the keys on which this coordinator waits for a lock or for another request's priority to end.
 type waits struct {
-	mu       sync.Mutex // also protects the waits and verdicts
+	mu       sync.Mutex // mu also guards each wait and verdict.
 	byKey    map[address]*wait
-	ofTenant map[string]int // the number of its keys
+	ofTenant map[string]int // ofTenant counts each tenant's keys in byKey.
 	verdicts map[coord.TransactionID]*verdict
 	running  sync.WaitGroup
 }
 
-// wait polls one key for all requests that wait for it. It outlives them, or clients with short
-// deadlines would never see the lock of a dead coordinator removed.
+// wait polls one key for all requests that wait for the key. The wait outlives the requests, or clients with short
+// deadlines would never get the lock of a dead coordinator removed.
 type wait struct {
 	address
 	m       *Manager
-	wake    chan struct{} // capacity 1
+	wake    chan struct{} // wake receives a token when the first request begins to wait.
 	waiters map[*waiter]struct{}
 
-	followed coord.TransactionID // the lock that it must outlive
-	found    time.Time           // that lock
-	news     bool                // followed has changed since the poll began
-	failure  error               // of the last attempt to end a transaction
+	followed coord.TransactionID // Polling goes on until the lock of transaction followed is gone.
+	found    time.Time           // found is when the lock of followed was found.
+	news     bool                // news is set if followed has changed since the poll began.
+	failure  error               // failure is the error of the last attempt to end a transaction.
 }
 
 // waiter is a request that waits for a key.
 type waiter struct {
-	lock  coord.TransactionID // that it has met; zero for a claim
-	since coord.Since         // of a conditional operation; 0 for a read
+	lock  coord.TransactionID // lock is the lock that the request has met, or zero if a priority blocks the request.
+	since coord.Since         // A conditional operation has its start time in since. A read has 0.
 	began time.Time
-	free  chan struct{} // closed when it may try again
+	free  chan struct{} // free is closed when the request may try again.
 }
 
 func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
@@ -68,10 +68,10 @@ func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
 func (m *Manager) Follow(tenant, key string, lock coord.TransactionID) {
 	m.waits.mu.Lock()
 	defer m.waits.mu.Unlock()
-	_, _ = m.waitFor(address{tenant, key}, lock) // whoever needs the key follows it again
+	_, _ = m.waitFor(address{tenant, key}, lock) // Errors do not matter: the next request for the key starts a wait.
 }
 
-// waitFor returns the wait of a key. The lock may be zero. waits.mu is held.
+// waitFor returns the wait of a key, and starts the wait if necessary. lock may be zero. The caller holds waits.mu.
 func (m *Manager) waitFor(a address, lock coord.TransactionID) (*wait, error) {
 	w := m.waits.byKey[a]
 	switch {
@@ -92,7 +92,7 @@ func (m *Manager) waitFor(a address, lock coord.TransactionID) (*wait, error) {
 	return w, nil
 }
 
-// await waits until a request may try its key again.
+// await blocks until a request may try the key again.
 func (m *Manager) await(ctx context.Context, a address, request waiter) error {
 	request.free = make(chan struct{})
 	m.waits.mu.Lock()
@@ -130,12 +130,12 @@ var errLocked = fmt.Errorf("%w: transactions have held the key until the deadlin
 // run polls the key until nobody waits, and the followed lock is gone.
 func (w *wait) run() {
 	m := w.m
-	var current *verdict // of the lock that was found last
+	var current *verdict // current is the verdict for the lock that was found last.
 	defer func() { m.waits.leave(current) }()
 	for failures := 0; ; {
 		trip := m.store.Trip(w.tenant, w.key)
 		longest := trip
-		if current != nil { // a lock that has lasted long is unlikely to go in a moment
+		if current != nil { // A lock that has lasted long is unlikely to go soon.
 			longest = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
 		}
 		if w.unattended() {
@@ -168,8 +168,8 @@ func (w *wait) unattended() bool {
 	return len(w.waiters) == 0
 }
 
-// beginPoll returns the options of the next read. It claims the key for the oldest conditional
-// operation, if that has waited long enough.
+// beginPoll returns the options of the next read. The read claims priority for the oldest waiting conditional
+// operation, if that operation has waited long enough.
 func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	w.m.waits.mu.Lock()
 	defer w.m.waits.mu.Unlock()
@@ -183,8 +183,8 @@ func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	return options
 }
 
-// endPoll frees the requests that the key no longer holds up, or all if the poll has failed, so that they
-// get their own errors. It reports whether the wait goes on.
+// endPoll frees the requests that the key no longer blocks. After a failed poll all requests are freed, so that each
+// request gets its own error. The result reports whether the wait goes on.
 func (w *wait) endPoll(head *coord.ReadResult, err error, failures int) bool {
 	ws := &w.m.waits
 	ws.mu.Lock()
