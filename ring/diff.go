@@ -5,12 +5,11 @@ import (
 	"slices"
 )
 
-// Range is a span of tokens that all have the same replicas in two rings.
+// Range is a span of tokens that share one replica list in the old ring, and one replica list in the new ring.
 type Range struct {
 	Span
-	// Old and New are the replicas in the two rings, in order of preference,
-	// as indexes into Ring.Nodes. There may be fewer than requested, if a ring
-	// has fewer nodes.
+	// Old and New are the replicas in the two rings, in order of preference, as indexes into Ring.Nodes.
+	// A ring with too few nodes yields fewer replicas than requested.
 	Old, New []uint32
 }
 
@@ -25,7 +24,7 @@ func Ranges(r *Ring, rf int, next *Ring, nextRF int) []Range {
 	for _, v := range next.vnodes {
 		bounds = append(bounds, v.token)
 	}
-	// Tokens after the last virtual node belong to the first one.
+	// Tokens after the last virtual node wrap around to the first virtual node.
 	bounds = append(bounds, ^Token(0))
 	slices.SortFunc(bounds, func(a, b Token) int { return cmp.Compare(a, b) })
 	bounds = slices.Compact(bounds)

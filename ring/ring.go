@@ -1,13 +1,12 @@
 // Package ring places keys on storage nodes by consistent hashing (Karger et
-// al., "Consistent Hashing and Random Trees", 1997). Its values are immutable:
-// a membership change makes a new Ring. All methods are safe for concurrent
-// use.
+// al., "Consistent Hashing and Random Trees", 1997). A Ring is immutable:
+// a membership change makes a new Ring. All methods are safe for concurrent use.
 //
 // The placement is shared with existing PairDB clusters and must not change.
 // Tokens are the first 8 bytes of SHA-256 (token.go). The replicas of a key
-// are the first nodes in distinct zones clockwise from its token, including a
+// are the first nodes in distinct zones clockwise from the key's token, including a
 // virtual node with exactly that token. If there are fewer zones than replicas,
-// the next distinct nodes follow. Nodes without a zone share one.
+// the next distinct nodes follow. All nodes without a zone count as one zone.
 package ring
 
 import (
@@ -17,8 +16,8 @@ import (
 	"slices"
 )
 
-// DefaultVirtualNodes is the usual number of virtual nodes of a node.
-// MaxVirtualNodes is the greatest number. Each takes 16 bytes of memory.
+// DefaultVirtualNodes and MaxVirtualNodes are the default and the maximum number of virtual nodes
+// of one storage node. Each virtual node takes 16 bytes of memory.
 const (
 	DefaultVirtualNodes = 150
 	MaxVirtualNodes     = 4096
@@ -27,7 +26,7 @@ const (
 // ErrInvalidNode is wrapped by every error of New about a node.
 var ErrInvalidNode = errors.New("invalid ring node")
 
-// Node is a member of a ring. VirtualNodes is its weight, from 1 to
+// Node is a member of a ring. VirtualNodes is the node's weight, from 1 to
 // MaxVirtualNodes. Nodes in a zone may fail together. Zone may be empty.
 type Node struct {
 	ID           string
@@ -38,14 +37,12 @@ type Node struct {
 // Ring maps tokens to nodes. The zero Ring has no nodes.
 type Ring struct {
 	epoch  uint64
-	nodes  []Node   // sorted by ID; vnode.node and all returned indexes refer to it
-	zone   []uint32 // of each node; equal zones have equal numbers
+	nodes  []Node   // nodes is sorted by ID. All node indexes refer to this slice.
+	zone   []uint32 // zone[i] is a number that identifies the zone of nodes[i].
 	zones  int
 	vnodes []vnode
-	// starts[b] is the index of the first vnode whose token has top bits of at
-	// least b. A lookup searches one bucket instead of the whole ring. Tokens
-	// are hashes and evenly distributed, so a bucket contains one or two of
-	// them.
+	// starts[b] is the index of the first vnode whose token has top bits of at least b. A lookup searches one
+	// such bucket instead of the whole ring. Tokens are evenly distributed, so a bucket has one or two vnodes.
 	starts []uint32
 	shift  uint
 }
@@ -55,8 +52,7 @@ type vnode struct {
 	node  uint32
 }
 
-// New builds the ring of an epoch. Nodes may be in any order, and are copied.
-// It fails with ErrInvalidNode.
+// New builds the ring of an epoch, or fails with ErrInvalidNode. Nodes may be in any order, and are copied.
 func New(epoch uint64, nodes []Node) (*Ring, error) {
 	r := &Ring{epoch: epoch, nodes: slices.Clone(nodes)}
 	slices.SortFunc(r.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
@@ -81,8 +77,7 @@ func New(epoch uint64, nodes []Node) (*Ring, error) {
 		}
 	}
 	slices.SortFunc(r.vnodes, func(a, b vnode) int {
-		// Nodes are sorted by ID, so every coordinator orders equal tokens in
-		// the same way.
+		// Nodes are sorted by ID, so every coordinator orders equal tokens in the same way.
 		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.node, b.node))
 	})
 	r.index()
@@ -119,19 +114,17 @@ func (r *Ring) index() {
 	}
 }
 
-// Epoch returns the number of the ring. Each change increments it.
+// Epoch returns the ring's version number, which each membership change increments.
 func (r *Ring) Epoch() uint64 { return r.epoch }
 
-// Nodes returns the members, sorted by ID. The caller must not change the
-// slice.
+// Nodes returns the members, sorted by ID. The caller must not change the slice.
 func (r *Ring) Nodes() []Node { return r.nodes }
 
 // Len returns the number of members.
 func (r *Ring) Len() int { return len(r.nodes) }
 
-// Replicas appends the nodes that hold token to dst and returns it. They are
-// indexes into Nodes, in order of preference. There are rf of them, or fewer
-// if the ring has fewer members. It allocates only if dst lacks capacity.
+// Replicas appends the rf nodes that hold token to dst, as indexes into Nodes, in order of preference.
+// A ring with fewer than rf members yields all members. Replicas allocates only if dst lacks capacity.
 func (r *Ring) Replicas(dst []uint32, token Token, rf int) []uint32 {
 	want := min(rf, len(r.nodes))
 	if want <= 0 {
@@ -143,7 +136,7 @@ func (r *Ring) Replicas(dst []uint32, token Token, rf int) []uint32 {
 }
 
 // choose appends nodes, clockwise from a virtual node, until dst[chosen:] has
-// the wanted length. With apart, it skips nodes in zones that were chosen.
+// the wanted length. If apart is set, choose skips nodes whose zone is already chosen.
 func (r *Ring) choose(dst []uint32, chosen, vnode, want int, apart bool) []uint32 {
 	for left := len(r.vnodes); left > 0 && len(dst)-chosen < want; left-- {
 		if vnode == len(r.vnodes) {
@@ -158,9 +151,8 @@ func (r *Ring) choose(dst []uint32, chosen, vnode, want int, apart bool) []uint3
 	return dst
 }
 
-// successor returns the index of the first virtual node at or after token. If
-// there is none, it returns len(vnodes), which stands for the first virtual
-// node.
+// successor returns the index of the first virtual node at or after token. After the last virtual node,
+// the result is len(vnodes), which stands for index 0.
 func (r *Ring) successor(token Token) int {
 	bucket := uint64(token) >> r.shift
 	lo, hi := r.starts[bucket], r.starts[bucket+1]

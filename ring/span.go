@@ -5,8 +5,7 @@ import (
 	"slices"
 )
 
-// Span contains the tokens from First to Last, both included. It never wraps
-// around the end of the ring.
+// Span contains the tokens from First to Last, both included. A span never wraps around the end of the ring.
 type Span struct{ First, Last Token }
 
 // Everything returns the span of all tokens.
@@ -29,8 +28,8 @@ func Share(spans []Span) (share float64) {
 	return share
 }
 
-// Union returns sorted, disjoint spans with all tokens of the given ones. If that takes more
-// than limit spans, the last one also covers the gaps between the rest.
+// Union merges spans into at most limit sorted, disjoint spans. If an exact union needs more spans,
+// the last span of the result also covers the gaps between the remaining spans.
 func Union(spans []Span, limit int) (union []Span) {
 	for _, s := range slices.SortedFunc(slices.Values(spans), func(a, b Span) int { return cmp.Compare(a.First, b.First) }) {
 		if last := len(union) - 1; last >= 0 && (len(union) >= limit || union[last].Overlaps(s)) {

@@ -6,20 +6,18 @@ import (
 	"strconv"
 )
 
-// Token is a position on the ring. The ring covers the whole range of uint64
-// and wraps at its end.
+// Token is a position on the ring. The ring covers the whole range of uint64 and wraps around.
 type Token uint64
 
-// tokenBuffer is the size of the hash input for most keys, which is kept on
-// the stack. Longer inputs (up to 256 bytes of tenant and 1 KiB of key) use
-// the larger buffer.
+// The hash input is built in a stack buffer. tokenBuffer fits most keys, and tokenBufferLarge fits the
+// longest valid input: 256 bytes of tenant and 1 KiB of key.
 const (
 	tokenBuffer      = 192
 	tokenBufferLarge = 1536
 )
 
 // KeyToken returns the token of a tenant's key: the first 8 bytes, big-endian,
-// of SHA-256 over tenant + ":" + key. It does not allocate for valid keys.
+// of SHA-256 over tenant + ":" + key. KeyToken does not allocate for valid keys.
 func KeyToken(tenant, key string) Token {
 	size := len(tenant) + 1 + len(key)
 	if size <= tokenBuffer {

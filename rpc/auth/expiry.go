@@ -16,10 +16,10 @@ const (
 	// shortLived is the longest lifetime of a token that Expiries omits. People use such
 	// tokens for a session, and programs renew them without help.
 	shortLived = 24 * time.Hour
-	// A token is in use for inUse after it was noted, and is noted once per noteInterval.
+	// A token counts as in use for inUse after the last recorded use. A use is recorded once per noteInterval.
 	inUse        = 15 * time.Minute
 	noteInterval = time.Minute
-	// maxHolders limits the length of Expiries, and maxHolderBytes each text in it.
+	// maxHolders limits the length of Expiries, and maxHolderBytes limits each string in a Holder.
 	maxHolders     = 100
 	maxHolderBytes = 64
 )
@@ -27,11 +27,11 @@ const (
 // Term says when a token expires.
 type Term struct {
 	Expires time.Time
-	// Lifetime is the time from iat or nbf to exp. Without both, it is the longest Duration.
+	// Lifetime is the time from the claim iat or nbf to exp. If both claims are missing, Lifetime is the longest Duration.
 	Lifetime time.Duration
 }
 
-// ReadTerm returns the term of a token without verifying it. It is for the token's holder.
+// ReadTerm returns when a token expires, without verifying the token. A client uses ReadTerm on its own token.
 func ReadTerm(token string) (Term, error) {
 	claims := jwt.MapClaims{}
 	if _, _, err := jwt.NewParser().ParseUnverified(token, claims); err != nil {
@@ -45,7 +45,7 @@ func termOf(claims jwt.MapClaims) (Term, error) {
 	if err != nil || expires == nil {
 		return Term{}, ErrClaims
 	}
-	issued, _ := claims.GetIssuedAt() // an invalid claim counts as absent
+	issued, _ := claims.GetIssuedAt() // An invalid claim counts as absent.
 	begins, _ := claims.GetNotBefore()
 	if start := cmp.Or(issued, begins); start != nil {
 		return Term{expires.Time, expires.Sub(start.Time)}, nil
@@ -53,7 +53,7 @@ func termOf(claims jwt.MapClaims) (Term, error) {
 	return Term{expires.Time, math.MaxInt64}, nil
 }
 
-// longLived reports whether somebody has to remember to renew the token.
+// longLived reports whether the token lives longer than shortLived, so that a person probably has to renew the token.
 func (t Term) longLived(now time.Time) bool {
 	if t.Lifetime == math.MaxInt64 {
 		return t.Expires.Sub(now) > shortLived
@@ -61,12 +61,12 @@ func (t Term) longLived(now time.Time) bool {
 	return t.Lifetime > shortLived
 }
 
-// Holder is what a token has in common with its renewals. The texts are valid UTF-8, and
-// may be empty or shortened.
+// Holder identifies who uses a token, by the claims that stay the same when the token is renewed.
+// The strings are valid UTF-8, and may be empty or truncated.
 type Holder struct {
 	Subject string
-	Role    string // AdminRole or StorageRole
-	Tenants string // with commas between
+	Role    string // Role is AdminRole, StorageRole or empty.
+	Tenants string // Tenants is a comma-separated list.
 }
 
 func (p *Principal) holder() Holder {
@@ -81,7 +81,7 @@ func (p *Principal) holder() Holder {
 	return h
 }
 
-// Expiry is the token that expires first among those that a holder uses.
+// Expiry describes the earliest-expiring token that a holder uses.
 type Expiry struct {
 	Holder
 	Term
@@ -91,7 +91,7 @@ type Expiry struct {
 func (e Expiry) stale(now time.Time) bool { return now.Sub(e.noted) > inUse }
 
 // Expiries lists the holders of tokens that live for more than a day, and were accepted in
-// the last 15 minutes. It keeps the 100 that expire first, and returns them in that order.
+// the last 15 minutes. The list has at most the 100 tokens that expire first, in order of expiry.
 func (v *Verifier) Expiries() []Expiry { return v.expiries.list(v.opts.Now()) }
 
 // expiries remembers the long-lived tokens in use.
@@ -100,7 +100,7 @@ type expiries struct {
 	holders map[Holder]Expiry
 }
 
-// use records that a token was accepted. Most calls only read one word.
+// use records that a token was accepted. Most calls cost only one atomic load.
 func (x *expiries) use(p *Principal, now time.Time) {
 	if !p.longLived {
 		return
@@ -114,7 +114,7 @@ func (x *expiries) use(p *Principal, now time.Time) {
 func (x *expiries) note(e Expiry) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	// A renewed token must not hide the old one while some instance still uses that.
+	// A renewed token must not hide the old token while some instance still uses the old token.
 	if old, ok := x.holders[e.Holder]; ok && old.Expires.Before(e.Expires) && !old.stale(e.noted) {
 		return
 	}

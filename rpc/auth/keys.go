@@ -16,8 +16,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// Key is a verification key in a file. The file is PEM. For HS algorithms it contains
-// the bytes of the secret.
+// Key names a file with a verification key. The file is PEM, or the raw secret for an HS algorithm.
 type Key struct {
 	ID        string
 	Algorithm string
@@ -42,15 +41,14 @@ var curves = map[string]int{"ES256": 256, "ES384": 384, "ES512": 521}
 
 // keySet is a set of keys that were read together.
 type keySet struct {
-	keys map[string]verificationKey // by id
+	keys map[string]verificationKey // keys is indexed by key id.
 }
 
-// verificationKey is a key with its only algorithm. A token that names another
-// algorithm is rejected.
+// verificationKey is a key that is bound to one algorithm. A token that names another algorithm is rejected.
 type verificationKey struct {
 	id        string
 	algorithm string
-	key       any // []byte, *rsa.PublicKey, *ecdsa.PublicKey or ed25519.PublicKey
+	key       any // key is a []byte, *rsa.PublicKey, *ecdsa.PublicKey or ed25519.PublicKey.
 }
 
 // find returns the key with an id. The empty id stands for the only key of a set.
@@ -80,7 +78,6 @@ func (s *keySet) add(k verificationKey) error {
 	return nil
 }
 
-// readKeys reads all key files.
 func readKeys(keys []Key, jwks string) (*keySet, error) {
 	s := &keySet{keys: map[string]verificationKey{}}
 	for _, k := range keys {
@@ -114,7 +111,7 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// readKey reads a key file. Its errors never quote the file.
+// readKey reads a key file. Errors never quote the file's content.
 func readKey(k Key) (any, error) {
 	text, err := readFile(k.File)
 	if err != nil {
@@ -146,7 +143,7 @@ func readKey(k Key) (any, error) {
 	return nil, fmt.Errorf("it is PEM of another kind, want PUBLIC KEY or CERTIFICATE")
 }
 
-// fits fails if key is not for algorithm, or too weak.
+// fits returns an error if key has the wrong type for algorithm, or is too weak.
 func fits(algorithm string, key any) error {
 	switch key := key.(type) {
 	case []byte:
@@ -190,7 +187,7 @@ func (s *keySet) addSet(path string) error {
 	for i, raw := range set.Keys {
 		var k jose.JSONWebKey
 		if err := json.Unmarshal(raw, &k); err != nil {
-			return fmt.Errorf("key %d has an unknown type", i+1) // err may quote the key
+			return fmt.Errorf("key %d has an unknown type", i+1) // err is left out, because err may quote the key.
 		}
 		if k.Use != "" && k.Use != "sig" {
 			continue
@@ -205,8 +202,7 @@ func (s *keySet) addSet(path string) error {
 	return nil
 }
 
-// usualAlgorithm returns the algorithm of a key in a set that does not name it. For a
-// secret there is none.
+// usualAlgorithm returns the default algorithm for a JSON Web Key without "alg". A shared secret has no default.
 func usualAlgorithm(key any) string {
 	switch key := key.(type) {
 	case *rsa.PublicKey:

@@ -1,4 +1,4 @@
-// Package auth verifies bearer tokens (JWT). A valid token names its subject and says
+// Package auth verifies bearer tokens (JWT). A valid token names a subject and says
 // which tenants the subject may access. The package does not depend on a protocol.
 package auth
 
@@ -17,26 +17,26 @@ const AdminRole = "admin"
 // StorageRole is the role that may only register storage nodes.
 const StorageRole = "storage"
 
-// NodeClaim limits StorageRole to some storage nodes. It is a string or a list of ids.
+// NodeClaim is the claim that limits StorageRole to some storage nodes. The claim is a node id or a list of ids.
 const NodeClaim = "node_id"
 
-// Principal is the caller that a token names. It is safe for concurrent use.
+// Principal is the caller that a token names. A Principal is safe for concurrent use.
 type Principal struct {
-	Subject string // of the token; may be empty
-	KeyID   string // of the key that signed the token
+	Subject string // Subject is the token's sub claim, and may be empty.
+	KeyID   string // KeyID identifies the key that signed the token.
 	tenants []string
 	all     bool
 	admin   bool
 	storage bool
-	nodes   []string  // of NodeClaim
-	anyNode bool      // the token has no NodeClaim
-	from    time.Time // nbf minus the leeway; zero if the token has no nbf
-	until   time.Time // exp plus the leeway
+	nodes   []string  // nodes are the ids in NodeClaim.
+	anyNode bool      // anyNode is set if the token has no NodeClaim.
+	from    time.Time // The token is valid from this time: nbf minus the leeway, or zero without nbf.
+	until   time.Time // The token is valid until this time: exp plus the leeway.
 	keys    *keySet
 
 	term      Term
 	longLived bool
-	noted     atomic.Int64 // the interval in which expiries last noted the token
+	noted     atomic.Int64 // noted is the number of the last noteInterval in which a use was recorded.
 }
 
 // May reports whether the principal may access a tenant's data.
@@ -53,8 +53,7 @@ func (p *Principal) MayJoin(node string) bool {
 	return p.storage && (p.anyNode || slices.Contains(p.nodes, node))
 }
 
-// OnlyTenant returns the tenant whose data the principal may access, if the token names
-// exactly one.
+// OnlyTenant returns the principal's tenant if the token names exactly one tenant, and otherwise "".
 func (p *Principal) OnlyTenant() string {
 	if p.all || len(p.tenants) != 1 {
 		return ""

@@ -14,8 +14,7 @@ import (
 	"github.com/maypok86/otter/v2"
 )
 
-// The errors of Verify. They contain nothing from the token, so that they can be sent
-// to the caller.
+// Verify returns the following errors. The errors quote nothing from the token, and may be sent to the caller.
 var (
 	ErrMalformed   = errors.New("the token is malformed")
 	ErrSignature   = errors.New("invalid token signature, or unknown key or algorithm")
@@ -29,25 +28,24 @@ var (
 // MaxTokenBytes is the size limit of a token.
 const MaxTokenBytes = 8 << 10
 
-// maxCached is how many valid tokens are cached. Their signatures are not verified
-// again for every request.
+// maxCached is how many valid tokens are cached, so that a signature is not verified for every request.
 const maxCached = 10_000
 
 // Options say which tokens are valid. A zero field takes the default in brackets.
 type Options struct {
-	Issuer, Audience string // required in a token; empty: not checked
+	Issuer, Audience string // A token must match Issuer and Audience. An empty field is not checked.
 	Leeway           time.Duration
-	TenantClaim      string // [tenant_id]
-	RolesClaim       string // [roles]
+	TenantClaim      string // TenantClaim names the claim that lists the tenants [tenant_id].
+	RolesClaim       string // RolesClaim names the claim that lists the roles [roles].
 	Keys             []Key
 	JWKSFile         string
-	Now              func() time.Time // [time.Now]
+	Now              func() time.Time // Now is the clock [time.Now].
 }
 
-// Defaults of Options.
+// DefaultTenantClaim and DefaultRolesClaim are the claims that are read unless Options names other claims.
 const DefaultTenantClaim, DefaultRolesClaim = "tenant_id", "roles"
 
-// Verifier verifies tokens. It is safe for concurrent use.
+// Verifier verifies tokens, and is safe for concurrent use.
 type Verifier struct {
 	opts   Options
 	parser *jwt.Parser
@@ -56,7 +54,7 @@ type Verifier struct {
 	expiries expiries
 }
 
-// state is a set of keys with a cache of the tokens that they have verified.
+// state is a set of keys, with a cache of the tokens that were verified against this set.
 type state struct {
 	keys *keySet
 	good *otter.Cache[[sha256.Size]byte, *Principal]
@@ -108,10 +106,9 @@ func (v *Verifier) Reload() error {
 	return nil
 }
 
-// Verify returns the caller that a valid token names. It fails with one of the errors
-// of this package.
+// Verify returns the caller that a valid token names, or one of the errors of this package.
 //
-// Valid tokens are cached under their digest. The time of a lookup therefore does not
+// Valid tokens are cached by SHA-256 digest. The time of a lookup therefore does not
 // show how much of a guessed token is right.
 func (v *Verifier) Verify(token string) (*Principal, error) {
 	if len(token) > MaxTokenBytes {
@@ -131,7 +128,7 @@ func (v *Verifier) Verify(token string) (*Principal, error) {
 	return p, nil
 }
 
-// StillValid fails if the token of a principal has expired, or if its key was removed
+// StillValid fails if the token of a principal has expired, or if the signing key was removed
 // since Verify returned the principal.
 func (v *Verifier) StillValid(p *Principal, token string) error {
 	if p.keys == v.state.Load().keys {
@@ -158,8 +155,7 @@ func (v *Verifier) verify(keys *keySet, token string) (*Principal, error) {
 	claims := jwt.MapClaims{}
 	p := &Principal{keys: keys}
 	_, err := v.parser.ParseWithClaims(token, claims, func(t *jwt.Token) (any, error) {
-		// A verifier must reject tokens with critical extensions that it does not know.
-		// This one knows none.
+		// A verifier must reject tokens with unknown critical extensions, and this package knows no extension.
 		if _, critical := t.Header["crit"]; critical {
 			return nil, ErrMalformed
 		}

@@ -14,58 +14,54 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// cachedWeight is the memory in bytes that a key in a Cache is counted with in addition to
-// its name and value.
+// cachedWeight is the overhead in bytes that a Cache counts for each entry, besides the key and the value.
 const cachedWeight = 256
 
 // CacheOptions configure a Cache. A zero field takes the default in brackets.
 type CacheOptions struct {
-	Prefix string // of the keys to keep
-	// MaxAge is how old cached values may be [30 s]. Changes usually arrive within
-	// milliseconds. But the watch confirms only every 15 s that none is missing, and that
-	// confirmation lags by ten seconds. So a Cache with a limit below 25 s often has to read.
+	Prefix string // Prefix selects the keys to cache.
+	// MaxAge is how old cached values may be [30 s]. Changes usually arrive within milliseconds. But the
+	// watch confirms only every 15 s that no change is missing, and that confirmation lags by ten seconds.
+	// So a Cache with a MaxAge below 25 s often has to read from the cluster.
 	MaxAge time.Duration
-	// MaxBytes limits the memory of keys and values [64 MiB]. If they need more, those that
-	// were used last are kept. A value that needs more than a quarter of it is always read.
+	// MaxBytes limits the memory of keys and values [64 MiB]. The least recently used keys are evicted.
+	// A value that needs more than a quarter of MaxBytes is never cached.
 	MaxBytes int
-	Tenant   string // [Options.Tenant]
+	Tenant   string // Tenant owns the keys [Options.Tenant].
 }
 
-// Cache keeps keys with a prefix in memory and watches their changes. Its methods are safe
-// for concurrent use.
+// Cache keeps the keys with a prefix in memory, and watches the keys for changes. A Cache is safe for concurrent use.
 type Cache struct {
 	client *Client
 	opts   CacheOptions
 	cancel context.CancelFunc
 
 	mu       sync.Mutex
-	syncedAt time.Time                // all changes until then have arrived
-	listed   bool                     // all existing keys have arrived
-	evicted  bool                     // some of them are not in entries
-	entries  map[string]*list.Element // of *cached
-	recent   list.List                // the entries, last used first, and then those that were never used
+	syncedAt time.Time                // The watch has reported all changes made before syncedAt.
+	listed   bool                     // listed is set once the watch has reported all existing keys.
+	evicted  bool                     // evicted is set if eviction has removed an existing key from entries.
+	entries  map[string]*list.Element // Each element holds a *cached.
+	recent   list.List                // recent orders the entries for eviction, most recently used first.
 	bytes    int
-	reads    map[string]*cached // results of reads in progress, unless the key has changed since they began
+	reads    map[string]*cached // reads holds the reads in progress. A change of the key removes the read.
 }
 
-// cached is the entry of a key. If there is no value and the key is not absent, it must be
-// read.
+// cached is the entry of a key. If value is nil and absent is false, Get must read the key from the cluster.
 type cached struct {
 	key     string
 	value   []byte
 	absent  bool
-	expires time.Time // zero: never
+	expires time.Time // The zero time means that the value never expires.
 	version coord.ChangeID
-	written bool // by this client, and the watch has not reported it yet
-	// unversioned is set after a transaction, whose response has no versions. Until a read finds
-	// one, no report of the watch is known to be newer.
+	written bool // written is set from this client's write until the watch reports the write.
+	// unversioned is set after a transaction, whose response has no versions. Until a read finds the key's
+	// version, the cache cannot tell whether a change from the watch is newer than the transaction.
 	unversioned bool
 }
 
 func (e *cached) weight() int { return cachedWeight + len(e.key) + len(e.value) }
 
-// Cache returns a Cache, which fills in the background. Close must be called when it is no
-// longer needed.
+// Cache returns a Cache, which fills in the background. The caller must close the Cache.
 func (c *Client) Cache(opts CacheOptions) *Cache {
 	opts.Tenant = either(opts.Tenant, c.opts.Tenant)
 	opts.MaxAge, opts.MaxBytes = cmp.Or(opts.MaxAge, 30*time.Second), cmp.Or(opts.MaxBytes, 64<<20)
@@ -87,17 +83,17 @@ func (c *Cache) Close() {
 	c.client.caches.Store(new(slices.DeleteFunc(slices.Clone(*c.client.caches.Load()), func(x *Cache) bool { return x == c })))
 }
 
-// Age returns how old cached values may be at most: all changes that were committed before that
-// time are known. Until the existing keys have arrived, the age is more than a century.
+// Age returns an upper bound for the age of cached values: the cache knows all changes that were committed
+// longer ago. Until the existing keys have arrived, the age is more than a century.
 func (c *Cache) Age() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return time.Since(c.syncedAt)
 }
 
-// Get returns the value of a key, as Client.Get does. The caller must not change it. Get fails with
+// Get returns the value of a key, as Client.Get does. The caller must not change the value. Get fails with
 // ErrKeyNotFound if the key is absent. A missing or stale entry is read from a quorum. Get never
-// returns an older value than one that the same Client has written before.
+// returns a value that is older than an earlier write of the same Client.
 func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 	value, read := c.lookup(key)
 	if read == nil {
@@ -113,8 +109,8 @@ func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 	return found.Value, err
 }
 
-// lookup returns the value of a key, or nil if it is absent. If the key must be read, lookup
-// returns the place for the result.
+// lookup returns the cached value of a key, or nil for an absent key. If the key must be read from the
+// cluster, lookup returns an empty entry, which the caller fills and passes to learn.
 func (c *Cache) lookup(key string) (value []byte, read *cached) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,8 +132,8 @@ func (c *Cache) lookup(key string) (value []byte, read *cached) {
 	return nil, read
 }
 
-// learn stores the result of a read. The watch has reported no change since it began, but may still
-// report an earlier one.
+// learn stores the result of a read, unless the key has changed since the read began. The watch may still
+// report an earlier change.
 func (c *Cache) learn(read *cached) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,7 +164,7 @@ func (c *Cache) run(ctx context.Context) {
 				c.update(&u)
 			}
 		}
-		backoff.Sleep(ctx, reopenMax) // Get returns the errors of its reads
+		backoff.Sleep(ctx, reopenMax) // Watch errors are ignored, because Get then reads and reports the failure.
 	}
 }
 
@@ -183,12 +179,12 @@ func (c *Cache) update(u *WatchUpdate) {
 	}
 	c.evict()
 	c.listed = !u.Resync
-	if len(u.Changes) == 0 && !u.Resync { // nothing is missing
+	if len(u.Changes) == 0 && !u.Resync { // An empty update confirms that no change is missing.
 		c.syncedAt = time.Now().Add(-coord.WatchLag)
 	}
 }
 
-// reset forgets all keys, except that those that this client has just written must be read.
+// reset forgets all keys. A key that this client has just written keeps an entry that forces a read.
 func (c *Cache) reset() {
 	for _, at := range c.entries {
 		if e := at.Value.(*cached); e.written {
@@ -207,7 +203,7 @@ func (c *Cache) change(k *Change) {
 	e := &cached{key: k.Key, value: k.Value, expires: k.ExpiresAt, version: changeOf(k.Version)}
 	at := c.entries[k.Key]
 	switch {
-	case at != nil && (k.Version == "" || at.Value.(*cached).unversioned): // this may be from before the key was written
+	case at != nil && (k.Version == "" || at.Value.(*cached).unversioned): // The change may predate this client's write.
 		known := at.Value.(*cached)
 		c.store(&cached{key: k.Key, version: known.version, written: known.written, unversioned: known.unversioned})
 	case at != nil && older(e.version, at.Value.(*cached).version):
@@ -218,7 +214,7 @@ func (c *Cache) change(k *Change) {
 	}
 }
 
-// wrote makes Get read a key that this client has written, until the watch reports it.
+// wrote records a write by this client. Get then reads the key from the cluster until the watch reports the write.
 func (c *Cache) wrote(key, version string) {
 	if !strings.HasPrefix(key, c.opts.Prefix) {
 		return
@@ -228,7 +224,7 @@ func (c *Cache) wrote(key, version string) {
 	delete(c.reads, key)
 	e := &cached{key: clone(key), version: changeOf(version), written: true, unversioned: version == ""}
 	if at := c.entries[key]; at != nil && version != "" && !older(at.Value.(*cached).version, e.version) {
-		return // the watch was faster
+		return // The watch has already reported this write or a later change.
 	}
 	c.recent.MoveToFront(c.store(e))
 	c.evict()
@@ -264,13 +260,13 @@ func (c *Cache) evict() {
 	}
 }
 
-// changeOf returns the change that a version stands for, and the zero ChangeID if it is unknown.
+// changeOf parses a version. An empty or invalid version yields the zero ChangeID.
 func changeOf(version string) coord.ChangeID {
 	change, _ := coord.ParseChangeID(version)
 	return change
 }
 
-// older reports whether the change b of a key came after a.
+// older reports whether change a of a key precedes change b.
 func older(a, b coord.ChangeID) bool {
 	return a.Timestamp < b.Timestamp || a.Timestamp == b.Timestamp && a.Part < b.Part
 }

@@ -13,37 +13,35 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// operationWeight is the memory in bytes that an operation is counted with in addition
-// to its key and value.
+// operationWeight is the overhead in bytes that Options.MaxBytes counts for each operation.
 const operationWeight = 4 << 10
 
-// call is an operation: its request and, when done holds a token, its response.
-// Calls are reused.
+// call holds the request and the response of one operation. Calls are pooled and reused.
 type call struct {
 	kind           coordinatorpb.PipelineOperation_Kind
 	tenant, key    string
 	level          Level
 	value          []byte
 	idempotencyKey string
-	began          time.Time // of the current attempt
+	began          time.Time // began is when the current attempt started.
 	due            time.Time
-	full           bool // the caller also wants the clock and what else comes with the response
+	full           bool // full is set if the caller wants the response's metadata, such as the clock.
 	ttl            time.Duration
 	condition      *coordinatorpb.Condition
 	keepTTL        bool
 	raw            bool
 	valueType      string
-	expiresAt      int64             // Unix milliseconds; 0: see ttl
-	increment      *IncrementRequest // nil for other kinds of operations
-	unary          request           // sent instead of all this if it is not nil
-	traceparent    string            // W3C trace context of the caller; may be empty
-	sentOn         *pipeline         // of the current attempt; nil while the call is queued
+	expiresAt      int64             // expiresAt is in Unix milliseconds. If expiresAt is 0, ttl applies.
+	increment      *IncrementRequest // increment is nil for other kinds of operations.
+	unary          request           // A non-nil unary is sent as an RPC instead of a stream operation.
+	traceparent    string            // traceparent is the caller's W3C trace context, or empty.
+	sentOn         *pipeline         // sentOn is the stream of the current attempt, or nil while queued.
 
 	written WriteResult
 	found   ReadResult
-	number  int64 // after an increment
+	number  int64 // number is the result of an increment.
 	err     *Error
-	done    chan struct{} // capacity 1
+	done    chan struct{} // done receives one signal when the attempt has finished.
 }
 
 // request is an RPC that streams do not carry.
@@ -66,11 +64,10 @@ func (c *Client) release(done *call) {
 
 func (c *call) mutates() bool { return c.kind != coordinatorpb.PipelineOperation_KIND_READ }
 
-// check returns an error if the coordinator would certainly reject the operation.
-// Such an operation is not sent: a message that is too large for
-// gRPC would end the stream, and leave the operation in doubt.
+// check returns an error if the coordinator would certainly reject the operation. Such an operation is not
+// sent: a message that is too large for gRPC would end the stream, and leave the operation in doubt.
 func (c *call) check() *Error {
-	if c.ttl < 0 { // it might be rounded up to 0, which means never
+	if c.ttl < 0 { // Rounding could turn a negative TTL into 0, which means no expiry.
 		return invalid(true, fmt.Sprintf("TTL is %v, want at least 0", c.ttl))
 	}
 	mostKey := coord.MaxKeyBytes
@@ -96,11 +93,11 @@ func (c *call) check() *Error {
 	return nil
 }
 
-// repeatable reports whether the operation takes effect at most once, however often it
-// is sent.
+// repeatable reports whether the operation takes effect at most once, even if sent several times.
 func (c *call) repeatable() bool {
 	_, version := c.condition.GetTest().(*coordinatorpb.Condition_Version)
-	// Even with versions, a repeated transaction would not match, and that would pass for the response.
+	// A transaction needs an idempotency key even if it compares versions: a retry would fail the
+	// comparisons, and the caller would take that failure for the result.
 	_, transaction := c.unary.(*commitCall)
 	return c.idempotencyKey != "" || version || c.unary != nil && !transaction
 }
@@ -118,7 +115,7 @@ func (c *call) finish(err *Error) {
 	c.done <- struct{}{}
 }
 
-// weight is how many bytes the operation counts for while it is in flight.
+// weight returns the bytes that the operation counts against Options.MaxBytes.
 func (c *call) weight() int64 {
 	return int64(operationWeight + len(c.key) + len(c.value))
 }

@@ -5,13 +5,11 @@ import (
 	"strings"
 )
 
-// wrapped is what gRPC writes around the reason why it has no connection. Quotation
-// marks within the reason are escaped.
+// wrapped matches the text that gRPC puts around the cause of a failed connection. The cause has escaped quotes.
 var wrapped = regexp.MustCompile(`(?:last )?connection error: desc = "(?:transport: )?(?:Error while dialing: )?((?:[^"\\]|\\.)*)"`)
 
-// Cause returns the message of a gRPC status with only the reason of a connection that
-// failed, such as "dial tcp 127.0.0.1:50051: connect: connection refused".
-// It also shortens the error page of a proxy to its status.
+// Cause shortens the message of a gRPC status to the reason why a connection failed, such as
+// "dial tcp 127.0.0.1:50051: connect: connection refused". The error page of a proxy is shortened to the HTTP status.
 func Cause(message string) string {
 	if _, text, ok := proxyResponse(message); ok {
 		return text

@@ -25,8 +25,7 @@ const (
 	All    Level = "all"
 )
 
-// Client writes and reads keys through a coordinator. Its methods are safe for
-// concurrent use.
+// Client writes and reads keys through a coordinator. A Client is safe for concurrent use.
 type Client struct {
 	opts   Options
 	next   atomic.Uint32
@@ -35,18 +34,17 @@ type Client struct {
 
 	monitor monitor
 
-	ctx        context.Context // ends when the client is closed
+	ctx        context.Context // ctx ends when the client is closed.
 	cancel     context.CancelFunc
 	background sync.WaitGroup
 	names      []*name
 
-	mu     sync.Mutex // held to replace conns and caches
+	mu     sync.Mutex // mu serializes the replacement of conns and caches.
 	conns  atomic.Pointer[[]*conn]
 	caches atomic.Pointer[[]*Cache]
 }
 
-// New returns a client that uses existing connections. The caller closes them
-// after the client.
+// New returns a client that uses existing connections. The caller closes the connections after the client.
 func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 	opts, err := opts.complete()
 	if err != nil {
@@ -73,7 +71,7 @@ func newClient(opts Options) *Client {
 	return c
 }
 
-// replace changes which conns the client uses.
+// replace removes the old connections from the client's list, and appends the added connections.
 func (c *Client) replace(old, added []*conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,8 +92,7 @@ func (c *Client) Close() error {
 	return errors.Join(errs...)
 }
 
-// Put writes a value. The value may be empty, which differs from absent. It must
-// not be changed before Put returns.
+// Put writes a value. An empty value differs from an absent key. The caller must not change value until Put returns.
 func (c *Client) Put(ctx context.Context, key string, value []byte) error {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_WRITE, c.opts.Tenant, key, c.opts.Level)
 	call.value = value
@@ -104,8 +101,8 @@ func (c *Client) Put(ctx context.Context, key string, value []byte) error {
 	return asError(err)
 }
 
-// Get returns the value of a key. It fails with ErrKeyNotFound if the key is absent.
-// A collection comes as JSON; Read also returns its type.
+// Get returns the value of a key, or ErrKeyNotFound if the key is absent.
+// A Redis collection (hash, set, zset or list) is returned as JSON; Read also returns the type.
 func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, c.opts.Tenant, key, c.opts.Level)
 	err := c.do(ctx, call)
@@ -122,16 +119,15 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 	return asError(err)
 }
 
-// WriteRequest is a request to write a value or, if Delete is set, to delete the
-// key.
+// WriteRequest is a request to write a value or, if Delete is set, to delete the key.
 type WriteRequest struct {
 	Key    string
-	Value  []byte // must not be changed before Write returns
+	Value  []byte // Value must not be changed before Write returns.
 	Delete bool
 
-	// TTL is how long the value exists, rounded up to seconds. 0: until it is deleted.
+	// TTL is how long the value exists, rounded up to seconds. With 0, the value never expires.
 	TTL time.Duration
-	// KeepTTL makes the new value expire when the old one would have.
+	// KeepTTL gives the new value the expiry time of the old value.
 	KeepTTL bool
 	// ExpiresAt is when the value expires, with millisecond precision, instead of TTL. TTL
 	// is at most 10 years, and ExpiresAt is not limited before the year 2262.
@@ -140,21 +136,21 @@ type WriteRequest struct {
 	// write fails with ErrConditionNotMet, and Error.Current is the current value.
 	IfAbsent  bool
 	IfPresent bool
-	// IfVersion is a version that a read or write has returned. If it is empty, it is not set.
-	// A failed read returns an empty version, so check its error, or use PutIf or DeleteIf.
+	// IfVersion requires a version that a read or write has returned. An empty IfVersion is no condition.
+	// A failed read returns an empty version, so check the read's error, or use PutIf or DeleteIf.
 	IfVersion string
-	// Update, if set, is called with the current value and returns the new one. See
-	// Client.Update. Value, Delete and the conditions must not be set then.
+	// Update, if set, computes the new value from the current value, as in Client.Update.
+	// Value, Delete and the conditions must not be set together with Update.
 	Update func(old []byte) (new []byte, err error)
 
-	Tenant string // empty: Options.Tenant
-	Level  Level  // empty: Options.Level
-	// IdempotencyKey ensures that the write takes effect at most once, however
-	// often it is sent. If it is empty, see Options.IdempotentWrites. A repeated
-	// Update fails with ErrIdempotencyKeyConflict if the value has changed since.
+	Tenant string // Tenant defaults to Options.Tenant.
+	Level  Level  // Level defaults to Options.Level.
+	// IdempotencyKey ensures that the write takes effect at most once, even if sent several times.
+	// Options.IdempotentWrites fills in an empty IdempotencyKey. A repeated Update fails with
+	// ErrIdempotencyKeyConflict if the value has changed since the first Update.
 	IdempotencyKey string
 
-	// Raw is the same as in ReadRequest. With it, Type may say that Value is a collection.
+	// Raw has the same meaning as ReadRequest.Raw. With Raw, Type may declare that Value is a collection.
 	Raw  bool
 	Type string
 }
@@ -162,9 +158,9 @@ type WriteRequest struct {
 // WriteResult is the response to a write or delete that succeeded.
 type WriteResult struct {
 	Clock     []ClockEntry
-	Replicas  int   // how many replicas have acknowledged it, as the level requires
-	Level     Level // as asked, or the default
-	Duplicate bool  // the response is that of an earlier request with the same idempotency key
+	Replicas  int   // Replicas is how many acknowledgements the consistency level required.
+	Level     Level // Level is the requested consistency level, or the coordinator's default.
+	Duplicate bool  // Duplicate is set if an earlier request with the same idempotency key produced this result.
 	Version   string
 }
 
@@ -174,8 +170,7 @@ type ClockEntry struct {
 	Counter     int64
 }
 
-// Write is like Put, Delete, Create, PutIf, DeleteIf and Update, with all options and
-// the full response.
+// Write is like Put, Delete, Create, PutIf, DeleteIf and Update, with all options and the full response.
 func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, error) {
 	condition, invalid := req.condition()
 	if invalid != nil {
@@ -207,23 +202,22 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 // ReadRequest is a request for the value of a key.
 type ReadRequest struct {
 	Key    string
-	Tenant string // empty: Options.Tenant
-	Level  Level  // empty: Options.Level
-	// Raw is for tools that copy keys. Key is then a stored name in any database of the Redis
-	// protocol (package keyname), and a collection has its stored form (package collection).
+	Tenant string // Tenant defaults to Options.Tenant.
+	Level  Level  // Level defaults to Options.Level.
+	// Raw is for tools that copy keys. With Raw, Key is the stored name of a key in any Redis database (see
+	// package keyname), and a collection is returned in the stored encoding (see package collection).
 	Raw bool
 }
 
 // ReadResult is the response to a successful read.
 type ReadResult struct {
 	Value []byte
-	// Type is empty for a string. Otherwise it is hash, set, zset or list, and Value is the
-	// members of this collection as JSON.
+	// Type is empty for a string. Otherwise Type is hash, set, zset or list, and Value holds the members as JSON.
 	Type      string
 	Clock     []ClockEntry
-	UpdatedAt time.Time // with millisecond precision
+	UpdatedAt time.Time // UpdatedAt has millisecond precision.
 	Version   string
-	ExpiresAt time.Time // likewise; zero: never
+	ExpiresAt time.Time // ExpiresAt has millisecond precision, and is zero if the value never expires.
 }
 
 // Read is like Get, with all options and the full response.
@@ -269,12 +263,12 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	var caches []*Cache
 	if call.mutates() && call.unary == nil {
 		caches = *c.caches.Load()
-		call.full = call.full || len(caches) > 0 // they need the version
+		call.full = call.full || len(caches) > 0 // The caches need the written version.
 	}
-	var doubt *Error // of the first attempt whose outcome is unknown
+	var doubt *Error // doubt is the error of the first attempt whose outcome is unknown.
 	first := c.next.Add(1)
 	for attempt := 1; ; attempt++ {
-		err := c.attempt(ctx, call, first+uint32(attempt-1)) // a retry prefers another connection
+		err := c.attempt(ctx, call, first+uint32(attempt-1)) // Each retry prefers the next connection.
 		if err == nil {
 			c.budget.earn()
 			for _, cache := range caches {
@@ -298,7 +292,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	}
 }
 
-// attempt tries an operation once, preferably on the connection with an index.
+// attempt tries an operation once, preferably on the connection at index.
 func (c *Client) attempt(ctx context.Context, call *call, index uint32) *Error {
 	cn, err := c.pick(ctx, call, index)
 	if err != nil {
@@ -313,8 +307,8 @@ func (c *Client) attempt(ctx context.Context, call *call, index uint32) *Error {
 	return err
 }
 
-// pick chooses the connection of every operation and RPC. It begins at index first, and prefers
-// connections that work to those that are avoided, and these to those that are down.
+// pick chooses the connection for an operation or RPC, searching from index first. The order of preference is:
+// a working connection, a connection that the monitor avoids, a connection that is down.
 func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Error) {
 	conns := *c.conns.Load()
 	if len(conns) == 0 {

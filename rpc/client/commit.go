@@ -12,17 +12,17 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// TransactRequest is a transaction: if all comparisons hold, Then runs, and otherwise Otherwise. It names
-// at most 1,000 keys, whose values have at most 32 MiB, and stores at most 8 MiB.
+// TransactRequest is a transaction: Then runs if all comparisons hold, and Otherwise runs if not.
+// A transaction names at most 1,000 keys, whose values have at most 32 MiB, and stores at most 8 MiB.
 type TransactRequest struct {
 	Compare         []Comparison
 	Then, Otherwise []Step
-	Tenant          string // empty: Options.Tenant
-	// IdempotencyKey is the same as in WriteRequest, except that it belongs to the whole tenant.
+	Tenant          string // Tenant defaults to Options.Tenant.
+	// IdempotencyKey works as in WriteRequest, but must be unique in the whole tenant, not only for one key.
 	IdempotencyKey string
 }
 
-// Comparison tests a key as it is before all steps. IfAbsent, IfPresent, IfVersion and IfValue return one.
+// Comparison tests a key before any step runs. IfAbsent, IfPresent, IfVersion and IfValue create comparisons.
 type Comparison struct{ message *coordinatorpb.Comparison }
 
 // IfAbsent holds if the key has no value.
@@ -56,19 +56,19 @@ const (
 	StepIncrement = StepKind(coordinatorpb.Step_KIND_INCREMENT)
 )
 
-// Step is a part of a transaction. It sees the changes of the steps before it. Its fields are the same
-// as in WriteRequest and IncrementRequest.
+// Step is one operation of a transaction. A step sees the changes of earlier steps. The fields have the same
+// meaning as in WriteRequest and IncrementRequest.
 type Step struct {
 	Kind StepKind
 	Key  string
-	TTL  time.Duration // of a write or increment
+	TTL  time.Duration // TTL applies to StepWrite and StepIncrement.
 
-	// Of a write.
+	// Value, KeepTTL and ExpiresAt apply to StepWrite.
 	Value     []byte
 	KeepTTL   bool
 	ExpiresAt time.Time
 
-	// Of an increment.
+	// Delta, Min, Max and Initial apply to StepIncrement.
 	Delta    int64
 	Min, Max *int64
 	Initial  int64
@@ -76,23 +76,23 @@ type Step struct {
 
 // TransactResult is the response to a transaction.
 type TransactResult struct {
-	Matched   bool         // all comparisons held
-	Results   []StepResult // one for each step that has run
-	Duplicate bool         // as in WriteResult
+	Matched   bool         // Matched is set if all comparisons held.
+	Results   []StepResult // Results has one entry for each step that ran.
+	Duplicate bool         // Duplicate is set if an earlier request with the same idempotency key produced this result.
 }
 
-// StepResult is what a read has found. After an increment, Value is the new number as text.
+// StepResult is the value that a read step found. After an increment, Value is the new number as text.
 type StepResult struct {
 	Absent    bool
 	Value     []byte
-	Omitted   bool      // the response is full: 4 MiB, or 64 KiB of values with an idempotency key
-	Version   string    // empty if an earlier step has changed the key
-	ExpiresAt time.Time // zero: never
-	Type      string    // as in ReadResult
+	Omitted   bool      // Omitted means that Value exceeded the response's limit: 4 MiB, or 64 KiB with an idempotency key.
+	Version   string    // Version is empty if an earlier step changed the key.
+	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.
+	Type      string    // Type is empty for a string, or else hash, set, zset or list.
 }
 
-// Commit runs a transaction. Either all its steps take effect, at one moment, or none. If the outcome is
-// in doubt, Commit tries again only with an idempotency key.
+// Commit runs a transaction atomically: either all steps take effect at one moment, or no step does.
+// If the outcome is in doubt, Commit retries only if the request has an idempotency key.
 func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResult, error) {
 	rpc := commitCall{request: &coordinatorpb.TransactRequest{TenantId: either(req.Tenant, c.opts.Tenant), IdempotencyKey: req.IdempotencyKey}}
 	kind := coordinatorpb.PipelineOperation_KIND_READ
@@ -130,7 +130,7 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 	return result, nil
 }
 
-// fill adds the comparisons and steps to a message, and returns one of their keys.
+// fill adds the comparisons and steps to m, and returns any one key of the transaction.
 func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, failed *Error) {
 	for i, c := range r.Compare {
 		if c.message == nil {
@@ -147,7 +147,7 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			if !s.ExpiresAt.IsZero() {
 				step.ExpiresAtMs = s.ExpiresAt.UnixMilli()
 			}
-			if s.TTL < 0 || !s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0 { // either might turn into never
+			if s.TTL < 0 || !s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0 { // Either value could be read as "never expires".
 				failed = invalid(true, fmt.Sprintf("%s[%d] has a negative TTL, or expires before 1970", name, i))
 			}
 			all, key = append(all, step), s.Key
@@ -155,7 +155,7 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 		return all
 	}
 	m.Then, m.Otherwise = messages("Then", r.Then), messages("Otherwise", r.Otherwise)
-	if size := m.SizeVT(); size > coord.MaxValueBytes { // gRPC would fail without an outcome
+	if size := m.SizeVT(); size > coord.MaxValueBytes { // gRPC would reject the message and leave the outcome in doubt.
 		return "", invalid(true, fmt.Sprintf("the transaction is too large: it has %d bytes, want at most %d, and values of at most %d", size, coord.MaxValueBytes, coord.MaxChangedBytes))
 	}
 	return key, failed

@@ -12,16 +12,15 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Create writes a value if the key is absent, and returns its version. Otherwise it
-// fails with ErrConditionNotMet.
+// Create writes a value if the key is absent, and returns the version. An existing key causes ErrConditionNotMet.
 func (c *Client) Create(ctx context.Context, key string, value []byte) (version string, err error) {
 	result, err := c.Write(ctx, WriteRequest{Key: key, Value: value, IfAbsent: true})
 	return result.Version, err
 }
 
-// PutIf replaces the value of a key if it has a version that Read or a write has
-// returned. Otherwise it fails with ErrConditionNotMet. It returns the new version.
-// The empty version, which a read of an absent key returns, is ErrInvalidRequest: see Create.
+// PutIf replaces the value of a key if the value still has the given version, and returns the new version.
+// Otherwise PutIf fails with ErrConditionNotMet. The empty version, which a read of an absent key returns,
+// causes ErrInvalidRequest: use Create instead.
 func (c *Client) PutIf(ctx context.Context, key string, value []byte, version string) (newVersion string, err error) {
 	if version == "" {
 		return "", invalid(true, emptyVersion)
@@ -30,8 +29,8 @@ func (c *Client) PutIf(ctx context.Context, key string, value []byte, version st
 	return result.Version, err
 }
 
-// DeleteIf deletes a key if its value has a certain version. Otherwise it fails with
-// ErrConditionNotMet. The empty version is ErrInvalidRequest.
+// DeleteIf deletes a key if the value still has the given version. Otherwise DeleteIf fails with
+// ErrConditionNotMet. The empty version causes ErrInvalidRequest.
 func (c *Client) DeleteIf(ctx context.Context, key, version string) error {
 	if version == "" {
 		return invalid(true, emptyVersion)
@@ -42,11 +41,10 @@ func (c *Client) DeleteIf(ctx context.Context, key, version string) error {
 
 const emptyVersion = "version is empty, want one that a read or write has returned"
 
-// Update replaces the value of a key with the result of change. If another client
-// changes the key in the meantime, Update calls change again with the newer value, so
-// no change is lost. An absent key is nil, both as the old value and as the new one.
-// An error of change ends Update and is returned. The value keeps its expiry. A collection
-// is ErrInvalidRequest, because the result would turn it into a string.
+// Update replaces the value of a key with the result of change. If another client changes the key in the
+// meantime, Update calls change again with the newer value, so no change is lost. A nil old or new value stands
+// for an absent key. An error from change ends Update and is returned. The key's expiry time is kept.
+// A key that holds a collection causes ErrInvalidRequest, because the result would be stored as a string.
 func (c *Client) Update(ctx context.Context, key string, change func(old []byte) (new []byte, err error)) error {
 	if change == nil {
 		return invalid(true, "change is nil, want a function")
@@ -81,7 +79,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		}
 		req.Value, req.Delete, req.KeepTTL = value, value == nil, keepTTL && value != nil
 		req.IfAbsent, req.IfVersion = current.Absent, current.Version
-		if idempotencyKey != "" && round > 1 { // the key of the round before belongs to its rejection
+		if idempotencyKey != "" && round > 1 { // The previous round's idempotency key would replay that round's rejection.
 			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
 		}
 		result, err := c.Write(ctx, req)
@@ -96,7 +94,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 	}
 }
 
-// condition returns the condition of the request, nil if it has none.
+// condition validates the request, and returns the request's condition, or nil for an unconditional write.
 func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 	var all []*coordinatorpb.Condition
 	if r.IfAbsent {
@@ -115,7 +113,7 @@ func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 		return nil, invalid(true, "both Update and a value, a delete or a condition are set")
 	case r.Delete && len(r.Value) > 0:
 		return nil, invalid(true, "both Delete and Value are set")
-	case !r.ExpiresAt.IsZero() && r.ExpiresAt.UnixMilli() <= 0: // 0 would mean never
+	case !r.ExpiresAt.IsZero() && r.ExpiresAt.UnixMilli() <= 0: // The coordinator would read 0 as "never expires".
 		return nil, invalid(true, fmt.Sprintf("ExpiresAt is %v, want a time after 1970", r.ExpiresAt))
 	case len(all) == 0:
 		return nil, nil
@@ -123,20 +121,18 @@ func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 	return all[0], nil
 }
 
-// IncrementRequest is a request to add to the number that is the value of a key. The
-// value is a decimal number as text.
+// IncrementRequest is a request to add Delta to a key's value, which is a decimal number as text.
 type IncrementRequest struct {
 	Key   string
-	Delta int64 // may be negative
-	// If the result would be outside of these bounds, the increment fails with
-	// ErrOutOfBounds, and the key does not change. nil: no bound.
+	Delta int64 // Delta may be negative.
+	// Min and Max bound the result; nil means no bound. An increment beyond a bound fails with
+	// ErrOutOfBounds, and the key does not change.
 	Min, Max *int64
-	Initial  int64 // what Delta is added to if the key is absent
-	// TTL counts from the increment that creates the key, and is rounded up to
-	// seconds. 0: the number does not expire.
+	Initial  int64 // Initial is the number that an absent key starts from.
+	// TTL counts from the increment that creates the key, and is rounded up to seconds. With 0, the key never expires.
 	TTL    time.Duration
-	Tenant string // empty: Options.Tenant
-	// IdempotencyKey is the same as in WriteRequest.
+	Tenant string // Tenant defaults to Options.Tenant.
+	// IdempotencyKey ensures that the increment takes effect at most once, as in WriteRequest.
 	IdempotencyKey string
 }
 

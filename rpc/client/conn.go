@@ -28,30 +28,29 @@ const (
 	reopenMax = time.Second
 )
 
-// errOmitted means that the value is larger than inlineBytes. Callers never see it, because
-// the read is repeated as a unary RPC.
+// errOmitted means that a value is larger than inlineBytes. The client then repeats the read as a unary RPC.
 var errOmitted = &Error{Message: "value omitted"}
 
-// conn is one connection, and the calls in flight on it.
+// conn is one gRPC connection to a coordinator, with the calls in flight.
 //
-// The goroutine run sends the queue on one pipeline at a time. A pipeline is opened only when
-// there is something to send, so that unused connections can be closed. After a failure one is
-// opened as soon as possible, and until then the conn rejects calls, because another one may work.
+// The goroutine run sends the queued calls on one stream at a time. A stream is opened only when there is a call
+// to send, so that unused connections can be closed. After a failure, a new stream is opened as soon as possible.
+// Until then the conn rejects calls, because another conn may work.
 type conn struct {
 	inFlight
 	cc       *grpc.ClientConn
-	owned    bool // cc is closed together with the conn
+	owned    bool // owned is set if closing the conn also closes cc.
 	stub     coordinatorpb.CoordinatorServiceClient
 	capacity *semaphore.Weighted
-	size     int64 // of room
+	size     int64 // size is the total weight of capacity, in bytes.
 	cancel   context.CancelFunc
-	ctx      context.Context // of the conn
-	ended    chan struct{}   // closed when run has returned
-	wake     chan struct{}   // holds a token when there is work for run
-	draining sync.WaitGroup  // pipelines that are spent, and may still bring responses
-	message  outgoing        // only run uses it
+	ctx      context.Context // ctx ends when the conn is closed.
+	ended    chan struct{}   // ended is closed when run has returned.
+	wake     chan struct{}   // wake tells run that calls are queued.
+	draining sync.WaitGroup  // draining counts the spent streams that may still bring responses.
+	message  outgoing        // message is the send buffer, used only by run.
 	redial   *stream.Redial
-	onEnd    func() // called when a stream has failed, has aged, or was ended by the coordinator
+	onEnd    func() // onEnd is called when a stream fails, reaches pipelineAge, or is ended by the coordinator.
 }
 
 // newConn returns a conn that ends with ctx.
@@ -76,7 +75,7 @@ func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, m *monitor,
 
 var callOptions = append([]grpc.CallOption{grpc.ForceCodecV2(codec.New())}, sizeLimits...)
 
-// do sends a call on the stream, and waits for its response or for the end of ctx.
+// do sends a call on the stream, and waits for the response or for the end of ctx.
 func (cn *conn) do(ctx context.Context, call *call) *Error {
 	if err := ctx.Err(); err != nil {
 		return timedOut(call.mutates(), false, err)
@@ -110,7 +109,7 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 	}
 	sent, mine := cn.withdraw(id)
 	if !mine {
-		<-call.done // it has just been finished
+		<-call.done // Another goroutine has taken the call and is finishing it.
 		return call.err
 	}
 	return timedOut(call.mutates(), sent, ctx.Err())
@@ -151,7 +150,7 @@ func (cn *conn) run() {
 	cn.end()
 }
 
-// awaitWork waits until the conn needs a stream. It returns false if the conn is closed.
+// awaitWork waits until the conn needs a stream, and returns false if the conn is closed.
 func (cn *conn) awaitWork() bool {
 	for cn.ctx.Err() == nil {
 		if cn.pending() || cn.down.Load() != nil {
@@ -165,8 +164,8 @@ func (cn *conn) awaitWork() bool {
 	return false
 }
 
-// fail rejects calls until there is another stream, and waits until it is time to open one.
-// Broken is the stream that has failed with e, or nil if none could be opened.
+// fail makes the conn reject calls until a new stream is open, and then waits for the redial backoff.
+// The argument broken is the stream that failed with e, or nil if no stream could be opened.
 func (cn *conn) fail(e *Error, broken *pipeline) {
 	if cn.ctx.Err() != nil {
 		return

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// transport returns what secures connections.
+// transport returns the TLS or plaintext credentials that the options ask for.
 func (o *Options) transport() (credentials.TransportCredentials, error) {
 	switch {
 	case o.TLS != nil && o.CA+o.Cert+o.Key != "":
@@ -45,9 +45,9 @@ func isPipe(path string) bool {
 	return err == nil && !info.Mode().IsRegular()
 }
 
-// tlsFiles secures each connection with what the files contain at that time.
+// tlsFiles is TLS credentials that read the certificate files again for each handshake.
 type tlsFiles struct {
-	credentials.TransportCredentials // with the first content, for everything but handshakes
+	credentials.TransportCredentials // The credentials from the first read serve all methods but ClientHandshake.
 	ca, cert, key                    string
 }
 
@@ -89,7 +89,7 @@ func (f *tlsFiles) Clone() credentials.TransportCredentials {
 
 // token sends a token with every RPC.
 type token struct {
-	path string // empty: the token never changes
+	path string // path is the token's file, or empty if the token never changes.
 	last atomic.Pointer[string]
 }
 
@@ -130,8 +130,7 @@ func (t *token) read() error {
 	return nil
 }
 
-// GetRequestMetadata returns the token. If its file cannot be read, it returns the last
-// one: the file may just be replaced.
+// GetRequestMetadata returns the token. An unreadable file, perhaps just being replaced, yields the previous token.
 func (t *token) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
 	if t.path != "" {
 		_ = t.read()
@@ -139,6 +138,5 @@ func (t *token) GetRequestMetadata(context.Context, ...string) (map[string]strin
 	return map[string]string{"authorization": "Bearer " + *t.last.Load()}, nil
 }
 
-// RequireTransportSecurity returns false because Dial has checked it: see
-// Options.PlaintextToken.
+// RequireTransportSecurity returns false because Dial has already enforced Options.PlaintextToken.
 func (t *token) RequireTransportSecurity() bool { return false }

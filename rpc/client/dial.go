@@ -18,13 +18,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// Dial returns a client for the coordinators at the given addresses, separated by
-// commas. The client spreads operations over those that work. It connects when
-// it is first used, and reconnects when a connection breaks. It does not use an HTTP
-// proxy. An address is one of
+// Dial returns a client for the coordinators at the given addresses, separated by commas. The client spreads
+// operations over the working coordinators. The client connects on first use, reconnects when a connection
+// breaks, and does not use an HTTP proxy. An address has one of three forms:
 //
 //   - HOST:PORT, one coordinator
-//   - dns:///NAME:PORT, a coordinator at each address of the name, such as that of a
+//   - dns:///NAME:PORT, a coordinator at each address of the name, such as the name of a
 //     headless Kubernetes service. The name is looked up again when a connection ends.
 //     dns://SERVER/NAME:PORT asks a certain DNS server.
 //   - any other gRPC target, such as unix:///PATH
@@ -63,8 +62,7 @@ func Dial(addresses string, opts Options) (*Client, error) {
 	return c, nil
 }
 
-// connect returns conns with connections of their own to a gRPC target. It fails only if
-// the settings are wrong.
+// connect creates Options.Connections new connections to a gRPC target. Only invalid settings cause an error.
 func (c *Client) connect(target string, settings []grpc.DialOption, onEnd func()) ([]*conn, error) {
 	var conns []*conn
 	for range c.opts.Connections {
@@ -117,7 +115,7 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 // target is an address that a caller of Dial has chosen.
 type target struct {
 	text  string
-	local bool // its traffic does not leave the machine
+	local bool // local is set if traffic to the target stays on this machine.
 	dns   *url.URL
 }
 

@@ -1,34 +1,31 @@
 // Package client writes and reads keys through PairDB coordinators. The first example
 // works with a coordinator that was started by "coordinator -dev".
 //
-// Create one Client and share it: its methods are safe for concurrent use. The
-// client collects the operations of many goroutines and sends them together on a
-// few connections. Callers need not build batches, and each operation costs a
-// fraction of an RPC. A value above 256 KiB is sent as a unary RPC, so that
-// it does not delay small ones.
+// Create one Client and share it: a Client is safe for concurrent use. The client collects the operations of
+// many goroutines and sends the operations in batches on a few connections. Callers need not build batches,
+// and each operation costs a fraction of an RPC. A value above 256 KiB is sent as a unary RPC, so that a large
+// value does not delay small values.
 //
-// If a context contains an OpenTelemetry span, the coordinator's spans are part of it.
+// If a context contains an OpenTelemetry span, the coordinator's spans become children of that span.
 //
 // # Errors
 //
-// Every error of an operation is an *Error. errors.Is finds its kind (ErrKeyNotFound,
-// ErrOverloaded, ...). For a write or delete, Outcome says whether it may have
-// taken effect.
+// Every error of an operation is an *Error. errors.Is finds the kind (ErrKeyNotFound, ErrOverloaded, ...).
+// Outcome says whether a failed write or delete may have taken effect.
 //
 // # Retries
 //
-// After a temporary failure the client retries an operation within its deadline
-// if that is safe:
+// After a temporary failure, the client retries the following operations until the deadline:
 //
 //   - a read
 //   - a write that had no effect
-//   - a write with an unknown outcome, if it has an idempotency key: it then takes
-//     effect at most once. Options.IdempotentWrites gives every write such a key.
-//   - a write that requires a version. If it has no idempotency key and the retry
+//   - a write with an unknown outcome and an idempotency key, which takes effect at most once.
+//     Options.IdempotentWrites gives every write such a key.
+//   - a write that requires a version. If the write has no idempotency key and the retry
 //     finds another version, the outcome stays unknown.
 //
-// So a restart of a coordinator, or of its dependencies, appears as latency and not as
-// errors. With the addresses of several coordinators the others take over at once.
+// So a restart of a coordinator or of a store appears as latency and not as errors. If the client has
+// the addresses of several coordinators, the remaining coordinators take over at once.
 //
 // Retries use exponential backoff with jitter, and never come sooner than the coordinator
 // requests. A retry budget limits the retries after overload to a fraction of the successful
@@ -36,17 +33,17 @@
 //
 // # Proxies
 //
-// The client works behind reverse proxies with their default limits. It replaces a stream after
-// 1 MB or 20 s, and sends a write only after the coordinator has accepted its stream or RPC. So a
+// The client works behind reverse proxies with default limits. The client replaces a stream after
+// 1 MB or 20 s, and sends a write only after the coordinator has accepted the stream or RPC. So a
 // write that a proxy could not deliver is not in doubt, and is retried. A value above the proxy's
 // limit for a request fails with ErrInvalidRequest, and has no effect.
 //
 // # Silent coordinators
 //
-// If an operation finds no quorum or has no response after 300 ms, a client with several
-// addresses sends a read of its key to each coordinator. It avoids those that do not serve
-// this probe while another one does, and probes them every second until they do. Operations
-// that wait for them are retried elsewhere after about 0.6 s, if that is safe. Other writes
-// fail after about 1.3 s with ErrUnavailable, and are in doubt. If all coordinators are
-// slow, operations wait until their deadline.
+// If an operation finds no quorum or has no response after 300 ms, a client with several addresses probes each
+// coordinator with a read of the operation's key. If some coordinator serves the probe, the client avoids the
+// coordinators that do not, and probes every second until the avoided coordinators recover. An operation that
+// waits for an avoided coordinator is retried elsewhere after about 0.6 s, if a retry is safe. Other writes
+// fail after about 1.3 s with ErrUnavailable, and are in doubt. If all coordinators are slow, each operation
+// waits until the deadline.
 package client

@@ -74,19 +74,18 @@ var kinds = map[string]error{
 type Outcome string
 
 const (
-	// NotApplied means that it has had no effect and will have none.
+	// NotApplied means that the write has had no effect and never will.
 	NotApplied Outcome = "not_applied"
-	// InDoubt means that it may have taken effect, or may still do so, once.
+	// InDoubt means that the write may have taken effect, or may still take effect, at most once.
 	InDoubt Outcome = "in_doubt"
 )
 
 // Error is the error of an operation.
 type Error struct {
 	Code    codes.Code
-	Reason  string // as the coordinator's documentation lists them; empty if the coordinator sent none
+	Reason  string // Reason is the coordinator's error reason, such as "KEY_NOT_FOUND", or empty.
 	Message string
-	// Outcome covers all attempts of a write or delete. It may also
-	// be set for a read that was rejected because of load.
+	// Outcome covers all attempts of a write or delete. A read that was rejected because of load may also have an Outcome.
 	Outcome Outcome
 	// RetryDelay is how long the coordinator asks clients to wait, or 0.
 	RetryDelay time.Duration
@@ -96,24 +95,23 @@ type Error struct {
 	Attempts int
 	// Current is the value that did not permit a conditional operation, or nil.
 	Current *Current
-	// Holder is the holder of a lease that another one has.
+	// Holder names the current holder of the lease after ErrLeaseHeld.
 	Holder string
-	// Step is the index of the step that has ended a transaction with ErrOutOfBounds or
-	// ErrNotANumber. It is nil otherwise.
+	// Step is the index of the step that ended a transaction with ErrOutOfBounds or ErrNotANumber, or nil.
 	Step *int
 
-	kind   error // if Reason does not say it
-	cause  error // the error of a context that ended
-	unsent bool  // the coordinator has certainly not started the operation
+	kind   error // kind is the target of errors.Is for an error that has no Reason.
+	cause  error // cause is the error of the context that ended the operation.
+	unsent bool  // unsent is set if the coordinator has certainly not started the operation.
 }
 
 // Current is the value of a key that did not permit a conditional operation.
 type Current struct {
 	Absent  bool
 	Value   []byte
-	Type    string // as in ReadResult
-	Omitted bool   // there is a value, but it is not included: read it
-	Version string // empty if there is no value
+	Type    string // Type is empty for a string, or else hash, set, zset or list.
+	Omitted bool   // Omitted is set if the key has a value that the caller must read separately.
+	Version string // Version is empty if the key has no value.
 }
 
 func currentOf(m *coordinatorpb.CurrentValue) *Current {
@@ -190,7 +188,7 @@ func (e *Error) GRPCStatus() *status.Status {
 
 const errorDomain = "pairdb"
 
-// errNotFound is the error of all reads of absent keys. It must not be modified.
+// errNotFound is shared by all reads of absent keys, and must not be modified.
 var errNotFound = &Error{Code: codes.NotFound, Reason: "KEY_NOT_FOUND", Message: ErrKeyNotFound.Error(), Attempts: 1}
 
 // operationError returns the error of one operation of a stream.
@@ -209,8 +207,7 @@ func operationError(s *coordinatorpb.OperationStatus) *Error {
 	}
 }
 
-// callError returns the error of an RPC. A write is in doubt unless the error says
-// otherwise.
+// callError converts the error of an RPC. A write is in doubt unless the error says otherwise.
 func callError(err error, mutation bool) *Error {
 	s := status.Convert(err)
 	e := &Error{Code: s.Code(), Message: s.Message()}
@@ -260,7 +257,7 @@ func outcomeOf(s string) Outcome {
 }
 
 // lost returns the error of an operation whose stream ended without a response.
-// Begun is false if the coordinator has certainly not started the operation.
+// The argument begun is false if the coordinator has certainly not started the operation.
 func lost(mutation, begun bool, message string) *Error {
 	e := &Error{Code: codes.Unavailable, Message: message, kind: ErrUnavailable, unsent: !begun}
 	switch {
@@ -275,7 +272,7 @@ func lost(mutation, begun bool, message string) *Error {
 // left returns the error of an operation that has stopped waiting for an avoided coordinator.
 func left(mutation, sent bool) *Error { return lost(mutation, sent, errAvoided.Error()) }
 
-// isolated reports whether the coordinator could not reach something that another one may reach.
+// isolated reports whether the coordinator could not reach a quorum or the metadata store. Another coordinator may.
 func (e *Error) isolated() bool {
 	return e.Reason == "QUORUM_NOT_REACHED" || e.Reason == "METADATA_UNAVAILABLE"
 }
@@ -304,7 +301,7 @@ func timedOut(mutation, sent bool, cause error) *Error {
 	return e
 }
 
-// invalid returns the error of an operation that is not sent.
+// invalid returns the ErrInvalidRequest for an operation that the client rejects without sending.
 func invalid(mutation bool, text string) *Error {
 	e := &Error{Code: codes.InvalidArgument, Reason: "INVALID_REQUEST", Message: ErrInvalidRequest.Error() + ": " + text}
 	if mutation {

@@ -12,26 +12,24 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// expiryInterval is the time between two checks for calls past their deadline.
+// expiryInterval is the time between two checks for overdue calls.
 const expiryInterval = 20 * time.Millisecond
 
-// inFlight contains the calls that one connection has to send or that wait for a response. A
-// call is finished by whoever takes it from the table: its response, the expiry timer, its
-// caller, or the end of the stream.
+// inFlight holds the calls of one connection that are queued or wait for a response. Whoever takes a call from
+// the table finishes the call: the receiver of the response, the expiry timer, the caller, or the end of the stream.
 type inFlight struct {
-	down atomic.Pointer[Error] // why the last stream failed, until there is another one
+	down atomic.Pointer[Error] // down is the error of the last stream, and nil once a new stream is open.
 
 	standing standing
 
-	// encoding is held while the values of calls are encoded. A call that is taken
-	// from the table while it is being sent must wait for it (awaitEncoding), because
-	// its caller may then change the value.
+	// encoding is held while the values of calls are encoded. Whoever takes a sent call from the table must
+	// call awaitEncoding before finishing the call, because the caller may then change the value.
 	encoding sync.Mutex
 
 	mu       sync.Mutex
 	table    stream.Table[call]
-	sending  bool // the queue will be looked at again
-	expiring bool // the timer is armed
+	sending  bool // sending is set if the sender will check the queue again without a wake-up.
+	expiring bool // expiring is set while timer is armed.
 	closed   bool
 	timer    *time.Timer
 }
@@ -42,7 +40,7 @@ func (f *inFlight) init(m *monitor) {
 	f.timer.Stop()
 }
 
-// add queues a call. First reports whether the queue would otherwise not be looked at.
+// add queues a call. The result first is true if the caller must wake the sender.
 func (f *inFlight) add(call *call) (id uint64, first bool, err *Error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -63,7 +61,7 @@ func (f *inFlight) add(call *call) (id uint64, first bool, err *Error) {
 	return id, first, nil
 }
 
-// withdraw takes a call from the table. Mine is false if the call is finished already.
+// withdraw takes a call from the table. The result mine is false if another goroutine has taken the call.
 func (f *inFlight) withdraw(id uint64) (sent, mine bool) {
 	f.mu.Lock()
 	call, sent := f.table.Take(id)
@@ -88,8 +86,7 @@ func (f *inFlight) pending() bool {
 	return f.sending
 }
 
-// abandon finishes the calls that were sent on p or, if p is nil, those that are queued. Why
-// returns the error of a call.
+// abandon fails the calls that were sent on p, or the queued calls if p is nil. The function why supplies each error.
 func (f *inFlight) abandon(p *pipeline, why func(*call) *Error) {
 	f.mu.Lock()
 	sent, unsent := f.table.TakeIf(func(c *call, _ bool) bool { return c.sentOn == p })
@@ -138,7 +135,7 @@ func (f *inFlight) takeCalls(response *coordinatorpb.PipelineResponse, calls []*
 	return calls
 }
 
-// expire finishes calls past their deadline, and those that leave an avoided coordinator.
+// expire fails the overdue calls, and the calls that should stop waiting for an avoided coordinator.
 func (f *inFlight) expire() {
 	now := time.Now()
 	f.mu.Lock()
@@ -171,7 +168,7 @@ func (f *inFlight) expire() {
 	}
 }
 
-// end finishes all calls in flight, and rejects further ones.
+// end fails all calls in flight, and rejects further calls.
 func (f *inFlight) end() {
 	f.mu.Lock()
 	f.closed = true

@@ -9,12 +9,11 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// keysPerPage is the maximum number that a coordinator returns.
+// keysPerPage is the largest page of keys that a coordinator returns.
 const keysPerPage = 1000
 
-// Keys returns the keys that begin with prefix, in no useful order. If there is an error,
-// it comes last. Keys that are written or deleted during the iteration may be included
-// or not. Each page of keys has Options.Timeout.
+// Keys returns the keys that begin with prefix, in no useful order. An error ends the iteration. Keys that are
+// written or deleted during the iteration may be included or not. Options.Timeout applies to each page of keys.
 func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		page := keysPage{prefix: prefix}
@@ -39,11 +38,11 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 	}
 }
 
-// keysPage is a request for the next keys, and its response.
+// keysPage holds the request and the response for one page of a key listing.
 type keysPage struct {
 	prefix string
 	keys   []string
-	next   string // the token of the page after keys
+	next   string // next is the token of the following page.
 }
 
 func (p *keysPage) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error {

@@ -22,11 +22,10 @@ var ErrLeaseLost = errors.New("lease lost")
 // LeaseRequest is a request for a lease. A zero field takes the default in brackets.
 type LeaseRequest struct {
 	Name string
-	// TTL is how long others have to wait if the holder dies [15 s]. It is rounded
-	// to milliseconds.
+	// TTL is how long the lease stays taken after the holder dies [15 s]. TTL is rounded to milliseconds.
 	TTL time.Duration
-	// Margin is how long before its end a lease that cannot be renewed counts as lost
-	// [0], so that the holder has time to stop. It must be less than TTL.
+	// Margin makes a lease that cannot be renewed count as lost this much earlier, so that the holder has
+	// time to stop [0]. Margin must be less than TTL.
 	Margin time.Duration
 	// Holder identifies the holder [a random name]. Two clients that use the same
 	// name have the lease together.
@@ -35,34 +34,32 @@ type LeaseRequest struct {
 	// coordinators are unreachable, overloaded or without a quorum. Only the context
 	// limits this time.
 	Wait bool
-	// OnWait, if not nil, is called with the error of each attempt after which the
-	// request waits.
+	// OnWait, if not nil, is called with the error of each attempt after which the request waits.
 	OnWait func(reason error)
-	// UntilRelease keeps the lease after the context of the request has ended. Set it if
+	// UntilRelease keeps the lease after the context of the request has ended. Set UntilRelease if
 	// that context begins a shutdown that the lease must still protect.
 	UntilRelease bool
-	Tenant       string // [Options.Tenant]
+	Tenant       string // Tenant owns the lease [Options.Tenant].
 }
 
-// Lease is a lease that this process holds. It is renewed in the background until its
-// Context ends. It is safe for concurrent use.
+// Lease is a lease that this process holds. The lease is renewed in the background until Context ends.
+// A Lease is safe for concurrent use.
 type Lease struct {
 	client *Client
-	call   leaseCall // of a renewal
+	call   leaseCall // call is the request that renews the lease.
 	usable time.Duration
 	tenant string
 	name   string
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	ended  chan struct{} // closed when keep has returned
+	ended  chan struct{} // ended is closed when the renewal goroutine has returned.
 
 	mu      sync.Mutex
-	end     time.Time // when the lease counts as lost
-	failure *Error    // why the last renewal has failed, or nil
+	end     time.Time // end is when the lease counts as lost unless renewed.
+	failure *Error    // failure is the error of the last renewal, or nil.
 }
 
-// Lease acquires a lease. Without Wait, it fails with ErrLeaseHeld if another holder has it.
-// Release must be called when the lease is no longer needed.
+// Lease acquires a lease, which the caller must release. Without Wait, a lease that is taken causes ErrLeaseHeld.
 func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 	ttl := cmp.Or(req.TTL, 15*time.Second)
 	if req.Margin < 0 || req.Margin >= ttl {
@@ -85,12 +82,12 @@ func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 	return l, nil
 }
 
-// acquire requests the lease, and repeats that if the caller wants to wait.
+// acquire requests the lease. With req.Wait, acquire repeats the request after errors that may pass.
 func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Error) {
 	for {
 		acquired, err := l.send(ctx, l.call)
 		if err == nil && req.Wait && time.Since(acquired.sent) >= l.usable {
-			err = timedOut(true, true, nil) // another holder may have it by now
+			err = timedOut(true, true, nil) // The response came so late that another holder may have the lease by now.
 		}
 		if err == nil || !req.Wait || ctx.Err() != nil || !worthWaiting(err) {
 			return acquired, err
@@ -105,8 +102,8 @@ func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Err
 	}
 }
 
-// worthWaiting reports whether the cause of an error may go away by itself. That is assumed
-// of unknown errors, because proxies report outages in many ways.
+// worthWaiting reports whether an error may be temporary. Unknown errors count as temporary, because
+// proxies report outages in many ways.
 func worthWaiting(e *Error) bool {
 	switch e.Code {
 	case codes.InvalidArgument, codes.NotFound, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
@@ -115,18 +112,17 @@ func worthWaiting(e *Error) bool {
 	return !errors.Is(e, ErrClosed)
 }
 
-// Token returns the fencing token. Send it along with everything that the lease protects,
-// and let the receiver reject tokens that are lower than the highest it has seen.
-// Otherwise a holder that was paused can continue after it has lost the lease.
+// Token returns the fencing token. Send the token with every request that the lease protects, and let the
+// receiver reject a token that is lower than the highest token seen so far. Otherwise a holder that
+// was paused can continue after losing the lease.
 func (l *Lease) Token() int64 { return l.call.token }
 
 // Context returns a context that ends when the lease is released or lost. Without
-// UntilRelease, it also ends with the context of the request. Err says why.
+// UntilRelease, the context also ends with the context of the request. Err says why.
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Err returns nil while the lease is held, and then the cause of the end of its Context. It
-// reads the clock, so it is also right just after a pause of the process, when the Context
-// may not have ended yet.
+// Err returns nil while the lease is held, and afterwards the reason why Context ended. Err reads the clock,
+// so the result is right even just after a pause of the process, when Context may not have ended yet.
 func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -140,8 +136,8 @@ func (l *Lease) Err() error {
 	return context.Cause(l.ctx)
 }
 
-// Release ends the lease, so that others need not wait for its end. It fails with
-// ErrLeaseHeld if the lease was lost and another holder has it.
+// Release ends the lease, so that the next holder need not wait for the TTL. Release fails with
+// ErrLeaseHeld if the lease was lost to another holder.
 func (l *Lease) Release() error {
 	l.cancel(context.Canceled)
 	<-l.ended
@@ -153,11 +149,11 @@ func (l *Lease) Release() error {
 	return asError(err)
 }
 
-// keep renews the lease three times as often as necessary. Times count from before a request
-// is sent, so that the lease expires on the holder before it does on the coordinator.
+// keep renews the lease after each third of the usable time. Times count from before a request
+// is sent, so that the lease expires on the holder earlier than on the coordinator.
 func (l *Lease) keep(began time.Time) {
 	defer close(l.ended)
-	expiry := time.AfterFunc(time.Until(began.Add(l.usable)), func() { _ = l.Err() }) // it ends the context
+	expiry := time.AfterFunc(time.Until(began.Add(l.usable)), func() { _ = l.Err() }) // Err cancels the context of an expired lease.
 	defer expiry.Stop()
 	next := time.NewTimer(time.Until(began.Add(l.usable / 3)))
 	defer next.Stop()
@@ -175,7 +171,7 @@ func (l *Lease) keep(began time.Time) {
 		renewed, err := l.send(ctx, l.call)
 		cancel()
 		switch {
-		case err == nil && renewed.token != l.call.token: // the coordinator has ignored the token
+		case err == nil && renewed.token != l.call.token: // The coordinator granted a new lease instead of a renewal.
 			l.cancel(fmt.Errorf("%w: it had ended before its renewal", ErrLeaseLost))
 		case err == nil:
 			l.mu.Lock()
@@ -187,7 +183,7 @@ func (l *Lease) keep(began time.Time) {
 			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, err))
 		default:
 			l.mu.Lock()
-			if l.failure == nil || err.Code != codes.DeadlineExceeded { // a timeout says less than other errors
+			if l.failure == nil || err.Code != codes.DeadlineExceeded { // A timeout must not replace a more informative error.
 				l.failure = err
 			}
 			l.mu.Unlock()
@@ -210,8 +206,8 @@ type leaseCall struct {
 	release bool
 	holder  string
 	ttl     time.Duration
-	token   int64     // to renew or release, or that was acquired
-	sent    time.Time // the time before the last attempt
+	token   int64     // token is the fencing token to renew or release. The response replaces the token.
+	sent    time.Time // sent is when the last attempt began.
 }
 
 func (r *leaseCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error {

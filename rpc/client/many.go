@@ -14,7 +14,7 @@ import (
 const manyAtOnce = 256
 
 // GetMany reads many keys at once. The result does not contain absent keys. If some reads
-// fail, the error is a *ManyError, and the result contains the others.
+// fail, the error is a *ManyError, and the result contains the values that were read.
 func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte, error) {
 	values := make(map[string][]byte, len(keys))
 	var mu sync.Mutex
@@ -33,8 +33,8 @@ func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte,
 	return values, err
 }
 
-// PutMany writes many values at once. It is not a transaction: if some writes fail, the
-// others take effect, and the error is a *ManyError.
+// PutMany writes many values at once. PutMany is not a transaction: if some writes fail, the
+// remaining writes take effect, and the error is a *ManyError.
 func (c *Client) PutMany(ctx context.Context, values map[string][]byte) error {
 	err := many(maps.Keys(values), len(values), func(key string) error { return c.Put(ctx, key, values[key]) })
 	if failed, ok := errors.AsType[*ManyError](err); ok {
@@ -46,7 +46,7 @@ func (c *Client) PutMany(ctx context.Context, values map[string][]byte) error {
 // ManyError is the error of several operations. errors.Is examines each. errors.As finds an
 // *Error whose Outcome covers the whole call: NotApplied only if no key has changed or will.
 type ManyError struct {
-	Failed  map[string]error // by key
+	Failed  map[string]error // Failed maps each failed key to the error.
 	written int
 }
 

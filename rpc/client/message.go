@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// outgoing is a message that is used for one batch of calls after another.
+// outgoing is a reusable stream message that carries one batch of calls.
 type outgoing struct {
 	message    coordinatorpb.PipelineRequest
 	operations []*coordinatorpb.PipelineOperation
@@ -43,11 +43,10 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 	m.message.Operations = m.operations[:n+1]
 }
 
-// operationOverhead bounds the bytes of an encoded operation apart from its strings: numbers,
-// tags, lengths, and the prefix of a message.
+// operationOverhead bounds the bytes of an encoded operation apart from strings: numbers, tags, lengths and framing.
 const operationOverhead = 160
 
-// encodedBytes returns an upper bound of what add adds to a stream.
+// encodedBytes returns an upper bound for the bytes that the call adds to a stream.
 func (c *call) encodedBytes() int {
 	return operationOverhead + len(c.tenant) + len(c.key) + len(c.value) + len(c.level) + len(c.idempotencyKey) +
 		len(c.traceparent) + len(c.valueType) + c.condition.SizeVT()
@@ -61,7 +60,7 @@ func (m *outgoing) clear() {
 	m.message.Operations = m.operations[:0]
 }
 
-// expiry converts the expiry of a value. The zero Time stands for none.
+// expiry converts an expiry time from Unix milliseconds. 0, which means no expiry, becomes the zero Time.
 func expiry(ms int64) time.Time {
 	if ms == 0 {
 		return time.Time{}
@@ -81,7 +80,7 @@ func clockOf(m *coordinatorpb.VectorClock, known *stream.Strings) []ClockEntry {
 	return clock
 }
 
-// decode copies from a response what the caller wants.
+// decode copies the result from a stream response into the call, or returns the operation's error.
 func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known *stream.Strings) *Error {
 	switch {
 	case a.Status != nil:

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// slowAfter is how long a call waits before the coordinators are compared.
+	// slowAfter is how long a call may wait before the monitor probes all coordinators.
 	slowAfter = 300 * time.Millisecond
-	// probeGrace is how much later than the first coordinator the others may respond to a probe.
+	// probeGrace is how much later than the fastest coordinator another coordinator may respond to a probe.
 	probeGrace = 200 * time.Millisecond
 	// probeTimeout ends a comparison in which no coordinator serves the probe.
 	probeTimeout = 2 * time.Second
@@ -25,18 +25,18 @@ const (
 	maxProbePause = time.Second
 )
 
-// monitor finds the coordinators that are silent or have no quorum, and makes the client avoid
-// them. It sends nothing while all calls succeed in time.
+// monitor makes the client avoid coordinators that are silent or have no quorum. The monitor sends
+// nothing while all calls succeed in time.
 //
 // A timeout alone cannot tell a faulty coordinator from a slow cluster. So when a call is slow
-// or finds no quorum, the monitor sends a read of its key to all coordinators. Invariant: a
-// coordinator is avoided only if it has not served the latest such probe, and another one has.
+// or finds no quorum, the monitor probes all coordinators with a read of the call's key. Invariant: an
+// avoided coordinator has not served the latest probe, and another coordinator has.
 // For example, if c1 is cut off from the storage nodes, only c2 responds, and c1 is avoided. If
-// the nodes are down, neither responds, and calls wait where they are.
+// the nodes are down, neither responds, and no call moves.
 type monitor struct {
 	conns    *atomic.Pointer[[]*conn]
-	enabled  atomic.Bool // the conns lead to more than one address
-	suspects chan probe  // capacity 1
+	enabled  atomic.Bool // enabled is set if the connections lead to more than one address.
+	suspects chan probe  // suspects holds at most one pending request for a comparison.
 }
 
 // connsChanged enables the monitor if there is a choice between coordinators.
@@ -44,7 +44,7 @@ func (m *monitor) connsChanged(conns []*conn) {
 	m.enabled.Store(slices.ContainsFunc(conns, func(cn *conn) bool { return cn.cc.Target() != conns[0].cc.Target() }))
 }
 
-// suspect requests a comparison. It does not wait.
+// suspect asks the monitor to compare the coordinators with the probe p, and does not block.
 func (m *monitor) suspect(p probe) {
 	select {
 	case m.suspects <- p:
@@ -52,7 +52,7 @@ func (m *monitor) suspect(p probe) {
 	}
 }
 
-// run compares the coordinators on request, and repeatedly while one is avoided, until ctx ends.
+// run compares the coordinators on request, and repeatedly while a coordinator is avoided, until ctx ends.
 func (m *monitor) run(ctx context.Context) {
 	var p probe
 	var again <-chan time.Time
@@ -88,7 +88,7 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 		probes.Go(func() {
 			results[i] = p.send(ctx, cn)
 			firstResults.Done()
-			// While a silent coordinator holds up the comparison, this one may recover.
+			// Keep probing: this coordinator may recover while a silent coordinator holds up the comparison.
 			for results[i] != served {
 				if cn.redial.Need(); !backoff.Sleep(ctx, probeRetry) {
 					return
@@ -97,7 +97,7 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 					results[i] = served
 				}
 			}
-			cn.redial.Need() // calls can move here only once it has a stream
+			cn.redial.Need() // Calls can move to this connection only after a stream is open.
 			first.Do(func() { grace = time.AfterFunc(probeGrace, cancel) })
 		})
 	}

@@ -16,16 +16,15 @@ import (
 )
 
 // The backoff between DNS lookups grows from lookupMin to lookupMax while connections
-// fail. Operations that find no connection shorten it.
+// fail. An operation that finds no working connection shortens the backoff.
 const (
 	lookupMin = time.Second
 	lookupMax = 30 * time.Second
 )
 
-// lookupTimeout limits how long a lookup may take.
 const lookupTimeout = 5 * time.Second
 
-// name keeps conns to each address of a DNS name.
+// name keeps connections to each address of a DNS name.
 type name struct {
 	client     *Client
 	host, port string
@@ -34,24 +33,24 @@ type name struct {
 	conns      map[netip.Addr][]*conn
 
 	redial   *stream.Redial
-	stale    chan struct{}         // holds a token when the addresses may have changed
-	resolved chan struct{}         // closed after the first lookup
-	err      atomic.Pointer[error] // of the last lookup
+	stale    chan struct{}         // stale signals that the addresses may have changed.
+	resolved chan struct{}         // resolved is closed after the first lookup.
+	err      atomic.Pointer[error] // err is the result of the last lookup.
 }
 
-// follow uses the addresses of a name until the client is closed.
+// follow connects to all addresses of a DNS name, and tracks changes of the addresses until the client is closed.
 func (c *Client) follow(t target, settings []grpc.DialOption) error {
 	address := strings.TrimPrefix(t.dns.Path, "/")
-	host, port, _ := net.SplitHostPort(address) // parseTarget has checked it
+	host, port, _ := net.SplitHostPort(address) // parseTarget has validated the address.
 	if c.opts.TLS == nil || c.opts.TLS.ServerName == "" {
-		// Certificates are for the name.
+		// TLS must verify the certificate against the DNS name, not against the IP address.
 		settings = slices.Concat([]grpc.DialOption{grpc.WithAuthority(address)}, settings)
 	}
 	trial, err := grpc.NewClient("passthrough:///"+address, settings...)
 	if err != nil {
 		return err
 	}
-	_ = trial.Close() // it has not connected
+	_ = trial.Close() // The trial client only validates the settings, and has not connected.
 	n := &name{
 		client: c, host: host, port: port, resolver: resolverAt(t.dns.Host), settings: settings,
 		conns:    map[netip.Addr][]*conn{},
@@ -64,7 +63,7 @@ func (c *Client) follow(t target, settings []grpc.DialOption) error {
 	return nil
 }
 
-// resolverAt returns a resolver that asks a DNS server, or the system's if there is none.
+// resolverAt returns a resolver that asks the given DNS server, or the system's resolver if server is empty.
 func resolverAt(server string) *net.Resolver {
 	if server == "" {
 		return net.DefaultResolver
@@ -96,7 +95,7 @@ func (n *name) run() {
 	}
 }
 
-// lookup updates the conns. If it fails, they stay as they are.
+// lookup resolves the name and updates the connections. A failed lookup changes no connection.
 func (n *name) lookup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -112,7 +111,7 @@ func (n *name) lookup(ctx context.Context) error {
 		if n.conns[a] != nil {
 			continue
 		}
-		// It cannot fail, because follow has tried the settings.
+		// connect cannot fail, because follow has validated the settings.
 		n.conns[a], _ = n.client.connect("passthrough:///"+net.JoinHostPort(a.String(), n.port), n.settings, n.changed)
 		added = append(added, n.conns[a]...)
 	}
@@ -127,7 +126,7 @@ func (n *name) lookup(ctx context.Context) error {
 	return nil
 }
 
-// changed reports that a connection has ended, perhaps because its address changes.
+// changed requests a new lookup after a stream has ended, because the address may have changed.
 func (n *name) changed() {
 	select {
 	case n.stale <- struct{}{}:
@@ -135,14 +134,13 @@ func (n *name) changed() {
 	}
 }
 
-// retire closes conns that are not used for new operations, when those in flight have
-// ended.
+// retire closes connections that get no new operations, after the operations in flight have ended.
 func (c *Client) retire(conns []*conn) {
 	if len(conns) == 0 {
 		return
 	}
 	c.background.Go(func() {
-		backoff.Sleep(c.ctx, c.opts.Timeout) // the timeout of all operations
+		backoff.Sleep(c.ctx, c.opts.Timeout) // No operation lasts longer than Options.Timeout.
 		for _, cn := range conns {
 			_ = cn.close()
 		}

@@ -12,28 +12,25 @@ import (
 
 // Options configure a Client. A zero field takes the default in brackets.
 type Options struct {
-	// Tenant and Level apply to operations that name none ["default"; the
-	// coordinator's default].
+	// Tenant is the default tenant of operations ["default"]. Level is the default consistency
+	// level [the coordinator's default].
 	Tenant string
 	Level  Level
-	// Timeout is the timeout of an operation, including retries, unless its
-	// context ends earlier [15 s].
+	// Timeout limits an operation, including retries, unless the context ends earlier [15 s].
 	Timeout time.Duration
-	// MaxAttempts limits how often an operation is tried [until its timeout]. 1
-	// disables retries.
+	// MaxAttempts limits how often an operation is tried [no limit]. The value 1 disables retries.
 	MaxAttempts int
-	// IdempotentWrites creates an idempotency key for each write, delete and increment
-	// that has none, so that it can be retried when its outcome is unknown. The
-	// coordinator then updates its idempotency store for each of them.
+	// IdempotentWrites creates a missing idempotency key for each write, delete and increment, so that a retry
+	// is safe when the outcome is unknown. Each such operation then also writes to the idempotency store.
 	IdempotentWrites bool
-	// MaxBytes limits the memory of the operations in flight on one connection
-	// [8 MiB]: their keys and values, and 4 KiB for each. Further operations wait.
+	// MaxBytes limits the memory of the operations in flight on one connection [8 MiB].
+	// Each operation counts as key, value and 4 KiB. Further operations wait.
 	MaxBytes int
 
 	// The fields below are only for Dial.
 
-	// Token is sent to the coordinators. TokenFile is a file that contains it instead.
-	// The file is read whenever the token is sent, so its content may change.
+	// Token is the bearer token for the coordinators. TokenFile names a file with the token instead.
+	// The file is read whenever the token is sent, so the token may be replaced.
 	Token, TokenFile string
 	// PlaintextToken permits a token without TLS to addresses of other machines.
 	// Everybody on the way can then read and use the token.
@@ -42,20 +39,18 @@ type Options struct {
 	// to print a warning. It may be nil.
 	OnPlaintextToken func()
 
-	// CA is a PEM file with the authorities that may sign the certificates of
-	// coordinators. Cert and Key are PEM files with the client's own certificate, if
-	// coordinators require one. The files are read for each connection, so their
-	// content may change.
+	// CA is a PEM file with the authorities that may sign the certificates of coordinators. Cert and Key are
+	// PEM files with the client's own certificate, for mutual TLS. The files are read for each connection,
+	// so the certificates may be replaced.
 	CA, Cert, Key string
-	// TLS secures connections instead of the files above. &tls.Config{} trusts the
-	// authorities of the system. Without any of these fields, connections are
-	// plaintext.
+	// TLS secures connections instead of CA, Cert and Key. &tls.Config{} trusts the system's authorities.
+	// Without TLS, CA and Cert, connections are plaintext.
 	TLS *tls.Config
 
 	// Connections is how many connections to open to each coordinator [2 if Dial gets
 	// one HOST:PORT, otherwise 1].
 	Connections int
-	// DialOptions are applied after those that the client sets.
+	// DialOptions are applied after the client's own gRPC options.
 	DialOptions []grpc.DialOption
 }
 

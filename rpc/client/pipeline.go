@@ -15,39 +15,39 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// To a proxy, a stream is one request with a body. These limits are below the default ones of
-// proxies: 1 MiB in nginx, a minute for the body in Traefik, and 30 s or more of silence in others.
+// A stream is replaced after pipelineBytes or pipelineAge, because a proxy treats a stream as one request body.
+// Proxies allow more by default: 1 MiB in nginx, a minute in Traefik, and 30 s or more of silence elsewhere.
 const (
 	pipelineBytes = 1_000_000
 	pipelineAge   = 20 * time.Second
 )
 
-// drainGrace is how long a stream may stay open after both its age and the last deadline of its calls.
+// drainGrace is how long a stream may stay open after both pipelineAge and the last deadline of a call.
 const drainGrace = 5 * time.Second
 
 // pipeline is one Pipeline stream of a conn.
 //
 // Invariant: a call is sent only on a stream that a coordinator has accepted, and that no proxy
-// has a reason to break. A stream that reaches a limit is spent. Its sending side is closed, and
-// the responses to its calls still arrive while the next stream carries new calls. So a slow call
-// delays no other. The order of calls does not suffer: those in flight together never had one.
+// has a reason to break. A stream that reaches pipelineBytes or pipelineAge is spent. The client closes the
+// sending side of a spent stream, and still receives responses while the next stream carries new calls. So a
+// slow call delays no other call. No ordering is lost, because concurrent calls are unordered anyway.
 type pipeline struct {
 	stream grpc.ClientStream
 	cancel context.CancelFunc
 	opened time.Time
 
-	// Only the goroutine that sends uses these, except that limit reads due under the conn's lock.
-	bytes int       // at least those that were sent
-	due   time.Time // the latest deadline of its calls
+	// Only the sending goroutine uses the next three fields, except that limit reads due under the conn's lock.
+	bytes int       // bytes is an upper bound for the bytes sent.
+	due   time.Time // due is the latest deadline of a call on this stream.
 	spent bool
 
-	ended chan struct{} // closed when no further response can arrive
-	err   *Error        // valid after that; nil if the coordinator has ended the stream gracefully
+	ended chan struct{} // ended is closed when no further response can arrive.
+	err   *Error        // err is valid once ended is closed, and nil after a graceful end.
 }
 
 func (p *pipeline) aged(now time.Time) bool { return now.Sub(p.opened) >= pipelineAge }
 
-// admit counts a call, unless the stream is spent or has no room for it. Every call fits into a
+// admit counts a call against the stream's limits, unless the stream is spent or full. Every call fits into a
 // new stream, because of inlineBytes.
 func (p *pipeline) admit(c *call) bool {
 	bytes := p.bytes + c.encodedBytes()
@@ -61,7 +61,7 @@ func (p *pipeline) admit(c *call) bool {
 	return true
 }
 
-// open opens a stream, waits until the coordinator has accepted it, and begins to receive.
+// open opens a stream, waits for the coordinator to accept the stream, and begins to receive.
 func (cn *conn) open() (*pipeline, *Error) {
 	ctx, cancel := context.WithCancel(cn.ctx)
 	s, err := cn.stub.Pipeline(expecting(ctx), callOptions...)
@@ -84,21 +84,21 @@ func (cn *conn) open() (*pipeline, *Error) {
 	return p, nil
 }
 
-// limit cancels a stream that is still open after its age and the deadlines of all its calls.
-// Behind a proxy, nothing else ends the stream of a silent coordinator, or a send that is blocked on it.
+// limit cancels a stream that is still open after pipelineAge and after the deadlines of all calls.
+// Behind a proxy, nothing else ends the stream of a silent coordinator, or unblocks a send on that stream.
 func (cn *conn) limit(ctx context.Context, p *pipeline) {
 	defer p.cancel()
 	if !backoff.Sleep(ctx, pipelineAge+drainGrace) {
 		return
 	}
 	cn.mu.Lock()
-	due := p.due // final, because of the age
+	due := p.due // due is final, because a stream of this age admits no more calls.
 	cn.mu.Unlock()
 	backoff.Sleep(ctx, time.Until(due)+drainGrace)
 }
 
-// send sends the queue until the stream is spent or ends, and reports whether it is spent. Calls
-// that arrive while a message is being sent share the next one.
+// send sends queued calls until the stream is spent or ends. Calls that arrive while a message is
+// being sent share the next message.
 func (cn *conn) send(p *pipeline) (spent bool) {
 	aged := time.NewTimer(time.Until(p.opened.Add(pipelineAge)))
 	defer aged.Stop()
@@ -111,8 +111,8 @@ func (cn *conn) send(p *pipeline) (spent bool) {
 			err = p.stream.SendMsg(&encoded)
 		}
 		switch {
-		case errors.Is(err, io.EOF): // the stream has ended, and receive learns why
-			return p.aged(time.Now()) // if limit has ended it, the queue must not fail
+		case errors.Is(err, io.EOF): // The stream has ended, and receive gets the reason.
+			return p.aged(time.Now()) // An aged stream counts as spent, so that queued calls move on and do not fail.
 		case err != nil:
 			p.cancel()
 			return false
@@ -130,8 +130,7 @@ func (cn *conn) send(p *pipeline) (spent bool) {
 	return true
 }
 
-// receive finishes calls with their responses. It returns why the stream has ended: io.EOF if the
-// coordinator has ended it gracefully.
+// receive passes each response to the waiting call, and returns why the stream ended: io.EOF after a graceful end.
 func (cn *conn) receive(p *pipeline) error {
 	response := coordinatorpb.PipelineResponseFromVTPool()
 	defer response.ReturnToVTPool()
@@ -143,7 +142,7 @@ func (cn *conn) receive(p *pipeline) error {
 		if err := p.stream.RecvMsg(&in); err != nil {
 			return err
 		}
-		if len(response.Answers) == 0 && !first { // see stream.ExpectHeader
+		if len(response.Answers) == 0 && !first { // A later empty message announces a graceful end; see stream.ExpectHeader.
 			return io.EOF
 		}
 		calls = cn.takeCalls(response, calls[:0])
@@ -159,9 +158,9 @@ func (cn *conn) receive(p *pipeline) error {
 	}
 }
 
-// drain ends a spent stream. The coordinator responds to its calls first.
+// drain half-closes a spent stream, and waits for the remaining responses.
 func (cn *conn) drain(p *pipeline) {
-	_ = p.stream.CloseSend() // receive reports errors
+	_ = p.stream.CloseSend() // The receiving goroutine reports errors.
 	<-p.ended
 	cn.settle(p)
 }
@@ -169,10 +168,10 @@ func (cn *conn) drain(p *pipeline) {
 // settle fails the calls that an ended stream has left without a response.
 func (cn *conn) settle(p *pipeline) {
 	if cn.ctx.Err() != nil {
-		return // they fail with ErrClosed
+		return // The conn is closing, and end fails the calls with ErrClosed.
 	}
 	cn.abandon(p, func(c *call) *Error {
-		// Before a coordinator ends a stream, it responds to all calls that it has started.
+		// A coordinator responds to all started calls before ending a stream, so the remaining calls never started.
 		switch {
 		case p.err == nil:
 			return lost(c.mutates(), false, "the coordinator has ended the stream")

@@ -13,19 +13,19 @@ import (
 )
 
 // probe is a request without an effect that shows whether a coordinator can serve a key: a
-// quorum read without the value. Without a tenant it is a health check.
+// quorum read without the value. A probe without a tenant is a gRPC health check.
 type probe struct{ tenant, key string }
 
-// probeKey is read for calls that have no key, such as listings. It need not exist.
+// probeKey is the key that is probed for calls without a key, such as listings. The key need not exist.
 const probeKey = "pairdb-probe"
 
 type probeResult uint8
 
 const (
-	// stalled means that the coordinator is silent, or cannot reach what it needs.
+	// stalled means that the coordinator is silent, or cannot reach a quorum or the metadata store.
 	stalled probeResult = iota
-	// rejected means that it cannot be reached or takes no requests. Calls learn that at
-	// once, so it need not be avoided.
+	// rejected means that the coordinator is unreachable or takes no requests. Calls to such a
+	// coordinator fail at once, so the monitor need not avoid the coordinator.
 	rejected
 	served
 )
@@ -45,10 +45,10 @@ func (p probe) send(ctx context.Context, cn *conn) probeResult {
 	case err.Code == codes.Unavailable, err.Reason == "", errors.Is(err, ErrOverloaded):
 		return rejected
 	}
-	return served // such as KEY_NOT_FOUND
+	return served // An error such as KEY_NOT_FOUND shows that the coordinator works.
 }
 
-// read uses a stream of its own, because that of the conn may be full.
+// read sends the probe on a new stream, because the conn's stream may be full.
 func (p probe) read(ctx context.Context, cn *conn) *Error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -60,7 +60,7 @@ func (p probe) read(ctx context.Context, cn *conn) *Error {
 		Kind: coordinatorpb.PipelineOperation_KIND_READ, TenantId: p.tenant, Key: cmp.Or(p.key, probeKey),
 		Consistency: string(Quorum), MaxValueBytes: 1, TimeoutMs: uint32(probeTimeout.Milliseconds()),
 	}}})
-	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the reason
+	if err != nil && !errors.Is(err, io.EOF) { // Recv returns the real error after io.EOF.
 		return callError(err, false)
 	}
 	response, err := pipeline.Recv()

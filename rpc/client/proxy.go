@@ -25,17 +25,17 @@ import (
 )
 
 // acceptTimeout limits the wait for the response headers. A proxy keeps the connection alive
-// while its coordinator is silent, and may lead the next RPC to another one.
+// while the coordinator is silent, and may route the next RPC to another coordinator.
 const acceptTimeout = 5 * time.Second
 
-// prefixBytes is what gRPC sends before each message.
+// prefixBytes is the size of the header that gRPC sends before each message.
 const prefixBytes = 5
 
 // expectingConn sends a request that writes keys only after the coordinator has accepted the RPC,
 // and marks an earlier error as not_applied.
 //
-// No status of a proxy could replace this round trip: 502 means a connection that was refused as
-// well as one that broke after the write.
+// A proxy's status cannot replace this round trip: 502 may mean a refused connection, or a connection
+// that broke after the write.
 type expectingConn struct{ *grpc.ClientConn }
 
 func (c expectingConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
@@ -44,7 +44,7 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 	}
 	ctx, cancel := context.WithCancel(expecting(ctx))
 	defer cancel()
-	// Callers take an RPC without a peer as unsent. gRPC would set it only when the stream has ended.
+	// Set the peer by hand. Callers treat an RPC without a peer as unsent, and gRPC sets the peer only when a stream ends.
 	var peers []*peer.Peer
 	options = slices.DeleteFunc(slices.Clone(options), func(o grpc.CallOption) bool {
 		p, ok := o.(grpc.PeerCallOption)
@@ -54,7 +54,7 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 		return ok
 	})
 	if m, ok := request.(codec.Message); ok && m.SizeVT() > inlineBytes {
-		// A proxy rejects an announced length at once. Otherwise it could only break the stream.
+		// Announce the length, so that a proxy rejects a large body at once instead of breaking the stream later.
 		ctx = metadata.AppendToOutgoingContext(ctx, "content-length", strconv.Itoa(prefixBytes+m.SizeVT()))
 		options = append(options, grpc.UseCompressor(encoding.Identity))
 	}
@@ -81,13 +81,12 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 }
 
 // SendAtOnce is an option for the RPCs of Client.Conn. A write then does not wait until the
-// coordinator has accepted it. That saves a round trip, but any error of a proxy leaves it in doubt.
+// coordinator has accepted the RPC. SendAtOnce saves a round trip, but any error of a proxy leaves the write in doubt.
 func SendAtOnce() grpc.CallOption { return sendAtOnce{} }
 
 type sendAtOnce struct{ grpc.EmptyCallOption }
 
-// exchange sends the request of an accepted RPC. It receives the empty message, the response and
-// the trailers.
+// exchange sends the request of an accepted RPC, and receives the empty acceptance message, the response and the trailers.
 func exchange(s grpc.ClientStream, request, response any) error {
 	err := s.SendMsg(request)
 	if err == nil {
@@ -100,17 +99,17 @@ func exchange(s grpc.ClientStream, request, response any) error {
 		return status.Error(codes.Internal, "the RPC ended without a response")
 	}
 	if err == nil {
-		_ = s.RecvMsg(new(emptypb.Empty)) // the response decides, even if the trailers are lost
+		_ = s.RecvMsg(new(emptypb.Empty)) // The response counts even if the trailers are lost.
 	}
 	return err
 }
 
-// expecting returns the context of an RPC that awaitHeaders is used for.
+// expecting adds the header that asks the coordinator to accept an RPC before the request is sent.
 func expecting(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, stream.ExpectHeader, "accept")
 }
 
-// writesKeys reports whether a unary method changes keys, and may do so again if it is repeated.
+// writesKeys reports whether a unary method changes keys, so that a retry could apply the change twice.
 func writesKeys(method string) bool {
 	switch method {
 	case coordinatorpb.CoordinatorService_WriteKeyValue_FullMethodName, coordinatorpb.CoordinatorService_DeleteKeyValue_FullMethodName,
@@ -121,8 +120,7 @@ func writesKeys(method string) bool {
 	return false
 }
 
-// awaitHeaders waits for the response headers. If the RPC ends without them, it returns the reason.
-// Cancel ends the RPC.
+// awaitHeaders waits for the response headers, or returns why the RPC ended. After acceptTimeout, cancel ends the RPC.
 func awaitHeaders(s grpc.ClientStream, cancel context.CancelFunc) error {
 	timeout := time.AfterFunc(acceptTimeout, cancel)
 	headers, err := s.Header()
@@ -138,8 +136,8 @@ func awaitHeaders(s grpc.ClientStream, cancel context.CancelFunc) error {
 	return status.Error(codes.Unavailable, "the RPC ended before it was accepted")
 }
 
-// interpretProxy classifies an error that a proxy has made up. gRPC reports most of them as
-// internal or unknown errors, which nobody retries.
+// interpretProxy reclassifies an error that comes from a proxy. gRPC reports most proxy errors as
+// internal or unknown errors, which are not retried.
 func (e *Error) interpretProxy(mutation bool) {
 	code, text, responded := proxyResponse(e.Message)
 	switch {
@@ -154,16 +152,16 @@ func (e *Error) interpretProxy(mutation bool) {
 	}
 }
 
-// httpStatus is how gRPC reports a response that is not gRPC. The error page follows.
+// httpStatus matches the start of gRPC's error message for a response that is plain HTTP.
 var httpStatus = regexp.MustCompile(`^unexpected HTTP status code received from server: (\d{3}) `)
 
-// proxyResponse finds the HTTP status in the message of an error, and describes it.
+// proxyResponse extracts a proxy's HTTP status from an error message, and returns a short description.
 func proxyResponse(message string) (code int, text string, ok bool) {
 	found := httpStatus.FindStringSubmatch(message)
 	if found == nil {
 		return 0, "", false
 	}
-	code, _ = strconv.Atoi(found[1]) // it has three digits
+	code, _ = strconv.Atoi(found[1]) // The pattern matches only digits.
 	text = strings.TrimSpace("the proxy responded with " + found[1] + " " + http.StatusText(code))
 	if code == http.StatusRequestEntityTooLarge {
 		text += ": raise its limit for the body of a request"

@@ -19,9 +19,8 @@ const (
 	maxBackoff     = time.Second
 )
 
-// budget limits the retries of operations that a coordinator rejected because of load
-// to a fraction of the successful ones. At the start it permits a number of retries
-// at once.
+// budget limits the retries after overload to a fraction of the successful operations. A full budget,
+// as at the start, permits a burst of retries.
 type budget struct{ credit atomic.Int64 }
 
 const (
@@ -31,7 +30,7 @@ const (
 )
 
 func (b *budget) earn() {
-	if b.credit.Load() < maxCredit { // concurrent calls may exceed it slightly
+	if b.credit.Load() < maxCredit { // Concurrent calls may exceed maxCredit slightly.
 		b.credit.Add(creditPerCall)
 	}
 }
@@ -50,7 +49,7 @@ func (e *Error) temporary() bool {
 	case codes.Unavailable, codes.Aborted:
 		return true
 	case codes.ResourceExhausted:
-		// gRPC itself sends no reason, and means that a message is too large.
+		// ResourceExhausted without a reason comes from gRPC itself, and means that a message is too large.
 		return e.Reason != "" && e.Reason != "QUOTA_EXCEEDED"
 	}
 	return false
@@ -67,17 +66,17 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	return e.Code != codes.ResourceExhausted || c.budget.take()
 }
 
-// failure returns the error of an operation from the error of its last attempt. Doubt is the
-// error of an earlier attempt whose outcome is unknown, or nil.
+// failure returns the final error of an operation. The argument last is the error of the last attempt, and
+// doubt is the error of an earlier attempt whose outcome is unknown, or nil.
 func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	e := *last
 	switch {
 	case doubt == nil:
-	case last.Current == nil: // the earlier attempt may still take effect
+	case last.Current == nil: // The earlier attempt may still take effect.
 		e.Outcome = InDoubt
 	case c.idempotencyKey == "":
-		// The value that has rejected the last attempt may be the result of the earlier
-		// one. With an idempotency key, a rejection is the response to all attempts.
+		// The value that failed the last attempt's condition may have been written by the earlier attempt.
+		// Only an idempotency key makes a rejection hold for all attempts.
 		e = *doubt
 	}
 	e.Attempts = attempts
@@ -90,8 +89,7 @@ func (c *call) failure(last, doubt *Error, attempts int) *Error {
 func Temporary(err error) bool { return callError(err, false).temporary() }
 
 // Backoff waits after a failed attempt of an RPC, counted from 1. The delay doubles from 20 ms
-// to 1 s, with jitter, and is at least what the coordinator has asked for in err. It fails if
-// ctx ends first.
+// to 1 s, with jitter, and is at least what the coordinator has asked for in err. Backoff fails if ctx ends first.
 func Backoff(ctx context.Context, attempt int, err error) error {
 	backoff.Sleep(ctx, max(backoff.Jitter(backoff.Ceiling(attempt, minBackoff, maxBackoff)), callError(err, false).RetryDelay))
 	return ctx.Err()
@@ -105,15 +103,15 @@ func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
 	}
 	pause := backoff.Jitter(backoff.Ceiling(attempt, minBackoff, longest))
 	if attempt == 1 && e.unsent {
-		pause = rand.N(minBackoff / 10) // another connection may work
+		pause = rand.N(minBackoff / 10) // Retry almost at once, because another connection may work.
 	}
 	if left := time.Until(due); pause > left/2 && left > minBackoff {
-		pause = left / 2 // there is time for a last attempt
+		pause = left / 2 // Leave time for a last attempt.
 	}
 	return max(pause, e.RetryDelay)
 }
 
-// waitToRetry waits. It returns false if the pause does not end before due and before ctx.
+// waitToRetry sleeps for pause, and returns false if due or the end of ctx would come first.
 func waitToRetry(ctx context.Context, pause time.Duration, due time.Time) bool {
 	return time.Until(due) > pause && backoff.Sleep(ctx, pause)
 }

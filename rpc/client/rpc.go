@@ -18,20 +18,19 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Conn returns the client's connections for the RPCs that it has no method for:
+// Conn returns a gRPC connection for the RPCs that have no method in Client:
 //
 //	admin := coordinatorpb.NewCoordinatorServiceClient(c.Conn())
 //
-// RPCs go to the first coordinator that works, and stay there while it does. A unary RPC is
-// repeated at the next coordinator if it only reads, or has certainly had no effect. Only
-// their context limits the time of RPCs, and their errors are gRPC statuses. Temporary and
-// Backoff help with further retries.
+// RPCs go to the first working coordinator, until that coordinator fails. A unary RPC that only reads, or that
+// certainly had no effect, is repeated at the next coordinator. Only the context limits the time of an RPC,
+// and errors are gRPC statuses. Temporary and Backoff help with further retries.
 func (c *Client) Conn() grpc.ClientConnInterface { return &failover{client: c} }
 
 // failover sends each RPC on one connection of a client.
 type failover struct {
 	client    *Client
-	preferred atomic.Uint32 // index of the connection that is tried first
+	preferred atomic.Uint32 // preferred is the index of the connection that is tried first.
 }
 
 var sizeLimits = []grpc.CallOption{grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)}
@@ -41,7 +40,7 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
 		guarded, done := cn.standing.guard(ctx, p, true)
 		defer done()
-		limit := ctx // a write stays, because its coordinator may yet report that it had no effect
+		limit := ctx // A write keeps waiting for an avoided coordinator, which may yet report not_applied.
 		if reads {
 			limit = guarded
 		}
@@ -62,8 +61,8 @@ func (f *failover) NewStream(ctx context.Context, desc *grpc.StreamDesc, method 
 	return s, err
 }
 
-// send tries one connection after another while the RPC is unavailable, and was not sent or is
-// safe to repeat. It returns the result of the last attempt that was sent, if there is one.
+// send tries one connection after another while the RPC fails as unavailable, and is unsent or safe to
+// repeat. The error of the last sent attempt takes precedence over errors of unsent attempts.
 func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, repeat bool, err error)) error {
 	waiting := call{kind: coordinatorpb.PipelineOperation_KIND_READ, due: time.Now().Add(f.client.opts.Timeout)}
 	first := f.preferred.Load()
@@ -93,8 +92,8 @@ func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, rep
 	}
 }
 
-// connect waits for the result of an attempt to connect, so that an RPC can leave a silent
-// coordinator before it is sent. It fails only if the conn is avoided meanwhile.
+// connect waits for the result of a connection attempt, so that an RPC can leave a silent coordinator
+// before being sent. The only error is that the monitor has begun to avoid the conn.
 func (cn *conn) connect(ctx context.Context, p probe) error {
 	if !cn.standing.monitor.enabled.Load() {
 		return nil
@@ -121,7 +120,7 @@ func onlyReads(method string) bool {
 }
 
 // probeOf returns the probe for the key of a request. Other requests get a health check, because
-// their caller may have no right to read keys.
+// the caller may have no right to read keys.
 func probeOf(request any) probe {
 	switch r := request.(type) {
 	case *coordinatorpb.ListKeysRequest:

@@ -9,24 +9,24 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// A call leaves an avoided coordinator when that has served nothing for one of these times.
+// A call stops waiting for an avoided coordinator that has served nothing for repeatAfter or abandonAfter.
 const (
 	// repeatAfter applies to calls that can be repeated elsewhere.
 	repeatAfter = 100 * time.Millisecond
-	// abandonAfter applies to the others, which fail in doubt. With slowAfter and probeGrace it
-	// exceeds the second after which a coordinator without a quorum reports not_applied.
+	// abandonAfter applies to unrepeatable calls, which then fail in doubt. The sum of abandonAfter, slowAfter and
+	// probeGrace exceeds the second after which a coordinator without a quorum reports not_applied.
 	abandonAfter = 800 * time.Millisecond
 )
 
-// errAvoided is the cause of the end of an RPC that has left its coordinator.
+// errAvoided is the cancellation cause of an RPC that has stopped waiting for an avoided coordinator.
 var errAvoided = errors.New("the coordinator is silent or has no quorum, and another one responds")
 
-// standing connects the calls of one conn with the monitor: it reports those that are slow, and
-// decides when they leave a conn that is avoided. It is safe for concurrent use.
+// avoidance records whether the monitor avoids one conn. The type also reports slow calls to the monitor,
+// and decides when a call stops waiting for an avoided conn. All methods are safe for concurrent use.
 type standing struct {
 	monitor *monitor
-	// quietSince is nil unless the conn is avoided. It is when that began, or when the conn
-	// last served a call after that: a coordinator that is only busy keeps its calls.
+	// quietSince is nil unless the conn is avoided. The time is when the avoidance began, or when the conn
+	// last served a call. So calls keep waiting for a coordinator that is only busy.
 	quietSince atomic.Pointer[time.Time]
 }
 
@@ -50,8 +50,7 @@ func (s *standing) observe(p probe, err *Error) {
 	}
 }
 
-// leaves is called periodically for each call in flight. It reports whether the call should stop
-// waiting for this conn.
+// leaves reports whether a call should stop waiting for this conn. Each call in flight is checked periodically.
 func (s *standing) leaves(p probe, began, now time.Time, repeatable bool) bool {
 	quiet := s.quietSince.Load()
 	if quiet == nil {
@@ -64,8 +63,8 @@ func (s *standing) leaves(p probe, began, now time.Time, repeatable bool) bool {
 	return waited >= abandonAfter || repeatable && waited >= repeatAfter
 }
 
-// guard returns a context for a unary RPC. It ends with the cause errAvoided when the RPC should
-// leave the conn. The caller must call the function after the RPC.
+// guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should
+// stop waiting for the conn. The caller must call the returned function after the RPC.
 func (s *standing) guard(ctx context.Context, p probe, repeatable bool) (context.Context, func()) {
 	if !s.monitor.enabled.Load() {
 		return ctx, func() {}

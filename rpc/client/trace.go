@@ -6,8 +6,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// traceparent returns the W3C trace context of the OpenTelemetry span in ctx. It is empty
-// if there is none.
+// traceparent returns the W3C trace context of the OpenTelemetry span in ctx, or "" without a span.
 func traceparent(ctx context.Context) string {
 	span := trace.SpanContextFromContext(ctx)
 	if !span.IsValid() {

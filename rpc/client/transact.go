@@ -12,14 +12,14 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// Transact runs f as a transaction: its changes take effect together, and only if no key that it has
-// read has changed since. Otherwise f runs again, until ctx or Options.Timeout ends; Transact then fails
-// with ErrContention. So f must have no other effects.
+// Transact runs f as an optimistic transaction: the changes take effect together, and only if no key that f
+// read has changed since. Otherwise f runs again, so f must have no other effects. When ctx or
+// Options.Timeout ends the retries, Transact fails with ErrContention.
 //
-// A run that is repeated may have seen keys at different moments. So an error of f is returned, and
-// nothing is changed, only once its reads are known to be of one moment.
+// A run of f may see keys at different moments. So Transact returns an error from f only after
+// verifying that the run's reads were consistent. The run's changes are then discarded.
 //
-// If the outcome is in doubt, Transact returns that error. With Options.IdempotentWrites, it finds out.
+// If the outcome is in doubt, Transact returns that error. With Options.IdempotentWrites, Transact retries instead.
 func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	if f == nil {
 		return invalid(true, "f is nil, want a function")
@@ -52,14 +52,14 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	}
 }
 
-// Tx is one run of the function of Client.Transact, on the keys of Options.Tenant. It is not safe for
+// Tx is one run of the function of Client.Transact, on the keys of Options.Tenant. A Tx is not safe for
 // concurrent use, and must not be used after the function has returned.
 type Tx struct {
 	client  *Client
 	ctx     context.Context
-	values  map[string][]byte // that were read or written; nil: absent
+	values  map[string][]byte // values holds what this run has read or written. A nil value is an absent key.
 	request TransactRequest
-	failure *Error // of a read
+	failure *Error // failure is the error of a failed read.
 }
 
 // Get returns the value of a key, including the transaction's own changes. It fails with

@@ -14,8 +14,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// invoke sends a call as a unary RPC. That is for large values, and for requests that the
-// stream does not carry.
+// invoke sends a call as a unary RPC. Large values, and requests that the stream does not carry, take this path.
 func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
@@ -34,11 +33,11 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	if failed.Code == codes.Canceled && context.Cause(ctx) == errAvoided {
 		return left(c.mutates(), to.Addr != nil && failed.Outcome != NotApplied)
 	}
-	if to.Addr == nil { // there was no connection
+	if to.Addr == nil { // The RPC never got a connection.
 		failed.unsent = true
 		return failed.unsentBy(c)
 	}
-	failed.unsent = failed.Reason == "" && failed.Outcome == NotApplied // a proxy had none
+	failed.unsent = failed.Reason == "" && failed.Outcome == NotApplied // A proxy could not reach the coordinator.
 	return failed
 }
 
@@ -64,7 +63,7 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 		if c.full {
 			c.found.Clock = clockOf(r.VectorClock, new(stream.Strings))
 		}
-	default: // a write, because deletes and increments always fit into the stream
+	default: // The call is a write, because deletes and increments always fit into the stream.
 		r, err := cn.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level), IdempotencyKey: c.idempotencyKey,
 			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL, ExpiresAtMs: c.expiresAt, Raw: c.raw, Type: c.valueType,

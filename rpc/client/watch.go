@@ -13,53 +13,51 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// watchSilence is how long a watch waits for an update before it connects again.
-// Coordinators send one every 15 s.
+// watchSilence is how long a watch waits for an update before reconnecting. Coordinators send an update every 15 s.
 const watchSilence = 45 * time.Second
 
 // WatchRequest is a request for the changes of all keys that begin with Prefix.
 type WatchRequest struct {
 	Prefix  string
-	Values  bool   // include the values of changed keys
-	FromNow bool   // without a token: leave out the existing keys
-	Token   string // of an earlier update, to continue after it; empty: begin with all existing keys
-	Tenant  string // empty: Options.Tenant
+	Values  bool   // Values includes the values of changed keys.
+	FromNow bool   // FromNow leaves out the existing keys if Token is empty.
+	Token   string // Token resumes after an earlier update. An empty Token begins with all existing keys.
+	Tenant  string // Tenant defaults to Options.Tenant.
 }
 
-// WatchUpdate is the next part of a watch. There is one without changes at least every 15 s. It means
-// that everything was sent that was committed more than ten seconds before.
+// WatchUpdate is one batch of changes from a watch. An update without changes arrives at least every 15 s,
+// and confirms that all changes committed more than ten seconds earlier were sent.
 type WatchUpdate struct {
 	Changes []Change
-	// Resync is set while all existing keys are being sent: at the beginning, and when
-	// changes may have been missed. When the first update without it arrives, keys that were
-	// not among them no longer exist.
+	// Resync is set while all existing keys are being sent: at the beginning, and when changes may have been
+	// missed. When the first update without Resync arrives, any key that the resync did not list no longer exists.
 	Resync bool
-	// Reset is set in the first update of a resync. The keys that count begin with this
-	// update, even if the resync before it was not complete.
+	// Reset is set in the first update of a resync. The list of existing keys starts anew with this
+	// update, even if the previous resync was not complete.
 	Reset bool
 	// Token continues the watch after this update, at any coordinator, for at least an hour
-	// unless very many keys change. It is empty while Resync is set.
+	// unless very many keys change. Token is empty while Resync is set.
 	Token string
 }
 
 // Change is the newest state of a key.
 type Change struct {
 	Key       string
-	Value     []byte // nil if the key was deleted or has expired, or values were not requested
-	Type      string // as in ReadResult
-	Omitted   bool   // the value is too large for an update: read it
+	Value     []byte // Value is nil if the key was deleted or has expired, or if values were not requested.
+	Type      string // Type is empty for a string, or else hash, set, zset or list.
+	Omitted   bool   // Omitted is set if the value is too large for an update and must be read separately.
 	Deleted   bool
-	Version   string    // empty if the key was never written, or deleted long ago
-	UpdatedAt time.Time // with millisecond precision; zero if there is no version
-	ExpiresAt time.Time // likewise; zero: never. The expiry itself is not reported
+	Version   string    // Version is empty if the key was never written, or was deleted long ago.
+	UpdatedAt time.Time // UpdatedAt has millisecond precision, and is zero if Version is empty.
+	ExpiresAt time.Time // ExpiresAt is zero if the value never expires. No change is reported at that time.
 }
 
 // Watch returns the newest state of each key that changes, usually within a second. Each change is
-// returned at least once. States of a key are in order, but some may be missing between two others.
+// returned at least once. The states of a key are in order, but intermediate states may be skipped.
 //
-// If the connection breaks, the watch continues at any coordinator without missing a change. It ends
-// with an error, which comes last, when ctx ends, if the first update does not arrive within
-// Options.Timeout, or if a coordinator rejects it, for example because the tenant was deleted.
+// If the connection breaks, the watch continues at any coordinator without missing a change. The watch ends with
+// an error when ctx ends, if the first update does not arrive within Options.Timeout, or if a coordinator
+// rejects the watch, for example because the tenant was deleted.
 func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpdate, error] {
 	return func(yield func(WatchUpdate, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -104,17 +102,17 @@ func (e *Error) passing() bool {
 	case codes.DeadlineExceeded:
 		return true
 	case codes.Canceled, codes.Internal, codes.Unknown:
-		return e.Reason == "" // it is not from the coordinator
+		return e.Reason == "" // An error without a reason comes from gRPC or a proxy, not from the coordinator.
 	}
 	return e.temporary()
 }
 
-// watchCall is a request to watch keys. After it was sent, it has a stream and the first message.
+// watchCall is a request to watch keys. A successful send sets stream and first.
 type watchCall struct {
-	request *coordinatorpb.WatchKeysRequest // continues after the last message
+	request *coordinatorpb.WatchKeysRequest // request holds the resume token of the last message.
 	stream  grpc.ServerStreamingClient[coordinatorpb.WatchKeysResponse]
 	first   *coordinatorpb.WatchKeysResponse
-	end     context.CancelFunc // of the stream
+	end     context.CancelFunc // end cancels stream.
 }
 
 func (w *watchCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption) (err error) {
@@ -134,7 +132,7 @@ func (w *watchCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServ
 	return err
 }
 
-// receive passes the messages of the stream to yield. It returns nil if yield has had enough.
+// receive passes the messages of the stream to yield, and returns nil if yield stops the iteration.
 func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) bool) error {
 	defer w.end()
 	defer context.AfterFunc(ctx, w.end)()
@@ -150,7 +148,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 		}
 		// Without a token, an interrupted resync begins again.
 		w.request.ResumeToken, w.request.FromNow = update.Token, false
-		silence.Stop() // yield may take long
+		silence.Stop() // The time spent in yield must not count as silence.
 		if !yield(update, nil) {
 			return nil
 		}
@@ -162,7 +160,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 	}
 }
 
-// changesOf copies the changes, so that a caller who keeps one does not keep the whole message.
+// changesOf copies the changes, so that a retained Change does not keep the whole message in memory.
 func changesOf(m *coordinatorpb.WatchKeysResponse, values bool) []Change {
 	changes := make([]Change, len(m.Changes))
 	for i, k := range m.Changes {
