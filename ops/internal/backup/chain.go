@@ -10,23 +10,22 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// A part of a Chain has at most partVersions versions. Their keys and values have at most
-// partBytes, unless one version is larger.
+// Chain.Next returns at most partVersions versions, with at most partBytes of keys and values.
+// A single larger version is returned alone.
 const (
 	partVersions = 256
-	partBytes    = 512 << 10 // with the heads, a request stays below the 1 MiB that proxies accept
+	partBytes    = 512 << 10 // An import request, heads included, stays below the 1 MiB that proxies accept.
 )
 
-// Chain reads a full backup and the incremental ones after it like one backup of the time
-// of the last one: each key once, with its highest version. All files have the tenants in
-// the order of their ids, and the keys in the order of their tokens, so it reads them side by
-// side and keeps one block of each in memory.
+// Chain merges a full backup and the following incremental backups into one stream, which has the highest
+// version of each key. All files sort tenants by id and keys by token, so Chain reads the files side by
+// side and keeps one block of each file in memory.
 type Chain struct {
 	files []*cursor
-	open  []*cursor // with versions of the tenant
+	open  []*cursor // open lists the files that have versions of the current tenant.
 }
 
-// NewChain begins to read files, oldest first. They must be valid and belong together.
+// NewChain opens backup files, given oldest first. The files must be valid and form one chain.
 func NewChain(files ...io.Reader) (*Chain, error) {
 	c := new(Chain)
 	for _, f := range files {
@@ -39,8 +38,7 @@ func NewChain(files ...io.Reader) (*Chain, error) {
 	return c, nil
 }
 
-// Tenant goes to a tenant of the last file, and returns its settings. Ids must rise from
-// call to call.
+// Tenant advances to a tenant of the newest file, and returns the tenant's settings. Ids must rise from call to call.
 func (c *Chain) Tenant(id string) (*Tenant, error) {
 	c.open = c.open[:0]
 	last := c.files[len(c.files)-1]
@@ -56,12 +54,12 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 		case f == last:
 			return nil, fmt.Errorf("the backup does not contain tenant %q, or not in the order of ids", id)
 		}
-		break // older files have another tenant with this id, or none
+		break // Older files lack the tenant, or have an earlier tenant with the same id.
 	}
 	return last.tenant, nil
 }
 
-// Next returns the next versions of the tenant, and none at its end.
+// Next returns the next versions of the current tenant. An empty result marks the end of the tenant.
 func (c *Chain) Next() (part []Version, err error) {
 	for size := 0; len(part) < partVersions; {
 		f, err := c.least()
@@ -78,7 +76,7 @@ func (c *Chain) Next() (part []Version, err error) {
 	return part, nil
 }
 
-// least returns the file with the next key. It drops lesser versions of that key.
+// least returns the file with the next key in token order, and skips older versions of that key in the other files.
 func (c *Chain) least() (least *cursor, err error) {
 	for _, f := range c.open {
 		if err := f.fill(); err != nil {
@@ -116,16 +114,16 @@ func (v *Version) newer(than *Version) (bool, error) {
 	return head.Compare(&other) > 0, err
 }
 
-// cursor is a place in a file.
+// cursor is the read position in one backup file.
 type cursor struct {
 	r      *Reader
-	tenant *Tenant // the last one that has begun
-	ended  bool    // it has no more blocks
+	tenant *Tenant // tenant is the tenant that the cursor is in.
+	ended  bool    // ended is set if the tenant has no more blocks.
 	rest   []Version
-	token  ring.Token // of the first of rest
+	token  ring.Token // token is the ring token of rest[0].
 }
 
-// seek goes to the first tenant that is not before id. At the end, there is none.
+// seek advances to the first tenant whose id is at least id. At the end of the file, f.tenant becomes nil.
 func (f *cursor) seek(id string) error {
 	for f.tenant == nil || f.tenant.ID < id {
 		block, err := f.r.Next()

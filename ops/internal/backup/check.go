@@ -17,7 +17,7 @@ import (
 // backupFile is a backup that was read completely and is valid.
 type backupFile struct {
 	path     string
-	again    func() (io.Reader, error) // reads it from the start; set for a restore
+	again    func() (io.Reader, error) // again reopens the backup from the start. Only a restore sets again.
 	contents *Contents
 	end      *End
 	tenants  map[string]*TenantEnd
@@ -28,7 +28,7 @@ type backupFile struct {
 type CheckResult struct {
 	*Contents
 	Path     string       `json:"-"`
-	Totals   []*TenantEnd `json:"totals"` // of each tenant
+	Totals   []*TenantEnd `json:"totals"` // Totals has one entry for each tenant.
 	Versions int64        `json:"versions"`
 	Bytes    int64        `json:"bytes"`
 }
@@ -45,15 +45,14 @@ func (b *backupFile) checked() CheckResult {
 type checkLine struct{ done, all atomic.Int64 }
 
 func (l *checkLine) String() string {
-	if l.all.Load() == 0 { // standard input
+	if l.all.Load() == 0 { // The size of standard input is unknown.
 		return "checked " + human.Size(l.done.Load())
 	}
 	return fmt.Sprintf("checked %s of %s", human.Size(l.done.Load()), human.Size(l.all.Load()))
 }
 
-// checkBackup reads a whole backup. It calls each, which may be nil, for every block.
-// If the file is compressed, the error says how
-// to pass it to command, which reads standard input.
+// checkBackup reads and verifies a whole backup, and calls each, if not nil, for every block. For a compressed
+// file, the error suggests piping the decompressed file into command, a shell command that reads standard input.
 func checkBackup(ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block)) (*backupFile, error) {
 	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
 	var line checkLine
@@ -123,7 +122,7 @@ var unpackers = map[string]string{"gzip": "zcat", "zstd": "zstd -dc"}
 // standardInput is the path of standard input in messages.
 const standardInput = "standard input"
 
-// read opens and checks a file, and counts its versions.
+// read opens and checks a file, and counts the versions to restore.
 func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error) {
 	source, again, err := r.open(ctx, path)
 	if err != nil {
@@ -134,7 +133,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 	if path == "-" {
 		path = standardInput
 	}
-	selected := int64(0) // of the tenant's versions
+	selected := int64(0) // selected counts the current tenant's versions that match the prefixes.
 	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
 		switch b.Kind {
 		case KindTenant:
@@ -154,8 +153,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 	return b, nil
 }
 
-// belongTogether returns an error unless the files are a full backup and the incremental
-// ones that continue it, in order.
+// belongTogether returns an error unless the files are a full backup and its incremental backups, in order.
 func belongTogether(files []*backupFile) error {
 	for i, b := range files {
 		if at := slices.IndexFunc(files[:i], func(f *backupFile) bool { return f.contents.ID == b.contents.ID }); at >= 0 {

@@ -12,7 +12,7 @@ import (
 	"filippo.io/age"
 )
 
-// ageMagic begins every file that age has encrypted.
+// ageMagic is the first bytes of every file that the tool age has encrypted.
 const ageMagic = "age-encryption.org/"
 
 var errNoIdentity = errors.New("it is encrypted; name the file with its secret key with -identity")
@@ -28,8 +28,8 @@ func publicKeys(lists []string) (keys []string) {
 	return slices.Compact(keys)
 }
 
-// encrypt returns a writer that encrypts for public keys, or passes everything on if there are
-// none. Close writes the end. Errors do not quote a key, because it may be a secret one by mistake.
+// encrypt returns a writer that encrypts for the given public keys, or passes data through if keys is empty.
+// Close writes the final chunk. Errors never quote a key, because the user may have passed a secret key by mistake.
 func encrypt(w io.Writer, keys []string) (io.WriteCloser, error) {
 	if len(keys) == 0 {
 		return unencrypted{w}, nil
@@ -49,7 +49,7 @@ type unencrypted struct{ io.Writer }
 
 func (unencrypted) Close() error { return nil }
 
-// readIdentities reads the secret keys in a file. An empty path has none.
+// readIdentities reads the secret age keys in a file. An empty path yields no keys.
 func readIdentities(path string) ([]age.Identity, error) {
 	if path == "" {
 		return nil, nil
@@ -63,19 +63,19 @@ func readIdentities(path string) ([]age.Identity, error) {
 	}
 	defer f.Close()
 	identities, err := age.ParseIdentities(f)
-	if err != nil { // its text may quote a secret
+	if err != nil { // The parser's error is dropped, because the text may quote a secret.
 		return nil, fmt.Errorf("-identity: %s is not a file of secret keys, as age-keygen writes it", path)
 	}
 	return identities, nil
 }
 
-// plaintext is a backup without its encryption.
+// plaintext reads a decrypted backup.
 type plaintext struct {
 	io.Reader
-	size int64 // as stored, in bytes; 0 if it is unknown
+	size int64 // size is the stored size in bytes, or 0 if unknown.
 }
 
-// decrypt returns a backup without its encryption, if it has one.
+// decrypt decrypts an encrypted backup, and passes an unencrypted backup through.
 func decrypt(source io.Reader, identities []age.Identity) (*plaintext, error) {
 	buffered := bufio.NewReader(source)
 	p := &plaintext{buffered, sizeOf(source)}

@@ -1,4 +1,4 @@
-// Package backup backs up and restores tenants. Backup files contain their data
+// Package backup backs up and restores tenants. Backup files contain the tenants' data
 // version by version, and can be checked, resumed and restored. A Store keeps chains of
 // such files, each with a Manifest.
 //
@@ -7,21 +7,18 @@
 //	header  magic (8 bytes) | format (4) | checksum of the 12 bytes before (4)
 //	block   checksum of the rest of the block (4) | length of the payload (4) | number (8) | kind (1) | payload
 //
-// Blocks are numbered from 0. Their order is: one of kind Contents; for
-// each tenant, one of kind Tenant, any number of kind Versions and one of
-// kind TenantEnd; and finally one of kind End. Payloads are JSON
+// Blocks are numbered from 0. A file has one Contents block; then, for each tenant, one Tenant block,
+// any number of Versions blocks and one TenantEnd block; and finally one End block. Payloads are JSON
 // objects of the type named like the kind, except for Versions:
 //
 //	token | number of versions | per version: key | head | value
 //
-// The number is a varint. The other fields are a length as a varint, followed by the
-// bytes. The token says where the export continues after this block. It is empty at
-// the end of a tenant. The head is a version without its value, in the binary form
-// of headcodec.AppendHead, which has a format byte of its own.
+// The number is a varint. The other fields are a length as a varint, followed by the bytes. The token says
+// where the export continues after this block, and is empty at the end of a tenant. The head is a version
+// without the value, in the binary form of headcodec.AppendHead, which has a separate format byte.
 //
-// A reader rejects files with unknown formats, kinds or fields, because they might
-// be important. Each block of an incomplete file is valid by itself,
-// and a writer continues after the last complete one.
+// A reader rejects files with unknown formats, kinds or fields, because the unknown data might be important.
+// Each block of an incomplete file can be verified alone, and a writer continues after the last complete block.
 package backup
 
 import (
@@ -37,14 +34,13 @@ import (
 
 const (
 	magic  = "PairDBbk"
-	format = 2 // since 0.1.0
+	format = 2 // Release 0.1.0 writes format 2.
 
 	headerBytes = len(magic) + 4 + 4
 	blockHeader = 4 + 4 + 8 + 1
-	// maxPayload limits the size of a block. A block contains one message of an export, which is
-	// at most 11 MiB.
+	// maxPayload limits the size of a block. A block contains one export message, which has at most 11 MiB.
 	maxPayload   = 16 << 20
-	usualPayload = 2 << 20 // only blocks with large values exceed it
+	usualPayload = 2 << 20 // Only blocks with large values exceed usualPayload.
 	maxToken     = 8 << 10
 	maxHead      = 64 << 10
 )
@@ -83,7 +79,7 @@ var ErrUnknownFormat = errors.New("unknown format of backup")
 // NotBackupError means that a file does not begin like a backup.
 type NotBackupError struct {
 	Empty      bool
-	Compressed string // the format, gzip or zstd; empty if it is neither
+	Compressed string // Compressed is "gzip" or "zstd" for a compressed file, and otherwise empty.
 }
 
 func (e *NotBackupError) Error() string {
@@ -96,12 +92,11 @@ func (e *NotBackupError) Error() string {
 	return "not a backup"
 }
 
-// DamageError reports a damaged file. Data after
-// Offset cannot be trusted.
+// DamageError reports a damaged file. Data after Offset cannot be trusted.
 type DamageError struct {
-	Offset int64  // of the damaged block or header, in bytes
-	Found  string // the actual contents
-	Want   string // the expected contents
+	Offset int64 // Offset is the byte position of the damaged block or header.
+	Found  string
+	Want   string
 	// Short means that the file ends within the block, as after an interrupted backup.
 	Short bool
 }
@@ -112,23 +107,23 @@ func (e *DamageError) Error() string {
 
 // Contents describes a backup.
 type Contents struct {
-	ID        string   `json:"id"`         // of the backup
-	CreatedAt int64    `json:"created_at"` // start of the backup in Unix seconds
-	Version   string   `json:"version"`    // of the coordinator
+	ID        string   `json:"id"`
+	CreatedAt int64    `json:"created_at"` // CreatedAt is when the backup began, in Unix seconds.
+	Version   string   `json:"version"`    // Version is the coordinator's release.
 	Only      string   `json:"only,omitempty"`
-	Tenants   []string `json:"tenants"` // ids, in the order of the file
-	Nodes     []Node   `json:"nodes"`   // for information
+	Tenants   []string `json:"tenants"` // Tenants lists the tenant ids in file order.
+	Nodes     []Node   `json:"nodes"`   // Nodes is informational; a restore ignores the list.
 	// Cluster is the id of the cluster.
 	Cluster string `json:"cluster,omitempty"`
-	// DataLoss means that the versions were read without a quorum. There is no mark then.
+	// DataLoss means that the versions were read without a quorum. Such a backup has no Mark.
 	DataLoss bool `json:"data_loss,omitempty"`
-	// Mark is what the coordinator needs to know for the next incremental backup.
+	// Mark is an opaque position from the coordinator. The next incremental backup exports the changes after Mark.
 	Mark []byte `json:"mark,omitempty"`
-	// Previous is the backup that this one continues. It is nil for a full backup.
+	// Previous is the backup that an incremental backup continues, and nil for a full backup.
 	Previous *Previous `json:"previous,omitempty"`
 }
 
-// Previous identifies the backup before an incremental one.
+// Previous identifies the predecessor of an incremental backup.
 type Previous struct {
 	ID        string `json:"id"`
 	CreatedAt int64  `json:"created_at"`
@@ -147,13 +142,13 @@ type Node struct {
 type Tenant struct {
 	ID                string `json:"id"`
 	ReplicationFactor int32  `json:"replication_factor"`
-	CreatedAt         int64  `json:"created_at"` // Unix seconds
+	CreatedAt         int64  `json:"created_at"` // CreatedAt is in Unix seconds.
 	Limits            Limits `json:"limits"`
 	Keyspace          string `json:"keyspace,omitempty"`
 }
 
-// same reports whether two backups of a cluster contain the same tenant, and not two that
-// had the same id one after the other. Other may be nil.
+// same reports whether t and other are the same tenant, and not a deleted tenant and a successor with the
+// same id. The argument may be nil.
 func (t *Tenant) same(other *Tenant) bool {
 	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt && t.Keyspace == other.Keyspace
 }
@@ -168,11 +163,11 @@ type Limits struct {
 
 // Versions is a part of a tenant's data.
 type Versions struct {
-	Token    string // where the export continues after it
+	Token    string // Token is where the export resumes after this block.
 	Versions []Version
 }
 
-// Version is a version of a key. Head is in the binary form of package coord.
+// Version is a version of a key. Head is the version's metadata, encoded by package headcodec.
 type Version struct {
 	Key   string
 	Head  []byte
@@ -183,17 +178,17 @@ type Version struct {
 type TenantEnd struct {
 	ID       string `json:"id"`
 	Versions int64  `json:"versions"`
-	Bytes    int64  `json:"bytes"` // of keys and values
-	// Gone means that the tenant was deleted during the backup. It is not restored.
+	Bytes    int64  `json:"bytes"` // Bytes counts keys and values.
+	// Gone means that the tenant was deleted during the backup. A restore skips such a tenant.
 	Gone bool `json:"gone,omitempty"`
 }
 
 // End contains the totals of a file.
 type End struct {
-	Blocks   int64  `json:"blocks"` // before this one
+	Blocks   int64  `json:"blocks"` // Blocks counts all blocks before the End block.
 	Versions int64  `json:"versions"`
 	Bytes    int64  `json:"bytes"`
-	SHA256   string `json:"sha256"` // of all bytes before this block, in hexadecimal
+	SHA256   string `json:"sha256"` // SHA256 is the hexadecimal digest of all bytes before the End block.
 }
 
 func (e *End) String() string {
@@ -218,12 +213,12 @@ func appendBytes[T string | []byte](dst []byte, b T) []byte {
 	return append(dst, b...)
 }
 
-// decodeVersions decodes a payload. The result refers to its memory.
+// decodeVersions decodes the payload of a Versions block. The result aliases b.
 func decodeVersions(b []byte) (*Versions, error) {
 	d := fields{rest: b}
 	v := &Versions{Token: string(d.bytes("token", maxToken))}
 	n := d.number("number of versions")
-	if n > uint64(len(d.rest)) { // each takes at least three bytes
+	if n > uint64(len(d.rest)) { // Each version takes at least three bytes.
 		d.fail("number of versions")
 	}
 	for ; n > 0 && d.err == nil; n-- {
@@ -250,7 +245,7 @@ func decodeVersions(b []byte) (*Versions, error) {
 	return v, d.err
 }
 
-// fields decodes fields. After the first error it keeps returning zero values.
+// fields decodes the fields of a payload. After the first error, all methods return zero values.
 type fields struct {
 	rest []byte
 	err  error

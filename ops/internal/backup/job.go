@@ -20,8 +20,8 @@ import (
 
 // Options select the contents of a backup.
 type Options struct {
-	Tenant string // the only tenant; empty: all
-	Since  string // path of the previous backup, or "-" for Stdin; empty: make a full backup
+	Tenant string // Tenant limits the backup to one tenant. An empty Tenant selects all tenants.
+	Since  string // Since is the path of the previous backup, "-" for Stdin, or empty for a full backup.
 	Stdin  io.Reader
 	// AcceptDataLoss reads from whichever replicas respond. Since must be empty.
 	AcceptDataLoss bool
@@ -34,16 +34,15 @@ type Result struct {
 	Versions    int64  `json:"versions"`
 	Bytes       int64  `json:"bytes"`
 	Incremental bool   `json:"incremental"`
-	Since       int64  `json:"-"`                 // when the previous backup began, in Unix seconds
-	Removed     int    `json:"removed,omitempty"` // old backups in a store
+	Since       int64  `json:"-"`                 // Since is when the previous backup began, in Unix seconds.
+	Removed     int    `json:"removed,omitempty"` // Removed counts the expired backups deleted from the store.
 
-	DataLoss     bool                `json:"data_loss,omitempty"` // it was read without a quorum
+	DataLoss     bool                `json:"data_loss,omitempty"` // DataLoss is set if the data was read without a quorum.
 	MissingNodes remote.MissingNodes `json:"missing_nodes,omitempty"`
 }
 
-// WriteFile writes a backup to path, which must not exist. The file is named
-// path.partial until it is complete and verified. Calling WriteFile again resumes it,
-// if it is recent and of the same cluster.
+// WriteFile writes a backup to path, which must not exist. The file is named path.partial until the backup is
+// complete and verified. A later WriteFile resumes a partial file that is recent and from the same cluster.
 func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options, reporter progress.Reporter) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
 	if err := b.run(ctx, path); err != nil {
@@ -53,8 +52,7 @@ func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options
 	return b.result(path), nil
 }
 
-// WriteStream writes a backup to stdout. It cannot be resumed. It writes nothing unless it
-// reaches a coordinator.
+// WriteStream writes a backup to stdout, and cannot resume. Nothing is written unless a coordinator is reached.
 func WriteStream(ctx context.Context, conn *remote.Conn, stdout io.Writer, opts Options, reporter progress.Reporter) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
 	if err := b.readPrevious(ctx, "-"); err != nil {
@@ -73,19 +71,19 @@ type backupJob struct {
 	reporter  progress.Reporter
 	opts      Options
 	file      *Writer
-	continues bool // an earlier run has begun the file
+	continues bool // continues is set if the job resumes the file of an earlier run.
 	missing   remote.MissingNodes
-	previous  *backupFile // nil: make a full backup
+	previous  *backupFile // previous is nil for a full backup.
 	contents  *Contents
-	at        atomic.Int64 // the current tenant, starting at 1
+	at        atomic.Int64 // at is the number of the current tenant, starting at 1.
 }
 
 func (b *backupJob) String() string {
 	return fmt.Sprintf("tenant %d of %d: %s", b.at.Load(), len(b.contents.Tenants), &b.Tally)
 }
 
-// readPrevious reads the previous backup, if there is one. It is checked completely, because
-// this one is worth nothing without it.
+// readPrevious reads the backup that Options.Since names, if any. The whole file is verified, because
+// an incremental backup is useless without an intact predecessor.
 func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 	if b.opts.Since == "" {
 		return nil
@@ -194,7 +192,7 @@ func (b *backupJob) hasVersions() bool {
 // errTenantDeleted means that the only tenant of a backup no longer exists.
 var errTenantDeleted = errors.New("deleted during its backup")
 
-// write writes the backup, or what a file lacks that an earlier run has begun.
+// write writes the backup to f, or completes the backup that an earlier run has begun in f.
 func (b *backupJob) write(ctx context.Context, f *os.File) error {
 	var resumed *Progress
 	var err error
@@ -245,8 +243,7 @@ func syncDirectory(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// begin continues the backup that an earlier run has begun in f, or starts a new one and
-// resets resumed.
+// begin continues the backup that an earlier run has begun in f, or starts a new backup and resets resumed.
 func (b *backupJob) begin(ctx context.Context, f *os.File, resumed *Progress) error {
 	since := ""
 	if b.previous != nil {
@@ -262,7 +259,7 @@ func (b *backupJob) begin(ctx context.Context, f *os.File, resumed *Progress) er
 			return fmt.Errorf("%s %w", f.Name(), err)
 		}
 		if reason == "" {
-			if b.contents = begun; begun.Previous == nil { // the earlier run has decided that
+			if b.contents = begun; begun.Previous == nil { // The earlier run chose a full backup.
 				b.previous = nil
 			}
 			return nil

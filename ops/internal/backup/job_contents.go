@@ -11,19 +11,19 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// maxPartialAge is how long after its beginning an interrupted backup is continued. It is
-// well below a day, so that a nightly job does not complete the file of the night before.
+// maxPartialAge is the age up to which an interrupted backup is resumed. The limit is well below a day,
+// so that a nightly job does not complete the file of the night before.
 const maxPartialAge = 6 * time.Hour
 
-// mustBeFullError is why an incremental backup would not contain everything.
+// mustBeFullError says why an incremental backup would miss data, so that a full backup is needed.
 type mustBeFullError struct{ reason string }
 
 func (e *mustBeFullError) Error() string {
 	return "an incremental backup is not possible, because " + e.reason
 }
 
-// mark returns the cluster's id, and the mark for the next backup. Full is set if this backup
-// cannot be incremental.
+// mark fetches the cluster's id, and the position from which the next incremental backup continues.
+// The result full is not nil if this backup cannot be incremental.
 func (b *backupJob) mark(ctx context.Context) (begun *pb.BeginBackupResponse, full *mustBeFullError, err error) {
 	req := new(pb.BeginBackupRequest)
 	if b.previous != nil {
@@ -47,8 +47,8 @@ func (b *backupJob) mark(ctx context.Context) (begun *pb.BeginBackupResponse, fu
 	return begun, full, nil
 }
 
-// describe returns the contents of a backup that begins now. It takes the mark before anything
-// is read, and decides whether the backup is incremental.
+// describe returns the Contents of a backup that begins now, and decides whether the backup is incremental.
+// The mark is taken before any data is read.
 func (b *backupJob) describe(ctx context.Context) (*Contents, error) {
 	c := &Contents{ID: uuid.NewString(), CreatedAt: time.Now().Unix(), Only: b.opts.Tenant, DataLoss: b.opts.AcceptDataLoss}
 	begun, full, err := b.mark(ctx)
@@ -114,8 +114,8 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 	})
 }
 
-// record tells the cluster of a verified backup, if it could restore everything. A failure
-// does not make the backup worse, and the alert for old backups reveals a lasting one.
+// record reports a verified backup of all tenants to the cluster's metrics, unless the backup lacked a quorum.
+// A failure is only a warning: the backup is still good, and the alert for old backups reveals a lasting failure.
 func (b *backupJob) record(ctx context.Context) {
 	c := b.contents
 	if c.Only != "" || c.DataLoss {
@@ -130,9 +130,8 @@ func (b *backupJob) record(ctx context.Context) {
 	}
 }
 
-// obsolete returns why an interrupted backup must be replaced by one that begins now, or ""
-// if it can be continued. It fails if the interrupted one is not this job's to replace.
-// Since is the id of the backup that the options name as the previous one.
+// obsolete returns why the interrupted backup begun must be replaced by the new backup now, or "" if begun can be
+// resumed. An error means that this job must not replace begun. The argument since is the id of the previous backup.
 func obsolete(begun, now *Contents, since string) (reason string, err error) {
 	age := time.Unix(now.CreatedAt, 0).Sub(time.Unix(begun.CreatedAt, 0))
 	switch {

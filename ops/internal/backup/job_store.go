@@ -15,16 +15,16 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// WriteStore adds a backup of one tenant, or of all if tenant is empty, to a store. It is
-// incremental if possible. Old backups are removed only after the new one was verified.
+// WriteStore adds a backup of one tenant, or of all tenants if tenant is empty, to a store. The backup is
+// incremental if possible. Old backups are removed only after the new backup was verified.
 // An interrupted backup is not resumed.
 func WriteStore(ctx context.Context, conn *remote.Conn, store Store, tenant string, policy Policy, reporter progress.Reporter) (*Result, error) {
 	s := &storeJob{backupJob: backupJob{conn: conn, opts: Options{Tenant: tenant}, reporter: reporter}, store: store, policy: policy}
 	before, err := list(ctx, store)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the first backup creates a directory
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // The directory does not exist before the first backup.
 		return nil, err
 	}
-	// This comes first, because the leftovers may be why there is no room.
+	// Abandoned uploads are removed first, because the leftovers may have filled the store.
 	if err == nil {
 		s.abortAbandoned(ctx)
 	}
@@ -54,11 +54,10 @@ type storeJob struct {
 	backupJob
 	store  Store
 	policy Policy
-	last   *Entry // describes previous
+	last   *Entry // last is the store's entry for the backup that this job continues.
 }
 
-// abortAbandoned removes the uploads of commands that were killed. They are invisible in a
-// bucket, but cost money.
+// abortAbandoned removes the uploads of killed commands. Such uploads are invisible in a bucket, but cost money.
 func (s *storeJob) abortAbandoned(ctx context.Context) {
 	limit := time.Now().Add(-abandonedAfter)
 	if err := s.store.Abort(ctx, func(name string) bool { return beganBefore(name, limit) }); err != nil {
@@ -85,7 +84,7 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 		return nil
 	}
 	m, err := readManifest(ctx, s.store, s.last.Name)
-	if errors.Is(err, fs.ErrNotExist) { // another command has begun a new chain, and removed this one
+	if errors.Is(err, fs.ErrNotExist) { // Another command has begun a new chain, and removed the old chain.
 		return nil
 	} else if err != nil {
 		return err
@@ -100,7 +99,7 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 	return nil
 }
 
-// upload writes the object of a backup, and returns its manifest without a time.
+// upload writes the object of a backup, and returns a manifest whose Time is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	s.Records.Store(0)
 	s.Bytes.Store(0)
@@ -133,8 +132,8 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	return m, nil
 }
 
-// streamChecked writes the backup, and checks it as a restore would. That is not possible later,
-// without the secret key.
+// streamChecked writes the backup, and verifies the stream as a restore would. After encryption, the
+// verification would need the secret key.
 func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *backupFile, err error) {
 	out, in := io.Pipe()
 	var check errgroup.Group
@@ -157,7 +156,7 @@ type unreported struct{}
 func (unreported) Show(fmt.Stringer) func() { return func() {} }
 func (unreported) Printf(string, ...any)    {}
 
-// date gives a backup its time. Even after a clock went back, it must be the newest one.
+// date sets the time of a backup. The time is later than all listed backups, even if the clock went back.
 func (s *storeJob) date(m *Manifest, before listing) {
 	m.Time = time.Now().UTC().Truncate(time.Millisecond)
 	if last := before.last((*Entry).readable); last != nil && !last.Time.Before(m.Time) {
@@ -166,7 +165,7 @@ func (s *storeJob) date(m *Manifest, before listing) {
 	}
 }
 
-// verify reads the object back.
+// verify downloads the new object, and compares the checksum with the manifest.
 func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
 	defer s.reporter.Show(progress.Func(func() string { return "verifying " + human.Size(m.Size) }))()
 	r, err := openVerified(ctx, s.store, m)
@@ -180,8 +179,8 @@ func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
 	return nil
 }
 
-// finish makes sure that a restore would find the backup with its whole chain. Only then does it
-// count, and make others obsolete.
+// finish makes sure that a restore would find the new backup and the whole chain. Only then does finish
+// record the backup and remove expired backups.
 func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	path := s.store.Path(m.object())
 	l, err := list(ctx, s.store)
@@ -194,7 +193,7 @@ func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	}
 	if own.Problem != "" {
 		err := fmt.Errorf("%s was written, but cannot be restored: %s; run the command again", path, own.Problem)
-		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // it must not hide a good backup
+		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // The broken backup must not hide a good backup.
 	}
 	s.record(ctx)
 	r := s.result(path)

@@ -56,7 +56,7 @@ func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
 			return err
 		}
 	}
-	if b.previous != nil { // it may have taken too long
+	if b.previous != nil { // The previous mark may have expired while this backup ran.
 		if _, full, err := b.mark(ctx); err != nil {
 			return err
 		} else if full != nil {
@@ -66,7 +66,7 @@ func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
 	return b.file.End()
 }
 
-// writeTenant writes a tenant, or the rest of it if an earlier run has begun it.
+// writeTenant writes a tenant's settings and versions, continuing where an earlier run stopped.
 func (b *backupJob) writeTenant(ctx context.Context, id string, resumed *Progress) (gone bool, err error) {
 	t, token := resumed.Begun, ""
 	switch {
@@ -80,7 +80,7 @@ func (b *backupJob) writeTenant(ctx context.Context, id string, resumed *Progres
 		if err := b.file.Tenant(t); err != nil || gone {
 			return gone, err
 		}
-	case t.ReplicationFactor == 0: // it was not found then, and may be another tenant now
+	case t.ReplicationFactor == 0: // The earlier run did not find the tenant. The id may now belong to a new tenant.
 		return true, nil
 	case resumed.Read:
 		return false, nil

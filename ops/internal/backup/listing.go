@@ -15,14 +15,14 @@ import (
 // manifestsAtOnce is the number of manifests that are read at the same time.
 const manifestsAtOnce = 4
 
-// Entry is a backup in a Store. If its manifest is unreadable, it has only a name, a time and a problem.
+// Entry is a backup in a Store. An entry with an unreadable manifest has only Name, Time and Problem.
 type Entry struct {
 	Manifest
-	Kind    string `json:"kind"`              // full or incremental
-	Problem string `json:"problem,omitempty"` // why it cannot be restored
+	Kind    string `json:"kind"`              // Kind is "full" or "incremental".
+	Problem string `json:"problem,omitempty"` // Problem says why the backup cannot be restored.
 
 	previous *Entry
-	touched  bool // its object was modified after its manifest
+	touched  bool // touched is set if the data object was modified after the manifest.
 }
 
 func (e *Entry) readable() bool { return e.Kind != "" }
@@ -38,11 +38,11 @@ func (e *Entry) chain() (all []*Entry) {
 
 // listing is what a Store contains.
 type listing struct {
-	entries []*Entry // oldest first
-	orphans []string // objects of backups without a manifest
+	entries []*Entry // entries is sorted oldest first.
+	orphans []string // orphans names the data objects that have no manifest.
 }
 
-// List returns the backups in a store, oldest first. It reads only their manifests.
+// List returns the backups in a store, oldest first. List reads only the manifests.
 func List(ctx context.Context, store Store) ([]*Entry, error) {
 	l, err := list(ctx, store)
 	return l.entries, err
@@ -86,7 +86,7 @@ func list(ctx context.Context, store Store) (listing, error) {
 	return l, nil
 }
 
-// read reads the manifest. It changes nothing if another command has just removed that.
+// read fills the entry from the manifest. The entry stays unchanged if another command has just removed the manifest.
 func (e *Entry) read(ctx context.Context, store Store) error {
 	switch m, err := readManifest(ctx, store, e.Name); {
 	case errors.Is(err, fs.ErrNotExist):
@@ -103,7 +103,7 @@ func (e *Entry) read(ctx context.Context, store Store) error {
 	return nil
 }
 
-// link connects e to the backup that it continues, and finds out whether it can be restored.
+// link connects e to the preceding backup, and sets Problem if e cannot be restored.
 func (e *Entry) link(previous *Entry, objects map[string]Object) {
 	data, exists := objects[e.object()]
 	e.previous, e.touched = previous, data.Modified.After(objects[e.Name+manifestSuffix].Modified)
@@ -119,8 +119,8 @@ func (e *Entry) link(previous *Entry, objects map[string]Object) {
 	}
 }
 
-// needs reports whether a backup may depend on an object without a manifest. The links may be
-// lost with that, so it may be any object from the time of a chain with a gap.
+// needs reports whether a backup may depend on an object without a manifest. A lost manifest also loses a link
+// of the chain, so every object from the time span of a chain with a gap counts as needed.
 func (l listing) needs(orphan string) bool {
 	_, began, _ := parseName(orphan)
 	return slices.ContainsFunc(l.entries, func(e *Entry) bool {

@@ -20,46 +20,46 @@ import (
 const (
 	manifestFormat = 1
 	manifestSuffix = ".json"
-	maxManifest    = 64 << 20 // bytes
+	maxManifest    = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
 
 	nameTime = "20060102T150405Z"
 )
 
-// Manifest describes a backup in a Store. It is not encrypted, and contains neither keys nor values.
+// Manifest describes a backup in a Store. A manifest is not encrypted, and contains neither keys nor values.
 //
-// A backup is two objects: NAME.backup (NAME.backup.age if it is encrypted) and the manifest
-// NAME.json. The invariant: a manifest is written only after its backup was read back, and no
-// name is written twice. So a backup that fails leaves the others as they were. Two commands
-// that run at once continue the same backup, and both results can be restored.
+// A backup is two objects: NAME.backup (NAME.backup.age if encrypted) and the manifest NAME.json.
+// The invariant: a manifest is written only after the backup was read back, and no name is written twice.
+// So a failed backup leaves the existing backups intact. Two commands that run at once continue the same
+// backup, and both results can be restored.
 type Manifest struct {
 	Name     string    `json:"name"`
-	Time     time.Time `json:"time"`               // when it ended; later than that of all earlier backups in the store
-	Chain    string    `json:"chain"`              // name of the full backup
-	Previous string    `json:"previous,omitempty"` // name of the backup that it continues
+	Time     time.Time `json:"time"`               // Time is when the backup ended, and later than all earlier backups in the store.
+	Chain    string    `json:"chain"`              // Chain is the name of the full backup that begins the chain.
+	Previous string    `json:"previous,omitempty"` // Previous names the backup that an incremental backup continues.
 
 	Cluster  string `json:"cluster"`
-	Only     string `json:"only,omitempty"` // the only tenant
+	Only     string `json:"only,omitempty"` // Only names the tenant of a single-tenant backup.
 	Versions int64  `json:"versions"`
 
-	Recipients []string `json:"recipients,omitempty"` // sorted public keys
-	Size       int64    `json:"size"`                 // of the object, in bytes
-	SHA256     string   `json:"sha256"`               // of the object, in hexadecimal
+	Recipients []string `json:"recipients,omitempty"` // Recipients are the sorted public keys of an encrypted backup.
+	Size       int64    `json:"size"`                 // Size is the data object's size in bytes.
+	SHA256     string   `json:"sha256"`               // SHA256 is the data object's hexadecimal digest.
 
-	Base *Base `json:"base,omitempty"` // nil in an Entry, because it may be large
+	Base *Base `json:"base,omitempty"` // Base may be large, so an Entry leaves Base nil.
 }
 
 // Base is what the next incremental backup needs to know of a backup.
 type Base struct {
-	ID        string    `json:"id"` // as in Contents, like the next two
+	ID        string    `json:"id"` // ID, CreatedAt and Mark are copied from the backup's Contents.
 	CreatedAt int64     `json:"created_at"`
 	Mark      []byte    `json:"mark"`
-	Tenants   []*Tenant `json:"tenants"` // without those that were deleted during the backup
+	Tenants   []*Tenant `json:"tenants"` // Tenants omits tenants that were deleted during the backup.
 }
 
-// storedManifest has a checksum, because a damaged mark could make the next backup miss keys.
+// storedManifest wraps a manifest with a checksum, because a damaged mark could make the next backup miss keys.
 type storedManifest struct {
 	Format   int             `json:"format"`
-	Checksum string          `json:"checksum"` // SHA-256 of Backup without white space, in hexadecimal
+	Checksum string          `json:"checksum"` // Checksum is the hexadecimal SHA-256 of Backup without white space.
 	Backup   json.RawMessage `json:"backup"`
 }
 
@@ -78,8 +78,7 @@ func newName() string {
 
 var objectName = regexp.MustCompile(`^((\d{8}T\d{6}Z)-[a-z2-7]{12})\.(json|backup|backup\.age)$`)
 
-// parseName returns the backup that an object belongs to, and when that began. Objects with
-// other names belong to somebody else.
+// parseName returns the name and start time of the backup that an object belongs to. Unrelated objects yield !ok.
 func parseName(object string) (name string, began time.Time, ok bool) {
 	parts := objectName.FindStringSubmatch(object)
 	if parts == nil {
@@ -144,7 +143,7 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// digest is the size and checksum of what was written to it.
+// digest is a writer that computes the size and SHA-256 checksum of the written data.
 type digest struct {
 	sum  hash.Hash
 	size int64
@@ -159,7 +158,7 @@ func (d *digest) Write(p []byte) (int, error) {
 
 func (d *digest) String() string { return hex.EncodeToString(d.sum.Sum(nil)) }
 
-// verifiedObject reads a backup's object. It fails at the end, unless that matches the manifest.
+// verifiedObject reads a backup's object, and fails at the end if the checksum differs from the manifest.
 type verifiedObject struct {
 	io.ReadCloser
 	manifest *Manifest
@@ -176,7 +175,7 @@ func openVerified(ctx context.Context, store Store, m *Manifest) (*verifiedObjec
 
 func (v *verifiedObject) Read(p []byte) (int, error) {
 	n, err := v.ReadCloser.Read(p)
-	_, _ = v.read.Write(p[:n]) // a hash does not fail
+	_, _ = v.read.Write(p[:n]) // Writing to a hash never fails.
 	if m := v.manifest; err == io.EOF && v.read.String() != m.SHA256 {
 		err = fmt.Errorf("found %d bytes with the SHA-256 checksum %s, expected %d with %s", v.read.size, v.read, m.Size, m.SHA256)
 	}

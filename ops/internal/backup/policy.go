@@ -10,21 +10,21 @@ import (
 )
 
 const (
-	// maxChainAge begins a new chain every week. It is half a day less, so that the weekday
-	// of a nightly job's full backup does not depend on how long that takes.
+	// maxChainAge starts a new chain every week. Half a day is subtracted, so that the weekday
+	// of a nightly job's full backup does not depend on how long the backup takes.
 	maxChainAge = 7*24*time.Hour - 12*time.Hour
 	// maxChainLength bounds the memory of a restore, which holds a block of each backup.
 	maxChainLength = 25
-	// abandonedAfter is how long after its beginning a backup without a manifest counts as failed. It
-	// is well above a day, so that a nightly job never aborts a slow one of the night before.
+	// abandonedAfter is the age at which a backup without a manifest counts as failed. The limit is well
+	// above a day, so that a nightly job never aborts a slow backup from the night before.
 	abandonedAfter = 3 * 24 * time.Hour
 )
 
 // Policy says how backups are kept in a Store.
 type Policy struct {
-	// Keep is how long a chain stays after its last backup; 0: forever. The last chain always stays.
+	// Keep is how long a chain stays after the chain's last backup; 0 means forever. The newest chain always stays.
 	Keep time.Duration
-	// Recipients are public keys of age, or lists of them with commas. None: do not encrypt.
+	// Recipients are age public keys, or comma-separated lists of keys. Without recipients, backups are not encrypted.
 	Recipients []string
 	// Full begins a new chain.
 	Full bool
@@ -36,18 +36,17 @@ func (p *Policy) Check() error {
 	return err
 }
 
-// newChainReason returns why the next backup should not continue last, or "". The cluster may
-// have more reasons.
+// newChainReason returns why the policy wants a full backup instead of continuing last, or "".
 func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	chain := last.chain()
-	// A chain can only be removed as a whole, so none may grow for longer than backups are kept.
+	// A chain can only be removed as a whole, so no chain may grow for longer than backups are kept.
 	age := now.Sub(chain[0].Time)
 	switch {
 	case last.Problem != "":
 		return last.Problem
 	case slices.ContainsFunc(chain, func(e *Entry) bool { return e.touched }):
 		return "an object of the last chain was modified after its backup"
-	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)): // one identity must open a whole chain
+	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)): // One secret key must decrypt a whole chain.
 		return "the recipients have changed"
 	case len(chain) >= maxChainLength:
 		return "the last chain has " + human.Count(int64(len(chain)), "backup")
@@ -57,8 +56,8 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	return ""
 }
 
-// expired returns the backups to remove after own was written, newest first, so that the rest of a
-// chain can be restored if the removal stops halfway. Those of other clusters or tenants may have
+// expired returns the backups to remove after the backup own was written. The newest comes first, so that the
+// rest of a chain can be restored if the removal stops halfway. Backups of other clusters or tenants may have
 // another policy, and stay.
 func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	if p.Keep == 0 {
@@ -66,7 +65,7 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	}
 	needed, full := map[string]bool{own.Chain: true}, own.chain()[0]
 	for _, e := range l.entries {
-		// Only a chain that ended before own's began is obsolete. Otherwise two commands that
+		// Only a chain that ended before the chain of own began is obsolete. Otherwise two commands that
 		// run at once could remove each other's chains.
 		if now.Sub(e.Time) <= p.Keep || !e.Time.Before(full.Time) {
 			needed[e.Chain] = true
@@ -80,9 +79,9 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	return old
 }
 
-// prune removes expired backups, and returns their number. With Keep, it also removes
-// objects whose manifest was never written. One whose manifest was lost stays while others continue
-// its chain, because they can still be restored as files.
+// prune removes expired backups, and returns how many. If Keep is set, prune also removes old objects without a
+// manifest. Such an object stays while later backups may depend on the object, because the chain can still be
+// restored from the files.
 func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, now time.Time) (int, error) {
 	old := p.expired(l, own, now)
 	var names []string

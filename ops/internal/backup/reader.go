@@ -14,10 +14,10 @@ import (
 	"io"
 )
 
-// Block is a decoded block. The field named like its kind is set.
+// Block is a decoded block. Only the field that corresponds to Kind is set.
 type Block struct {
 	Kind      Kind
-	Offset    int64 // in the file
+	Offset    int64 // Offset is the block's byte position in the file.
 	Contents  *Contents
 	Tenant    *Tenant
 	Versions  *Versions
@@ -25,9 +25,8 @@ type Block struct {
 	End       *End
 }
 
-// Reader reads a file and verifies it: each block's
-// checksum, the order and number of blocks, the totals, and at the end the
-// checksum of the whole file. It keeps one block in memory.
+// Reader reads a backup file and verifies each block's checksum, the order and number of blocks, the totals,
+// and at the end the checksum of the whole file. A Reader keeps one block in memory.
 type Reader struct {
 	r        *bufio.Reader
 	sum      hash.Hash
@@ -35,14 +34,13 @@ type Reader struct {
 	blocks   int64
 	last     Kind
 	contents *Contents
-	tenants  int // begun
+	tenants  int // tenants counts the Tenant blocks read so far.
 	tenant   TenantEnd
 	total    TenantEnd
 	buffer   []byte
 }
 
-// NewReader reads the header. If it is invalid, the error wraps ErrUnknownFormat or is a
-// *NotBackupError or a *DamageError.
+// NewReader reads the header. A bad header causes ErrUnknownFormat, a *NotBackupError or a *DamageError.
 func NewReader(r io.Reader) (*Reader, error) {
 	b := &Reader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}
 	header := make([]byte, headerBytes)
@@ -75,7 +73,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 
 const headerBytes64 = int64(headerBytes)
 
-// resembles reports whether most bytes are those of magic: the rest may be damaged.
+// resembles reports whether most bytes match magic, so that the file is probably a backup, perhaps a damaged backup.
 func resembles(begun []byte) bool {
 	same := 0
 	for i, b := range begun {
@@ -109,7 +107,7 @@ func (b *Reader) damaged(found, want string, args ...any) error {
 	return &DamageError{Offset: b.offset, Found: found, Want: fmt.Sprintf(want, args...)}
 }
 
-// Next returns the next block, which the caller owns. After the last one the error is
+// Next returns the next block, which the caller owns. After the last block the error is
 // io.EOF. An incomplete file ends with a *DamageError.
 func (b *Reader) Next() (*Block, error) {
 	if b.last == KindEnd {
@@ -199,7 +197,7 @@ func (x *Block) decode(payload []byte) (err error) {
 	return errors.New("an unknown kind")
 }
 
-// follow checks a block against the previous ones.
+// follow checks that a block's kind and totals agree with the preceding blocks.
 func (b *Reader) follow(x *Block) error {
 	inTenant := b.last == KindTenant || b.last == KindVersions
 	order := func(allowed bool) error {

@@ -23,21 +23,21 @@ const importsAtOnce = 4
 
 // RestoreOptions select what is restored, and how.
 type RestoreOptions struct {
-	Tenant   string    // the only tenant; empty: all
-	Prefixes []string  // of the keys; none: all keys
-	AsNew    bool      // write the values as new versions, which replace newer ones
-	Deleted  bool      // with AsNew: restore only keys that do not exist
-	Plan     bool      // with AsNew: list what would change, and write nothing
-	Create   bool      // create missing tenants instead of failing
-	Stdin    io.Reader // read for the path "-"
+	Tenant   string    // Tenant selects one tenant. An empty Tenant selects all tenants.
+	Prefixes []string  // Prefixes select keys. Without prefixes, all keys are restored.
+	AsNew    bool      // AsNew writes the values as new versions, which replace later changes.
+	Deleted  bool      // Deleted limits AsNew to keys that do not exist now.
+	Plan     bool      // Plan lists what AsNew would change, and writes nothing.
+	Create   bool      // Create creates missing tenants instead of failing.
+	Stdin    io.Reader // Stdin is read for the path "-".
 
-	IdentityFile string // has the age identities for encrypted backups
-	// A location (see IsLocation) has many backups. These choose one.
-	At      time.Time     // the last one that ended at or before it; zero: the last one
-	Cluster string        // the id of its cluster; empty: any
-	Timeout time.Duration // see OpenStore
+	IdentityFile string // IdentityFile holds the secret age keys for encrypted backups.
+	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
+	At      time.Time     // At selects the last backup that ended by that time. Zero selects the newest backup.
+	Cluster string        // Cluster selects by cluster id. An empty Cluster accepts any cluster.
+	Timeout time.Duration // Timeout limits silence in S3 requests; see OpenStore.
 
-	check bool // set by Check
+	check bool // check is set by Check, which verifies without restoring.
 }
 
 // CommandLine returns the equivalent shell command, for advice in messages.
@@ -75,22 +75,22 @@ type restoreJob struct {
 	opts       RestoreOptions
 	paths      []string
 	identities []age.Identity
-	store      Store                // nil if the paths are files
-	manifests  map[string]*Manifest // of the store's backups, by path
+	store      Store                // store is nil if the paths name plain files.
+	manifests  map[string]*Manifest // manifests maps the paths of the store's backups to the manifests.
 	opened     []io.Closer
 	conn       *remote.Conn
 	reporter   progress.Reporter
-	files      []*backupFile // oldest first
-	versions   int64         // to be restored; at most, if there are several files
-	restored   int           // tenants
+	files      []*backupFile // files is sorted oldest first.
+	versions   int64         // versions is the number to restore, or an upper bound with several files.
+	restored   int           // restored counts tenants.
 	written    atomic.Int64
 	kept       atomic.Int64
-	newer      atomic.Int64 // of kept
+	newer      atomic.Int64 // newer is the part of kept for which the cluster has a newer version.
 	skipped    atomic.Int64
-	listed     atomic.Int64 // keys of a plan, including some that it is too full for
+	listed     atomic.Int64 // listed counts the keys of a plan, including keys beyond listedChanges.
 
 	mu      sync.Mutex
-	changes []Change // the first ones of a plan
+	changes []Change // changes holds the first listedChanges keys of a plan.
 }
 
 func (r *restoreJob) String() string {
@@ -99,13 +99,13 @@ func (r *restoreJob) String() string {
 
 // most returns the number of versions to restore.
 func (r *restoreJob) most() string {
-	if len(r.files) > 1 { // a key may be in several files
+	if len(r.files) > 1 { // A key may be in several files.
 		return fmt.Sprintf("at most %d", r.versions)
 	}
 	return fmt.Sprint(r.versions)
 }
 
-// last returns the newest file. Its tenants are restored.
+// last returns the newest file, which determines the tenants to restore.
 func (r *restoreJob) last() *backupFile { return r.files[len(r.files)-1] }
 
 // RestoreResult is the result of a restore.
@@ -114,15 +114,15 @@ type RestoreResult struct {
 	Tenants  int    `json:"tenants"`
 	Versions int64  `json:"versions"`
 	Written  int64  `json:"written"`
-	Kept     int64  `json:"kept"`              // the cluster had the same or a newer version
-	Newer    int64  `json:"newer"`             // of kept; with -deleted: those with another value
-	Skipped  int64  `json:"skipped,omitempty"` // with -as-new: deletions and expired values
+	Kept     int64  `json:"kept"`              // Kept counts keys for which the cluster had the same or a newer version.
+	Newer    int64  `json:"newer"`             // Newer counts the kept keys with a newer version or, with -deleted, another value.
+	Skipped  int64  `json:"skipped,omitempty"` // Skipped counts the deletions and expired values that -as-new ignores.
 	Bytes    int64  `json:"bytes"`
 
-	DataLoss bool `json:"data_loss,omitempty"` // the backup was read without a quorum
+	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
-	Plan    bool     `json:"plan,omitempty"`    // nothing was written
-	Changes []Change `json:"changes,omitempty"` // of a plan: the first keys that would be written
+	Plan    bool     `json:"plan,omitempty"`    // Plan is set if nothing was written.
+	Changes []Change `json:"changes,omitempty"` // Changes lists the first keys that a plan would write.
 }
 
 // Check verifies backup files without a coordinator, and that several files form a
@@ -141,8 +141,8 @@ func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter pr
 	return results, nil
 }
 
-// Restore restores a full backup and the incremental ones that follow it, oldest
-// first. It verifies all files before it changes anything. At most one path may be "-".
+// Restore restores a full backup and the following incremental backups, oldest first.
+// All files are verified before anything changes. At most one path may be "-".
 // If the only path is a location, the options choose the files.
 func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter) (*RestoreResult, error) {
 	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
@@ -184,7 +184,7 @@ func (r *restoreJob) readAll(ctx context.Context) (err error) {
 
 func (r *restoreJob) close() {
 	for _, f := range r.opened {
-		_ = f.Close() // it was only read
+		_ = f.Close() // Closing a file that was only read loses nothing.
 	}
 }
 
@@ -229,7 +229,7 @@ func (r *restoreJob) run(ctx context.Context) (*RestoreResult, error) {
 	}, nil
 }
 
-// interrupted adds to an error how much was restored before it.
+// interrupted adds to an error how many versions were restored before the error.
 func (r *restoreJob) interrupted(err error) error {
 	done, again := r.Records.Load(), ""
 	if done == 0 || r.opts.Plan {

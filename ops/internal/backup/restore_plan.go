@@ -26,9 +26,9 @@ const listedChanges = 100
 type Change struct {
 	Tenant string `json:"tenant"`
 	Key    string `json:"key"`
-	Now    string `json:"now"`             // what has happened to it since the backup
-	Value  string `json:"value,omitempty"` // now, as by excerpts
-	Backup string `json:"backup"`          // the value in the backup, likewise
+	Now    string `json:"now"`             // Now says what has happened to the key since the backup.
+	Value  string `json:"value,omitempty"` // Value is an excerpt of the current value.
+	Backup string `json:"backup"`          // Backup is an excerpt of the value in the backup.
 }
 
 // planCreated returns what an import into a new tenant would do.
@@ -49,7 +49,7 @@ func planCreated(versions []Version) (*pb.ImportVersionsResponse, error) {
 	return plan, nil
 }
 
-// list adds keys to the plan, until it is full.
+// list adds keys to the plan, up to listedChanges keys in all.
 func (r *restoreJob) list(ctx context.Context, tenant string, versions []Version, keys []string) error {
 	for _, key := range keys {
 		if r.listed.Add(1) > listedChanges {
@@ -86,15 +86,15 @@ func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Ch
 	switch status.Code(err) {
 	case codes.OK:
 		c.Now = "changed at " + human.Time(found.GetUpdatedAt()/1000)
-		t, _ := collection.ParseType(found.GetType()) // none stands for a string
+		t, _ := collection.ParseType(found.GetType()) // An empty type name yields TypeString.
 		if t == head.Type && bytes.Equal(found.GetValue(), v.Value) {
 			c.Now += ", same value with another expiry"
 		}
 		c.Value, c.Backup = excerpts(readable(t, found.GetValue()), backup)
 		return c, nil
-	case codes.NotFound: // the key, or its tenant
+	case codes.NotFound: // The key or the tenant does not exist.
 		c.Now = "deleted"
-	case codes.PermissionDenied: // the role admin is enough for a restore, but not for this
+	case codes.PermissionDenied: // The admin role permits a restore, but not reading keys.
 		c.Now = "deleted or changed; the token does not permit reading it"
 	default:
 		return c, err
@@ -103,20 +103,19 @@ func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Ch
 	return c, nil
 }
 
-// readable returns a string as it is, and a collection as its type and its members.
+// readable returns a string unchanged, and a collection as the type name followed by the members in JSON.
 func readable(t coord.ValueType, value []byte) []byte {
 	if t == coord.TypeString {
 		return value
 	}
-	members, _ := collection.ToJSON(t, value) // of a damaged one, the type is enough
+	members, _ := collection.ToJSON(t, value) // A damaged collection shows only the type.
 	return append([]byte(t.String()+" "), members...)
 }
 
-// excerptWidth is the width of an excerpt. With its label it fits on the screen.
+// excerptWidth is the screen width that remains for an excerpt after the label.
 const excerptWidth = human.ScreenWidth - len("    backup ")
 
-// excerpts quotes two values. Of long texts that begin alike, it shows the part with the first
-// difference.
+// excerpts quotes two values for display. If long texts begin alike, the excerpts show the first difference.
 func excerpts(a, b []byte) (string, string) {
 	same := 0
 	for same < min(len(a), len(b)) && a[same] == b[same] {
@@ -129,8 +128,7 @@ func excerpts(a, b []byte) (string, string) {
 	return excerpt(a, from), excerpt(b, from)
 }
 
-// excerpt quotes the text from a position on, as far as it fits. If the value is no text, it returns
-// its size.
+// excerpt quotes at most excerptWidth characters of a text, starting at byte from. A binary value yields the size.
 func excerpt(value []byte, from int) string {
 	unprintable := func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) }
 	if !utf8.Valid(value) || bytes.ContainsFunc(value, unprintable) {

@@ -11,8 +11,8 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 )
 
-// open returns a backup for its check, and a function that reads it again. An object is
-// downloaded twice, so that a restore needs no room on a disk.
+// open returns a reader for verifying a backup, and a function that reopens the backup for the restore.
+// An object is downloaded twice, so that a restore needs no disk space.
 func (r *restoreJob) open(ctx context.Context, path string) (first io.Reader, again func() (io.Reader, error), err error) {
 	plain := func(source io.Reader) (io.Reader, error) {
 		p, err := decrypt(source, r.identities)
@@ -47,7 +47,7 @@ func (r *restoreJob) open(ctx context.Context, path string) (first io.Reader, ag
 	}, err
 }
 
-// locate replaces the paths by those of the chain that the options choose in a store.
+// locate replaces r.paths by the chain of backups that the options choose in a store.
 func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	if r.store, err = OpenStore(ctx, location, r.opts.Timeout); err != nil {
 		return err
@@ -78,8 +78,8 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	return nil
 }
 
-// checkNotOwn fails if a cluster would be rebuilt from its own backup, although there are those of
-// another. A nightly job may back up a new cluster before its restore is complete.
+// checkNotOwn fails if a cluster would be rebuilt from its own backup although the store also has backups of
+// another cluster. A nightly job may have backed up a new cluster before the restore was complete.
 func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) error {
 	if r.opts.check || r.opts.AsNew {
 		return nil
@@ -92,8 +92,7 @@ func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) erro
 		chosen.Cluster, other.Cluster, human.Time(other.Time.Unix()))
 }
 
-// orphanAfter returns an object without a manifest that began after a time, or "". It ignores those
-// after limit, unless that is zero.
+// orphanAfter returns an object without a manifest that began between t and limit, or "". A zero limit is no limit.
 func (l listing) orphanAfter(t, limit time.Time) string {
 	for _, name := range l.orphans {
 		if !beganBefore(name, t) && (limit.IsZero() || beganBefore(name, limit)) {
@@ -103,21 +102,21 @@ func (l listing) orphanAfter(t, limit time.Time) string {
 	return ""
 }
 
-// choose returns the backup to restore. It never takes an older one in place of a broken one,
-// because only the user can accept that loss.
+// choose returns the backup to restore. A broken backup is an error, because only the user can accept
+// the data loss of falling back to an older backup.
 func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	if len(l.entries) == 0 {
 		return nil, errors.New("there are no backups")
 	}
 	at := opts.At
-	if !at.IsZero() && at.Nanosecond() == 0 { // a time as the list prints it stands for its whole second
+	if !at.IsZero() && at.Nanosecond() == 0 { // A time in whole seconds, as the list prints, covers the entire second.
 		at = at.Add(time.Second - 1)
 	}
 	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
 		return !at.IsZero() && e.Time.After(at) ||
 			e.readable() && (opts.Cluster != "" && e.Cluster != opts.Cluster || opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)
 	})}
-	// The backup of one tenant must not hide that of all.
+	// A backup of one tenant must not hide a backup of all tenants.
 	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
 		matching.entries = slices.DeleteFunc(matching.entries, func(e *Entry) bool { return e.Only != "" })
 	}
@@ -137,8 +136,8 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	return chosen, matching.checkSuccession(chosen)
 }
 
-// checkSuccession fails unless the cluster of chosen has evidently replaced all others. It has not if
-// both were backed up in turn, or if a new cluster was backed up while it was still empty.
+// checkSuccession fails unless the cluster of chosen has evidently replaced the other clusters in the store.
+// The check fails if two clusters were backed up in turn, or if the new cluster was backed up while still empty.
 func (l listing) checkSuccession(chosen *Entry) error {
 	other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster })
 	if other == nil {
@@ -152,7 +151,7 @@ func (l listing) checkSuccession(chosen *Entry) error {
 	return nil
 }
 
-// suggestEarlier adds to the error of a store's backup that the ones before it have passed their check.
+// suggestEarlier adds to the error of a damaged backup in a store how to restore the last intact backup of the chain.
 func (r *restoreJob) suggestEarlier(err error) error {
 	if r.store == nil || len(r.files) == 0 {
 		return err

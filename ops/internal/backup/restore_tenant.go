@@ -13,7 +13,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// sendTenant restores the versions of a tenant. Only a plan may be for one that does not exist.
+// sendTenant restores the versions of a tenant. The argument exists may be false only for a plan.
 func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, chain *Chain) error {
 	imports, of := errgroup.WithContext(ctx)
 	imports.SetLimit(importsAtOnce)
@@ -35,7 +35,7 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 	return ctx.Err()
 }
 
-// tenant creates a tenant if it does not exist. A plan does not, and returns nil.
+// tenant returns the cluster's tenant, and creates a missing tenant. A plan creates nothing, and gets nil.
 func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantResponse, err error) {
 	id := t.ID
 	get := func(ctx context.Context) (err error) {
@@ -43,7 +43,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		return err
 	}
 	err = r.conn.Retry(ctx, get)
-	if r.opts.AsNew && err == nil { // its settings are not the mistake to undo
+	if r.opts.AsNew && err == nil { // -as-new undoes changes of keys, and leaves the tenant's settings alone.
 		r.restored++
 		return made, nil
 	}
@@ -58,7 +58,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		}
 		err = r.conn.Retry(ctx, func(ctx context.Context) error {
 			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
-			if status.Code(err) == codes.AlreadyExists { // created by an attempt whose response was lost
+			if status.Code(err) == codes.AlreadyExists { // An attempt whose response was lost has created the tenant.
 				return nil
 			}
 			return err
@@ -81,7 +81,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 	return made, nil
 }
 
-// limits sets the limits of the backup, unless the tenant has its own.
+// limits restores the tenant's limits from the backup, unless the tenant already has limits.
 func (r *restoreJob) limits(ctx context.Context, t *Tenant) error {
 	l := t.Limits
 	if l == (Limits{}) {
@@ -101,7 +101,7 @@ func (r *restoreJob) limits(ctx context.Context, t *Tenant) error {
 	})
 }
 
-// stillThere fails if the tenant was deleted during the restore, even if it was created again.
+// stillThere fails if the tenant was deleted during the restore, even if the id was then reused.
 func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
 	var now *pb.GetTenantResponse
 	err := r.conn.Retry(ctx, func(ctx context.Context) (err error) {
@@ -114,7 +114,7 @@ func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) er
 	return err
 }
 
-// restore restores versions of a tenant, or plans it.
+// restore imports one batch of a tenant's versions, or adds the batch to the plan.
 func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, versions []Version) error {
 	var done *pb.ImportVersionsResponse
 	var err error

@@ -9,10 +9,9 @@ import (
 
 // Progress describes an incomplete file.
 type Progress struct {
-	Contents *Contents // nil: the file has no contents block
-	// Done is the number of complete tenants. Begun is the next one if it
-	// was started. In that case Token says where its export continues, unless Read reports that
-	// all its versions are there.
+	Contents *Contents // Contents is nil if the file has no Contents block.
+	// Done is the number of complete tenants. Begun is the incomplete tenant after these, or nil. Token says
+	// where the export of Begun continues, unless Read reports that the file has all versions of Begun.
 	Done  int
 	Begun *Tenant
 	Token string
@@ -23,9 +22,8 @@ type Progress struct {
 	Dropped int64
 }
 
-// Resume opens an incomplete file, removes everything after its last complete block, and
-// returns a Writer that continues there. A file that does not begin like a backup
-// is rejected and not changed. An empty file is started.
+// Resume opens an incomplete file, removes everything after the last complete block, and returns a Writer that
+// continues there. A file that does not begin like a backup is rejected and not changed. An empty file gets a header.
 func Resume(f *os.File) (*Writer, *Progress, error) {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err == nil {
@@ -36,7 +34,7 @@ func Resume(f *os.File) (*Writer, *Progress, error) {
 	}
 	r, err := NewReader(f)
 	damage := (*DamageError)(nil)
-	if size == 0 || errors.As(err, &damage) && damage.Short { // less than a header
+	if size == 0 || errors.As(err, &damage) && damage.Short { // The file is shorter than a header.
 		if err := cut(f, 0); err != nil {
 			return nil, nil, err
 		}
@@ -53,7 +51,7 @@ func Resume(f *os.File) (*Writer, *Progress, error) {
 			break
 		}
 		if errors.As(err, &damage) {
-			break // the blocks before it are complete
+			break // The blocks before the damage are complete.
 		}
 		if err != nil {
 			return nil, nil, err

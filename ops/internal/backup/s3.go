@@ -16,18 +16,17 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// bucket is a Store in S3. It ignores the objects of longer prefixes.
+// bucket is a Store in S3. Objects in subdirectories of the prefix are ignored.
 type bucket struct {
 	client  *minio.Core
 	name    string
-	prefix  string // empty, or with a slash at its end
+	prefix  string // prefix is empty or ends with a slash.
 	timeout time.Duration
 }
 
 func (b *bucket) Path(name string) string { return "s3://" + b.name + "/" + b.prefix + name }
 
-// do makes an idempotent request for an object. After a temporary error, it retries until
-// the timeout has passed.
+// do makes an idempotent request for an object, and retries temporary errors until the timeout has passed.
 func (b *bucket) do(ctx context.Context, verb, name string, request func() error) error {
 	var failed time.Time
 	retry := backoff.Backoff{First: 100 * time.Millisecond, Limit: 2 * time.Second}
@@ -82,7 +81,7 @@ func (b *bucket) List(ctx context.Context) (all []Object, err error) {
 			}
 			all = append(all, Object{Name: strings.TrimPrefix(o.Key, b.prefix), Size: o.Size, Modified: o.LastModified})
 		}
-		return ctx.Err() // a part of the list must not pass for all of it
+		return ctx.Err() // A canceled listing is incomplete, and must be an error.
 	})
 	return all, err
 }
@@ -105,13 +104,13 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	return d, nil
 }
 
-// download reads an object, and continues where a connection broke. That is normal in a restore,
-// which leaves an incremental backup unread for as long as the full one has other keys.
+// download reads an object, and resumes after a broken connection. Broken connections are normal in a restore,
+// which may leave an incremental backup unread for long while reading the full backup.
 type download struct {
 	ctx          context.Context
 	bucket       *bucket
 	name         string
-	body         io.ReadCloser // nil after a failure
+	body         io.ReadCloser // body is nil after a failure.
 	offset, size int64
 }
 
@@ -140,11 +139,11 @@ func (d *download) Read(p []byte) (n int, err error) {
 				return err
 			}
 		}
-		if n, err = d.body.Read(p); n > 0 { // the next call gets the error again
+		if n, err = d.body.Read(p); n > 0 { // An error that came with data recurs on the next call.
 			return nil
 		}
 		if err != nil {
-			_ = d.Close() // it has failed already
+			_ = d.Close() // The read error matters more than an error of Close.
 		}
 		return err
 	})

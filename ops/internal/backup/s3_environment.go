@@ -45,16 +45,16 @@ func openBucket(ctx context.Context, path string, timeout time.Duration) (Store,
 	}
 	client, err := minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: creds, Secure: endpoint.Scheme == "https", Region: region, Transport: transport,
-		MaxRetries: 1, // bucket.do retries for a time instead of a count, so that silence costs little more than a refusal
+		MaxRetries: 1, // bucket.do does the retrying, bounded by time instead of a count.
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint of S3: %w", err)
 	}
-	client.SetS3EnableDualstack(false) // private endpoints in a VPC serve only the usual names
+	client.SetS3EnableDualstack(false) // Private endpoints in a VPC do not serve the dual-stack host names.
 	return &bucket{client: client, name: name, prefix: prefix, timeout: timeout}, nil
 }
 
-// findCredentials uses the first source that is configured, and reports its failure. The
+// findCredentials uses the first configured source of credentials, and reports that source's failure. The
 // library's chain would hide the error, and send anonymous requests.
 func findCredentials(cc *credentials.CredContext, region string) (*credentials.Credentials, error) {
 	try := func(source string, provider credentials.Provider) (*credentials.Credentials, error) {
@@ -118,8 +118,8 @@ func newTransport(timeout time.Duration) (*http.Transport, error) {
 	return t, nil
 }
 
-// timedConn fails if no byte moves in either direction for a time. So a silent server is
-// noticed in every phase of a request, and a large transfer may take as long as it needs.
+// timedConn fails if no byte moves in either direction for timeout. So a silent server is
+// noticed in every phase of a request, while a large transfer has no time limit.
 type timedConn struct {
 	net.Conn
 	timeout time.Duration

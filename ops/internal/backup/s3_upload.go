@@ -13,14 +13,14 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// One part of an upload is in memory. S3 allows 10,000 parts, and the size of a backup is not
-// known in advance. So after the first evenParts, their size doubles with every thousand.
+// An upload buffers one part in memory. S3 allows 10,000 parts, and the size of a backup is not known
+// in advance. So after the first evenParts parts, the part size doubles with every thousand parts.
 const (
 	firstPartBytes = 16 << 20
 	evenParts      = 4000
 )
 
-// partSize returns the size of a part that has so many before it.
+// partSize returns the size of the part with the zero-based index before.
 func partSize(before int) int {
 	if before < evenParts {
 		return firstPartBytes
@@ -28,8 +28,8 @@ func partSize(before int) int {
 	return firstPartBytes << (1 + (before-evenParts)/1000)
 }
 
-// Put sends the parts itself. The library's upload of a stream would take some errors of
-// the source for its end, and store a truncated object.
+// Put runs the multipart upload by hand. The library's streaming upload would mistake some errors of
+// the source for the end of the data, and store a truncated object.
 func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) error) error {
 	u := &upload{ctx: ctx, bucket: b, name: name}
 	err := write(u)
@@ -39,7 +39,7 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	if err != nil && u.id != "" {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.timeout)
 		defer cancel()
-		_ = b.client.AbortMultipartUpload(ctx, b.name, b.prefix+name, u.id) // otherwise a later backup calls Abort
+		_ = b.client.AbortMultipartUpload(ctx, b.name, b.prefix+name, u.id) // A later backup cleans up if this call fails.
 	}
 	return err
 }
@@ -49,7 +49,7 @@ type upload struct {
 	ctx    context.Context
 	bucket *bucket
 	name   string
-	id     string // empty until the object exceeds one part
+	id     string // id identifies the multipart upload, and is empty until the object exceeds one part.
 	parts  []minio.CompletePart
 	buffer []byte
 }
@@ -64,7 +64,7 @@ func (u *upload) Write(p []byte) (written int, err error) {
 			continue
 		}
 		n := min(len(p)-written, size-len(u.buffer))
-		if len(u.buffer) > 0 && cap(u.buffer) < size { // only an object of one write stays small
+		if len(u.buffer) > 0 && cap(u.buffer) < size { // The second write allocates a whole part, so a one-write object stays small.
 			u.buffer = append(make([]byte, 0, size), u.buffer...)
 		}
 		u.buffer = append(u.buffer, p[written:written+n]...)
@@ -73,7 +73,7 @@ func (u *upload) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-// checksums returns those of the buffer: MD5 for buckets with Object Lock, and SHA-256 for the signature.
+// checksums returns the buffer's MD5, which buckets with Object Lock need, and the SHA-256 for the signature.
 func (u *upload) checksums() (md5Base64, sha256Hex string) {
 	m, s := md5.Sum(u.buffer), sha256.Sum256(u.buffer)
 	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])
@@ -81,7 +81,7 @@ func (u *upload) checksums() (md5Base64, sha256Hex string) {
 
 func (u *upload) sendPart() error {
 	b, key := u.bucket, u.bucket.prefix+u.name
-	opts := minio.PutObjectPartOptions{DisableContentSha256: true} // the library need not compute it
+	opts := minio.PutObjectPartOptions{DisableContentSha256: true} // The checksum is supplied below.
 	opts.Md5Base64, opts.Sha256Hex = u.checksums()
 	return b.do(u.ctx, "write", u.name, func() (err error) {
 		if u.id == "" {
@@ -113,7 +113,7 @@ func (u *upload) complete() error {
 	}
 	return b.do(u.ctx, "write", u.name, func() error {
 		_, err := b.client.CompleteMultipartUpload(u.ctx, b.name, key, u.id, u.parts, minio.PutObjectOptions{})
-		if responseOf(err).Code == minio.NoSuchUpload { // an attempt whose response was lost may have completed it
+		if responseOf(err).Code == minio.NoSuchUpload { // An attempt whose response was lost may have completed the upload.
 			if _, missing := b.client.StatObject(u.ctx, b.name, key, minio.StatObjectOptions{}); missing == nil {
 				return nil
 			}
@@ -127,7 +127,7 @@ func (b *bucket) Abort(ctx context.Context, abandoned func(name string) bool) er
 		// One page is enough, because every backup continues the work. With an empty
 		// delimiter, rclone lists nothing.
 		page, err := b.client.ListMultipartUploads(ctx, b.name, b.prefix, "", "", "/", 1000)
-		if responseOf(err).Code == minio.NoSuchUpload { // how some servers say that there are none
+		if responseOf(err).Code == minio.NoSuchUpload { // Some servers report an empty list with this error.
 			return nil
 		}
 		for _, u := range page.Uploads {

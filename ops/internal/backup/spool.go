@@ -12,9 +12,8 @@ import (
 // maxSpool limits the temporary copy of standard input, in bytes.
 const maxSpool = 64 << 30
 
-// open opens a file to restore. It is read twice: first completely from source, to
-// check it. Standard input can be read only once, so source copies it to a temporary
-// file. It ends at the first damage.
+// open opens a backup that is read twice: from source for verification, and then from f. Standard input can
+// be read only once, so reading source copies the input to the temporary file f. The copy ends at the first damage.
 func open(path string, stdin io.Reader) (f *os.File, source io.Reader, err error) {
 	if path != "-" {
 		f, err = os.Open(path)
@@ -23,7 +22,7 @@ func open(path string, stdin io.Reader) (f *os.File, source io.Reader, err error
 	if f, err = os.CreateTemp("", "restore-*.backup"); err != nil {
 		return nil, nil, fmt.Errorf("copy standard input: %w", err)
 	}
-	// The file stays usable, and is gone when the process ends, however it ends.
+	// The unlinked file stays usable, and disappears when the process ends, even after a crash.
 	if err := os.Remove(f.Name()); err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("copy standard input: %w", err), f.Close())
 	}

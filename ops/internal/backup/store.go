@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// Store is a flat collection of objects: a directory, or a prefix in a bucket. Backups
-// need no locks and no conditional writes from it, because each name is written once
-// (see Manifest). Its methods are safe for concurrent use, and their errors name the object.
+// Store is a flat collection of objects: a directory, or a prefix in a bucket. A store needs no locks and no
+// conditional writes, because each name is written once (see Manifest). All methods are safe for concurrent
+// use, and errors name the object.
 type Store interface {
 	// Put stores what write writes. The object appears only as a whole, and only if write
-	// returns nil. If Put fails otherwise, it may have appeared.
+	// returns nil. After any other failure of Put, the object may exist.
 	Put(ctx context.Context, name string, write func(io.Writer) error) error
-	// Get reads an object. The error wraps fs.ErrNotExist if there is none.
+	// Get reads an object. The error for a missing object wraps fs.ErrNotExist.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List returns all objects, in any order.
 	List(ctx context.Context) ([]Object, error)
-	// Delete removes an object, if it exists.
+	// Delete removes an object. A missing object is no error.
 	Delete(ctx context.Context, name string) error
 	// Abort removes what interrupted calls of Put have left, for the names that abandoned accepts.
 	Abort(ctx context.Context, abandoned func(name string) bool) error
@@ -31,12 +31,12 @@ type Store interface {
 // Object describes an object in a Store.
 type Object struct {
 	Name     string
-	Size     int64     // in bytes
-	Modified time.Time // by the store's clock
+	Size     int64     // Size is in bytes.
+	Modified time.Time // Modified comes from the store's clock.
 }
 
-// IsLocation reports whether a path names a Store and not a file: it is a URL, even a mistyped
-// one, ends with a slash, or is a directory.
+// IsLocation reports whether a path names a Store and not a file. A Store is a URL (even if mistyped), a path
+// that ends with a slash, or an existing directory.
 func IsLocation(path string) bool {
 	if strings.Contains(path, "://") || namesS3(path) || strings.HasSuffix(path, "/") {
 		return true
@@ -45,7 +45,7 @@ func IsLocation(path string) bool {
 	return path != "-" && err == nil && info.IsDir()
 }
 
-// namesS3 also accepts s3:/BUCKET and s3:BUCKET, which must not pass for local directories.
+// namesS3 reports whether a path begins with "s3:". Typos like s3:/BUCKET must not be taken for local directories.
 func namesS3(path string) bool { return strings.HasPrefix(strings.ToLower(path), "s3:") }
 
 // OpenStore opens s3://BUCKET/PREFIX/ or a directory. A request to S3 fails if no byte moves

@@ -13,7 +13,7 @@ import (
 // partialSuffix ends the name of a file that is being written.
 const partialSuffix = ".partial"
 
-// directory is a Store of files. The first Put creates it.
+// directory is a Store of local files. The first Put creates the directory.
 type directory string
 
 func (d directory) Path(name string) string { return filepath.Join(string(d), name) }
@@ -50,7 +50,7 @@ func (d directory) List(context.Context) (all []Object, _ error) {
 	}
 	for _, f := range files {
 		switch info, err := os.Stat(d.Path(f.Name())); {
-		case errors.Is(err, fs.ErrNotExist): // another backup has renamed or removed it
+		case errors.Is(err, fs.ErrNotExist): // Another backup has renamed or removed the file.
 		case err != nil:
 			return nil, err
 		case !info.IsDir():

@@ -11,18 +11,17 @@ import (
 	"io"
 )
 
-// Writer writes a file. Each block is one write. It does not check the order
-// of blocks, but a Reader does.
+// Writer writes a backup file, with one Write call for each block. Only Reader checks the order of blocks.
 type Writer struct {
 	w      io.Writer
 	sum    hash.Hash
 	blocks int64
 	buffer []byte
-	total  TenantEnd // of all tenants
-	tenant TenantEnd // of the current one
+	total  TenantEnd // total counts the versions of all tenants.
+	tenant TenantEnd // tenant counts the versions of the current tenant.
 }
 
-// NewWriter starts a file.
+// NewWriter writes the file header.
 func NewWriter(w io.Writer) (*Writer, error) {
 	b := &Writer{w: w, sum: sha256.New()}
 	header := binary.LittleEndian.AppendUint32([]byte(magic), format)
@@ -61,7 +60,7 @@ func (e *TenantEnd) count(v *Versions) {
 	}
 }
 
-// TenantEnd ends the current tenant. Gone means that it was deleted during the backup.
+// TenantEnd ends the current tenant. The argument gone means that the tenant was deleted during the backup.
 func (b *Writer) TenantEnd(gone bool) error {
 	b.tenant.Gone = gone
 	return b.object(KindTenantEnd, &b.tenant)
@@ -74,7 +73,7 @@ func (b *Writer) End() error {
 	})
 }
 
-// Written returns the number of versions written, and the size of their keys and values.
+// Written returns the number of versions written, and the total bytes of keys and values.
 func (b *Writer) Written() (versions, bytes int64) { return b.total.Versions, b.total.Bytes }
 
 func (b *Writer) object(kind Kind, v any) error {

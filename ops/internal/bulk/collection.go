@@ -9,10 +9,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/collection"
 )
 
-// maxMembers is the most that redis.max_members may permit.
+// maxMembers is the largest valid value of the setting redis.max_members.
 const maxMembers = 1 << 16
 
-// expiringFields is a kind of key that is not imported, because its fields would stay forever.
+// expiringFields labels skipped hashes with per-field expiry. The imported fields would never expire.
 const expiringFields = "hash with expiring fields"
 
 // kindName returns a type as the report of an import names it.
@@ -23,7 +23,7 @@ func kindName(t coord.ValueType) string {
 	return t.String()
 }
 
-// tooLarge returns the kind of a collection that no setting would permit.
+// tooLarge returns the report's label for a collection that is skipped because no setting permits the size.
 func tooLarge(t coord.ValueType) string { return kindName(t) + " that is too large" }
 
 // collectionNamed is the inverse of kindName, for collections.
@@ -36,14 +36,14 @@ func collectionNamed(name string) (coord.ValueType, bool) {
 	return coord.TypeString, false
 }
 
-// builder makes a collection of elements: names, each followed by its value in a hash and by
-// its score in a sorted set. It keeps none once the collection is too large or damaged.
+// builder assembles a collection from a flat sequence of member names, each followed by a value in a hash and
+// by a score in a sorted set. The members are dropped once the collection is too large or damaged.
 type builder struct {
 	kind    coord.ValueType
 	members []collection.Member
-	open    bool // the last member lacks its value or score
+	open    bool // open is set while the last member still lacks the value or score.
 	bytes   int
-	err     error // wraps errTooLong if the collection is too large
+	err     error // err wraps errTooLong if the collection is too large.
 }
 
 func (b *builder) fail(err error) {
@@ -52,7 +52,7 @@ func (b *builder) fail(err error) {
 	}
 }
 
-// add adds an element, which the builder keeps.
+// add appends a name, value or score. The builder retains the slice.
 func (b *builder) add(element []byte) {
 	switch {
 	case b.err != nil:
@@ -74,7 +74,7 @@ func (b *builder) add(element []byte) {
 	}
 }
 
-// pass gives the collection to a sink as the value of e, or says why it is not imported.
+// pass gives the collection to a sink as the value of e, or reports the collection as skipped or damaged.
 func (b *builder) pass(e Entry, to Sink) error {
 	switch {
 	case b.open:
@@ -82,7 +82,7 @@ func (b *builder) pass(e Entry, to Sink) error {
 	case collection.Size(b.kind, b.members) > coord.MaxValueBytes:
 		b.fail(errTooLong)
 	case b.err == nil && len(b.members) == 0:
-		return nil // Redis has no empty collections
+		return nil // Redis has no empty collections.
 	}
 	if e.Type = b.kind; b.err == nil {
 		e.Value, b.err = collection.Build(b.kind, b.members)

@@ -12,12 +12,10 @@ import (
 	"os"
 )
 
-// maxStoredBytes limits an entry in a file of a storage node. The largest value takes 14 MiB
-// in base64.
+// maxStoredBytes limits an entry in a file of a storage node. The largest value takes 14 MiB in base64.
 const maxStoredBytes = 64 << 20
 
-// checksumField is the last field of a line. Texts cannot contain it, because JSON escapes
-// quotation marks.
+// checksumField begins the last field of a log line. No JSON string contains this text, because JSON escapes quotes.
 const checksumField = `,"Checksum":`
 
 var errChecksum = errors.New("its checksum is wrong")
@@ -28,7 +26,7 @@ func (p *PairDB) readLog(ctx context.Context, f *os.File, add func(*version) err
 	lines.Buffer(make([]byte, 64<<10), maxStoredBytes)
 	number := 0
 	where := func() string { return fmt.Sprintf("%s, line %d", f.Name(), number) }
-	var damage error // of the last line
+	var damage error // damage is the error of the line read last.
 	for lines.Scan() {
 		if damage != nil {
 			p.to.Damaged(where(), damage)
@@ -65,7 +63,7 @@ func (p *PairDB) readLog(ctx context.Context, f *os.File, add func(*version) err
 	return nil
 }
 
-// cutOff reports whether the last line of a file lacks its end, as after a crash.
+// cutOff reports whether a file lacks the final newline, as after a crash.
 func cutOff(f *os.File) (bool, error) {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -88,7 +86,7 @@ func decodeLogged(line []byte) (*version, error) {
 	if err := json.Unmarshal(line, &logged); err != nil {
 		return nil, err
 	}
-	// The checksum is that of the line with the checksum 0.
+	// The checksum covers the line with the field Checksum set to 0.
 	begin, _, _ := bytes.Cut(line, []byte(checksumField))
 	sum := crc32.ChecksumIEEE(begin)
 	if crc32.Update(sum, crc32.IEEETable, []byte(checksumField+"0}")) != logged.Checksum {

@@ -1,3 +1,3 @@
-// Package bulk moves many keys at once. It dumps and loads JSON lines, and imports
-// from Redis and from the earlier PairDB. An import never modifies its source.
+// Package bulk moves many keys at once. The package dumps and loads JSON lines, and imports
+// from Redis and from the earlier PairDB. An import never modifies the source.
 package bulk

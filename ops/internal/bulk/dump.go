@@ -25,16 +25,15 @@ import (
 // DumpOptions configure Dump.
 type DumpOptions struct {
 	Tenant      string
-	Consistency string // empty: the coordinator's default
-	Prefix      string // of the keys; empty: all keys
-	Concurrency int    // reads in flight, at least 1
-	// AcceptDataLoss reads from whichever replicas respond, instead of at Consistency. It needs
-	// the admin role.
+	Consistency string // Consistency defaults to the coordinator's level.
+	Prefix      string // Prefix selects keys. An empty Prefix selects all keys.
+	Concurrency int    // Concurrency is the number of reads in flight, at least 1.
+	// AcceptDataLoss reads from whichever replicas respond, ignoring Consistency, and needs the admin role.
 	AcceptDataLoss bool
 }
 
 // Dump writes the keys, values and expiry times of all databases of a tenant as JSON lines, in token
-// order, and returns the totals. It is not a snapshot.
+// order, and returns the totals. A dump is not a snapshot.
 func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (*progress.Tally, error) {
 	d := &dumper{conn: conn, opts: opts}
 	d.Start = time.Now()
@@ -59,8 +58,7 @@ func DumpFile(ctx context.Context, conn *remote.Conn, path string, opts DumpOpti
 	return totals, err
 }
 
-// replaceFile writes a file under another name in the same directory, and renames it when
-// it is complete and on disk.
+// replaceFile replaces a file atomically, by writing, syncing and renaming a temporary file in the same directory.
 func replaceFile(path string, write func(io.Writer) error) (err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
 	if err != nil {
@@ -77,13 +75,13 @@ func replaceFile(path string, write func(io.Writer) error) (err error) {
 	return os.Rename(f.Name(), path)
 }
 
-// dumper reads many values at once and prints them in the order of the keys.
+// dumper reads many values concurrently, and prints the values in the order of the listed keys.
 type dumper struct {
 	progress.Tally
 	conn  *remote.Conn
 	opts  DumpOptions
 	reads sync.WaitGroup
-	line  bytes.Buffer // reused by printEntry
+	line  bytes.Buffer // line is the reusable buffer of printEntry.
 }
 
 // slot receives the value of one key.
@@ -98,7 +96,7 @@ type dumped struct {
 func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// The channel's capacity limits the reads in flight: a read starts when its key has a slot.
+	// The channel's capacity limits the reads in flight: a read starts only after the key's slot is queued.
 	slots := make(chan slot, concurrency)
 	var listing error
 	go func() {
@@ -110,7 +108,7 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	}()
 	err := d.print(slots, w)
 	cancel()
-	for range slots { // until the lister has ended and starts no more reads
+	for range slots { // Drain the channel, so that the lister ends and starts no more reads.
 	}
 	d.reads.Wait()
 	if err == nil {
@@ -119,7 +117,7 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	return err
 }
 
-// list starts a read for each key whose value the listing lacks. Prefix is that of the stored keys.
+// list queues a slot for each key whose stored name has the prefix, and reads the values that the listing omits.
 func (d *dumper) list(ctx context.Context, prefix string, slots chan<- slot) error {
 	req := &pb.ScanKeysRequest{TenantId: d.opts.Tenant, Prefix: prefix, Raw: true}
 	req.IncludeValues = slices.Contains([]client.Level{"", client.One, client.Quorum}, client.Level(d.opts.Consistency))
@@ -155,7 +153,7 @@ func (d *dumper) read(ctx context.Context, key string) dumped {
 	case err != nil:
 		return dumped{Entry: storedEntry(key), err: err}
 	}
-	return withValue(storedEntry(key), found.Type, found.Value, max(found.ExpiresAt.UnixMilli(), 0)) // the zero Time is before 1970
+	return withValue(storedEntry(key), found.Type, found.Value, max(found.ExpiresAt.UnixMilli(), 0)) // The zero Time is negative in Unix milliseconds.
 }
 
 // withValue completes an entry with what the coordinator has sent.

@@ -22,32 +22,32 @@ import (
 
 // ImportOptions configure an import.
 type ImportOptions struct {
-	Tenant      string // for sources without tenants
-	Consistency string // empty: the coordinator's default
-	Overwrite   bool   // replace the values of existing keys
-	Concurrency int    // writes in flight, at least 1
-	MaxErrors   int64  // stop after this many failed writes; 0: never
+	Tenant      string // Tenant receives the keys of a source that has no tenants.
+	Consistency string // Consistency defaults to the coordinator's level.
+	Overwrite   bool   // Overwrite replaces the values of existing keys.
+	Concurrency int    // Concurrency is the number of writes in flight, at least 1.
+	MaxErrors   int64  // MaxErrors stops the import after this many failed writes; 0 means no limit.
 }
 
-// importJob is an import in progress. It is the sink of its source.
+// importJob is an import in progress, and the Sink that receives the source's entries.
 type importJob struct {
 	progress.Tally
 	conn     *remote.Conn
 	writer   *writer
 	reporter progress.Reporter
 	opts     ImportOptions
-	partial  bool // an incomplete source is accepted
+	partial  bool // partial is set if the user accepts an incomplete source.
 
-	ctx     context.Context // of the import
+	ctx     context.Context // ctx ends when the import is stopped.
 	stop    context.CancelCauseFunc
 	entries chan Entry
-	memory  *semaphore.Weighted // bytes of entries that were read but not yet written
+	memory  *semaphore.Weighted // memory limits the bytes of entries that are read but not yet written.
 	kept    atomic.Int64
 
 	mu      sync.Mutex
-	skipped map[string]*Skipped // by kind
+	skipped map[string]*Skipped // skipped is indexed by the label in the report, such as "expired key".
 
-	// Only the reader of the source changes these.
+	// Only the goroutine that reads the source changes damaged and warnings.
 	damaged  int64
 	warnings []string
 }
@@ -55,7 +55,7 @@ type importJob struct {
 // Skipped counts entries of a kind that are not imported.
 type Skipped struct {
 	Count int64    `json:"count"`
-	Names []string `json:"names,omitempty"` // of the first ones
+	Names []string `json:"names,omitempty"` // Names lists the first few skipped entries.
 }
 
 // skippedNames is how many names are listed for each kind.
@@ -64,10 +64,10 @@ const skippedNames = 5
 // ImportResult is the result of an import.
 type ImportResult struct {
 	Written int64               `json:"written"`
-	Kept    int64               `json:"kept"` // keys that existed already
+	Kept    int64               `json:"kept"` // Kept counts the keys that existed already.
 	Skipped map[string]*Skipped `json:"skipped,omitempty"`
 	Damaged int64               `json:"damaged"`
-	Failed  int64               `json:"failed"` // keys that could not be written
+	Failed  int64               `json:"failed"` // Failed counts the keys that could not be written.
 	Bytes   int64               `json:"bytes"`
 	Seconds float64             `json:"seconds"`
 	// Warnings say why the source may have been only a part of the data.
@@ -76,8 +76,7 @@ type ImportResult struct {
 
 func (i *importJob) String() string { return fmt.Sprintf("%s, %d kept", &i.Tally, i.kept.Load()) }
 
-// run writes everything that read passes to the import. It fails
-// immediately if one of the tenants does not exist.
+// run writes everything that read passes to the import, after checking that all tenants exist.
 func (i *importJob) run(ctx context.Context, tenants []string, read func(context.Context) error) (_ *ImportResult, err error) {
 	if err := i.needTenants(ctx, tenants); err != nil {
 		return nil, err
@@ -141,13 +140,13 @@ func (i *importJob) Add(e Entry) error {
 	}
 }
 
-// Damaged names an entry that cannot be read.
+// Damaged counts and prints an entry that cannot be read.
 func (i *importJob) Damaged(where string, err error) {
 	i.damaged++
 	i.reporter.Printf("damaged: %s: %s", where, human.OneLine(err.Error()))
 }
 
-// Incomplete rejects a source that is only a part of the data, unless that is accepted.
+// Incomplete fails the import of a source that has only a part of the data, or warns if the user gave -partial.
 func (i *importJob) Incomplete(reason error) error {
 	if !i.partial {
 		return fmt.Errorf("%w (-partial imports it as it is)", reason)
@@ -196,8 +195,8 @@ func (i *importJob) write(e *Entry) {
 	case errors.Is(err, client.ErrConditionNotMet):
 		i.kept.Add(1)
 	case errors.Is(err, client.ErrInvalidRequest) && strings.Contains(err.Error(), collection.ErrTooManyMembers.Error()):
-		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // only the coordinator knows the limit
-	case i.ctx.Err() != nil: // interrupted, which is reported once
+		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // Only the coordinator knows the limit.
+	case i.ctx.Err() != nil: // The caller reports an interruption once, not for each key.
 	case failsAll(err):
 		i.stop(err)
 	default:

@@ -20,7 +20,7 @@ import (
 )
 
 // ImportRedis imports the strings and collections of Redis into opts.Tenant, which must exist.
-// Once writing has begun, it returns a result even with an error.
+// Once writing has begun, the result is valid even with an error.
 func ImportRedis(ctx context.Context, conn *remote.Conn, source RedisSource, opts ImportOptions, reporter progress.Reporter) (*ImportResult, error) {
 	i := &importJob{conn: conn, opts: opts, reporter: reporter, partial: source.Partial}
 	f, err := os.Open(source.Location)
@@ -36,7 +36,7 @@ func ImportRedis(ctx context.Context, conn *remote.Conn, source RedisSource, opt
 	if source.CA != "" || source.Cert != "" {
 		return nil, fmt.Errorf("%s is a file, but -source-ca and -source-cert are for a server", source.Location)
 	}
-	// A replica may keep the snapshot of its primary as the base, so that only the name tells.
+	// Only the name reveals some base files of an append-only log, because a replica may reuse the primary's snapshot.
 	if strings.HasSuffix(source.Location, ".base.rdb") {
 		if err := i.Incomplete(errAppendOnly); err != nil {
 			return nil, fmt.Errorf("%s: %w", source.Location, err)
@@ -52,12 +52,11 @@ func ImportRedis(ctx context.Context, conn *remote.Conn, source RedisSource, opt
 
 // PairDBSource is a stopped cluster of the earlier PairDB.
 type PairDBSource struct {
-	Dirs     []string // the data folders of all storage nodes
-	Postgres string   // URL of the database that lists the tenants; empty: they must exist
+	Dirs     []string // Dirs are the data folders of all storage nodes.
+	Postgres string   // Postgres is the URL of the database with the tenants. If empty, the tenants must already exist.
 }
 
-// ImportPairDB imports the newest value of each key. Once writing has begun, it returns
-// a result even with an error.
+// ImportPairDB imports the newest value of each key. Once writing has begun, the result is valid even with an error.
 func ImportPairDB(ctx context.Context, conn *remote.Conn, source PairDBSource, opts ImportOptions, reporter progress.Reporter) (result *ImportResult, err error) {
 	i := &importJob{conn: conn, opts: opts, reporter: reporter}
 	data, err := FindPairDB(source.Dirs, i)

@@ -31,10 +31,10 @@ const (
 // LoadOptions configure Load.
 type LoadOptions struct {
 	Tenant         string
-	Consistency    string // empty: the coordinator's default
-	IdempotencyKey string // of every write; may be empty
-	Concurrency    int    // writes in flight, at least 1
-	MaxErrors      int64  // stop after this many failed records; 0: never
+	Consistency    string // Consistency defaults to the coordinator's level.
+	IdempotencyKey string // IdempotencyKey, if not empty, is sent with every write.
+	Concurrency    int    // Concurrency is the number of writes in flight, at least 1.
+	MaxErrors      int64  // MaxErrors stops the load after this many failed records; 0 means no limit.
 }
 
 // LoadResult is the result of a load.
@@ -59,14 +59,13 @@ func Load(ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOpti
 	return &LoadResult{l.Records.Load(), l.Bytes.Load(), l.Failed.Load(), time.Since(l.Start).Seconds()}, err
 }
 
-// loader writes records. Each key belongs to one worker, so lines with the same
-// key are written in their order.
+// loader writes records. Each key belongs to one worker, so lines with the same key are written in input order.
 type loader struct {
 	progress.Tally
 	conn     *remote.Conn
 	writer   *writer
 	reporter progress.Reporter
-	memory   *semaphore.Weighted // bytes of lines read but not yet written
+	memory   *semaphore.Weighted // memory limits the bytes of lines that are read but not yet written.
 	opts     LoadOptions
 	stop     context.CancelCauseFunc
 	seed     maphash.Seed
@@ -75,7 +74,7 @@ type loader struct {
 type loadRecord struct {
 	Entry
 	line   int
-	weight int64 // of memory
+	weight int64 // weight is the bytes that the record holds of loader.memory.
 }
 
 func (l *loader) run(ctx context.Context, input *lines, concurrency int) error {
@@ -104,7 +103,7 @@ func (l *loader) run(ctx context.Context, input *lines, concurrency int) error {
 	return err
 }
 
-// read passes each record to its worker until the input or ctx ends.
+// read passes each record to the worker for the record's key, until the input or ctx ends.
 func (l *loader) read(ctx context.Context, input *lines, queues []chan loadRecord) error {
 	for {
 		line, err := input.next()
@@ -144,7 +143,7 @@ func (l *loader) write(ctx context.Context, r loadRecord) {
 	request.Tenant, request.IdempotencyKey = l.opts.Tenant, l.opts.IdempotencyKey
 	if err := l.writer.write(ctx, request); err != nil {
 		if ctx.Err() != nil {
-			return // interrupted, which is reported once
+			return // The caller reports an interruption once, not for each record.
 		}
 		if failsAll(err) {
 			l.stop(err)
@@ -157,7 +156,7 @@ func (l *loader) write(ctx context.Context, r loadRecord) {
 	l.Bytes.Add(r.weight)
 }
 
-// fail counts a record that was not loaded. It reports the first few errors.
+// fail counts a record that was not loaded, and prints the first MaxReportedErrors errors.
 func (l *loader) fail(line int, err error) {
 	n := l.Failed.Add(1)
 	if n <= MaxReportedErrors {
@@ -175,7 +174,7 @@ func failsAll(err error) bool {
 	case "TENANT_NOT_FOUND", "UNAUTHENTICATED", "FORBIDDEN":
 		return true
 	case "":
-		return s.Code() == codes.Unavailable // there is no coordinator
+		return s.Code() == codes.Unavailable // No coordinator is reachable.
 	}
 	return false
 }

@@ -15,31 +15,31 @@ import (
 // PairDB merges the data folders of the earlier PairDB's storage nodes. Each node may have
 // missed writes, so an import needs the folders of all nodes.
 type PairDB struct {
-	Size    int64        // of all files, in bytes
-	Read    atomic.Int64 // of these
-	Tenants []string     // in order; complete after Open has returned
+	Size    int64        // Size is the total size of the files in bytes.
+	Read    atomic.Int64 // Read counts the bytes read so far.
+	Tenants []string     // Tenants is sorted and complete once Load has returned.
 
 	files []string
 	parts *partitions
 	to    Sink
 }
 
-// version is a value of a key, or its deletion, in a file of a storage node.
+// version is a value or a deletion of a key, as found in a file of a storage node.
 type version struct {
 	Tenant, Key string
 	Value       []byte
 	Deleted     bool
-	Clock       []tick // of the coordinators that have written the value
-	Time        int64  // when the node stored it, in Unix seconds
+	Clock       []tick // Clock is the vector clock of the write.
+	Time        int64  // Time is when the node stored the version, in Unix seconds.
 }
 
-// tick counts the writes of a coordinator.
+// tick is one entry of a vector clock: the number of writes through one coordinator.
 type tick struct {
 	Coordinator string `json:"CoordinatorNodeID"`
 	Count       int64  `json:"LogicalTimestamp"`
 }
 
-// FindPairDB looks for the files of storage nodes in folders and the folders in them.
+// FindPairDB searches dirs recursively for the commit logs and tables of storage nodes.
 func FindPairDB(dirs []string, to Sink) (*PairDB, error) {
 	p := &PairDB{to: to}
 	for _, dir := range dirs {
@@ -70,8 +70,8 @@ func isLog(path string) bool {
 	return strings.HasPrefix(name, "commitlog-") && strings.HasSuffix(name, ".log")
 }
 
-// Load reads all files and reports damaged entries. It needs about as much space for
-// temporary files as the folders have. The caller calls Close.
+// Load reads all files and reports damaged entries. The temporary files need about as much space as
+// the data folders. The caller must call Close.
 func (p *PairDB) Load(ctx context.Context) (err error) {
 	if p.parts, err = newPartitions(p.Size); err != nil {
 		return err
@@ -131,14 +131,14 @@ func (p *PairDB) Close() error {
 	return p.parts.close()
 }
 
-// merge adds a version of a key to those that no other one replaces.
+// merge adds v to the concurrent versions of a key, and drops the versions that another version supersedes.
 func merge(versions []version, v *version) []version {
 	for i := range versions {
 		old := &versions[i]
 		less, greater := compare(v.Clock, old.Clock)
 		switch {
 		case !less && !greater && v.Deleted == old.Deleted && bytes.Equal(v.Value, old.Value):
-			// Nodes store the same write at different times. The first is nearest to the write.
+			// Nodes store the same write at different times. The earliest time is nearest to the write.
 			old.Time = min(old.Time, v.Time)
 			return versions
 		case less && !greater:
@@ -152,8 +152,8 @@ func merge(versions []version, v *version) []version {
 	return append(versions, *v)
 }
 
-// compare reports whether a has counted fewer writes than b of any coordinator, and more
-// writes than b of any. If both are true, a and b are concurrent.
+// compare compares two vector clocks. The result less means that some counter is lower in a than in b, and
+// greater that some counter is higher. If both are true, a and b are concurrent.
 func compare(a, b []tick) (less, greater bool) {
 	for _, t := range a {
 		greater = greater || t.Count > count(b, t.Coordinator)
@@ -173,8 +173,8 @@ func count(clock []tick, coordinator string) int64 {
 	return 0
 }
 
-// latest chooses between concurrent versions: the last one, and of several in the same second
-// always the same one, whatever the order of the files.
+// latest returns the concurrent version that was stored last. The greater value breaks a tie, so the result
+// does not depend on the order of the files.
 func latest(versions []version) *version {
 	last := &versions[0]
 	for i := range versions {

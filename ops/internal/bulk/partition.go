@@ -10,15 +10,14 @@ import (
 )
 
 const (
-	// partitionBytes is how much of the source is merged in memory at once, unless it has more
-	// than 16 GiB. Most of it are copies of the same values.
+	// partitionBytes is how much of the source is merged in memory at once; sources above 16 GiB get larger
+	// partitions. Most of these bytes are copies of the same values.
 	partitionBytes = 64 << 20
 	// maxPartitions limits the open files.
 	maxPartitions = 256
 )
 
-// partitions sort versions by the hash of their key into temporary files, each of which fits
-// into memory.
+// partitions distributes versions by key hash over temporary files, each of which fits into memory.
 type partitions struct {
 	dir   string
 	seed  maphash.Seed
@@ -52,11 +51,11 @@ func newPartitions(size int64) (*partitions, error) {
 func (p *partitions) add(v *version) error {
 	var h maphash.Hash
 	h.SetSeed(p.seed)
-	_, _ = h.WriteString(v.Tenant + ":" + v.Key) // it never fails
+	_, _ = h.WriteString(v.Tenant + ":" + v.Key) // Writing to a hash never fails.
 	return p.parts[h.Sum64()%uint64(len(p.parts))].out.Encode(v)
 }
 
-// each passes the versions of each key that no other one replaces.
+// each calls use once for each key, with the key's versions that no other version supersedes.
 func (p *partitions) each(use func([]version) error) error {
 	for _, part := range p.parts {
 		if err := part.buffer.Flush(); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// These bytes of an RDB file are followed by something else than a key.
+// These RDB opcodes introduce metadata. Any other byte is the type of a key's value.
 const (
 	rdbSlot      = 244
 	rdbFunction  = 245
@@ -28,7 +28,7 @@ const (
 	rdbEnd       = 255
 )
 
-// maxAuxBytes limits the auxiliary fields that are looked at.
+// maxAuxBytes is the size limit of the auxiliary RDB fields that are examined. Longer fields are skipped.
 const maxAuxBytes = 64
 
 // appendOnlyAdvice is the way to import an append-only file.
@@ -36,16 +36,16 @@ const appendOnlyAdvice = "start a server with the append-only files, and import 
 
 var errAppendOnly = errors.New("this is the base of an append-only file, without the changes since its last rewrite; " + appendOnlyAdvice)
 
-// clusterFile is the warning about the file of a cluster's node. It names only the slots
+// clusterFile is the warning for an RDB file from a Redis Cluster node. Such a file names only the slots
 // that have keys, and so does not tell whether there are other nodes.
 const clusterFile = "the file is of one node of a cluster; import the files of all primaries, or the running cluster"
 
-// ReadRDB passes the strings and collections of an RDB file to a sink. Only is as RedisSource.DB.
-// It reads the files of Redis up to 8.8, Valkey up to 9.1 and KeyDB. In files of newer versions it fails at the
-// first type that it does not know; the entries before it have been passed on.
+// ReadRDB passes the strings and collections of an RDB file to a sink. A non-nil only selects one database.
+// The files of Redis up to 8.8, Valkey up to 9.1 and KeyDB are supported. In a newer file, ReadRDB fails at the
+// first unknown type, after passing on the earlier entries.
 //
-// An RDB file has one checksum, at its end. If that is wrong, all entries have been passed
-// on, and any of them may be wrong.
+// An RDB file has only one checksum, at the end. So a wrong checksum is found after all entries have been
+// passed on, and any entry may be wrong.
 func ReadRDB(r io.Reader, only *int, to RedisSink) error {
 	f := &rdbFile{r: bufio.NewReaderSize(r, 64<<10), sum: ^uint64(0)}
 	if err := f.header(); err != nil {
@@ -62,7 +62,7 @@ func ReadRDB(r io.Reader, only *int, to RedisSink) error {
 			var b [4]byte
 			f.read(b[:])
 			expires = int64(int32(binary.LittleEndian.Uint32(b[:]))) * 1000
-		case rdbAux: // KeyDB also puts them between an expiry and its key
+		case rdbAux: // KeyDB also puts auxiliary fields between an expiry and the key.
 			if err := f.aux(to); err != nil {
 				return err
 			}
@@ -93,13 +93,13 @@ func ReadRDB(r io.Reader, only *int, to RedisSink) error {
 	return f.failure()
 }
 
-// rdbFile reads the elements of an RDB file. After an error they are all zero.
+// rdbFile reads the elements of an RDB file. After an error, all reads return zero values.
 type rdbFile struct {
 	r       *bufio.Reader
-	name    string // the first bytes, such as REDIS0012
+	name    string // name is the file's signature, such as REDIS0012.
 	version int
-	at      int64  // how many bytes have been read
-	sum     uint64 // inverted CRC-64 of these
+	at      int64  // at counts the bytes read.
+	sum     uint64 // sum is the inverted CRC-64 of the bytes read.
 	err     error
 }
 
@@ -123,14 +123,14 @@ func (f *rdbFile) header() error {
 
 // aux reads an auxiliary field.
 func (f *rdbFile) aux(to RedisSink) error {
-	name, _ := f.text(maxAuxBytes) // longer ones are of no interest
+	name, _ := f.text(maxAuxBytes) // Longer fields are of no interest.
 	value, _ := f.text(maxAuxBytes)
 	switch string(name) {
-	case "aof-base", "aof-preamble": // since Redis 7, and before
+	case "aof-base", "aof-preamble": // Redis 7 and later write aof-base, older releases aof-preamble.
 		if string(value) == "1" {
 			return to.Incomplete(errAppendOnly)
 		}
-	case "keydb-subexpire-key": // it follows the collection
+	case "keydb-subexpire-key": // KeyDB writes this field after a collection with expiring members.
 		to.Warn("some members have an expiry of their own, which is not imported")
 	case "slot-info":
 		to.Warn(clusterFile)
@@ -138,7 +138,7 @@ func (f *rdbFile) aux(to RedisSink) error {
 	return nil
 }
 
-// entry reads a key and its value. Only is as in ReadRDB.
+// entry reads a key and a value. A non-nil only selects one database, and other entries are skipped.
 func (f *rdbFile) entry(kind byte, expires int64, database uint64, only *int, to Sink) error {
 	begin := f.at - 1
 	layout, known := f.layout(kind)
@@ -183,7 +183,7 @@ func (f *rdbFile) entry(kind byte, expires int64, database uint64, only *int, to
 	return to.Add(e)
 }
 
-// end compares the checksum of the file. A checksum of 0 stands for none.
+// end verifies the checksum at the end of the file. A stored checksum of 0 means that checksums were disabled.
 func (f *rdbFile) end() error {
 	if f.version < 5 {
 		return f.failure()
@@ -233,7 +233,7 @@ func (f *rdbFile) uint64() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// length reads a number.
+// length reads a number in RDB's length encoding.
 func (f *rdbFile) length() uint64 {
 	n, encoded := f.size()
 	if encoded && f.err == nil {
@@ -242,7 +242,7 @@ func (f *rdbFile) length() uint64 {
 	return n
 }
 
-// size reads a number, or how the text that follows is encoded.
+// size reads a number in RDB's length encoding. If encoded is set, n names the special encoding of the next string.
 func (f *rdbFile) size() (n uint64, encoded bool) {
 	first := f.byte()
 	switch {

@@ -10,18 +10,18 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// maxPackedBytes limits a text that holds many elements. Each takes a few bytes more than when it is stored.
+// maxPackedBytes limits a ziplist, listpack or intset. A packed element takes a few bytes more than a stored element.
 const maxPackedBytes = 2 * coord.MaxValueBytes
 
-// plainNode marks a node of a list that is one element, and not a listpack.
+// plainNode marks a quicklist node that is a single element, and not a listpack.
 const plainNode = 1
 
 var errPacked = errors.New("the packed members are damaged")
 
-// collection reads a value whose layout is that of a collection (see rdbLayouts), to its end.
+// collection reads a whole hash, set, sorted set or list of the RDB type kind (see rdbLayouts).
 func (f *rdbFile) collection(t coord.ValueType, kind byte) *builder {
 	b := &builder{kind: t}
-	// element reads a text, and adds what it holds.
+	// element reads one RDB string, and unpacks the string's elements into the builder.
 	element := func(unpack func([]byte, *builder)) {
 		if b.err != nil {
 			f.skipAs("t")
@@ -61,7 +61,7 @@ func (f *rdbFile) collection(t coord.ValueType, kind byte) *builder {
 	return b
 }
 
-// decimal reads a number with a decimal point, as text.
+// decimal reads a score that is stored as text. Lengths from 253 stand for NaN and the infinities.
 func (f *rdbFile) decimal() []byte {
 	n := f.byte()
 	if n >= 253 {
@@ -72,7 +72,7 @@ func (f *rdbFile) decimal() []byte {
 	return text
 }
 
-// packed is the rest of a text with many elements. Reading beyond its end fails the builder.
+// packed is the unread rest of a ziplist, listpack or intset. Reading beyond the end fails the builder.
 type packed struct {
 	rest []byte
 	*builder
@@ -95,14 +95,14 @@ func (p *packed) unsigned(width uint64) uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// addSigned adds a number whose sign is the highest of size bits.
+// addSigned adds the low size bits of n as a two's complement number.
 func (p *packed) addSigned(n, size uint64) {
 	p.add(strconv.AppendInt(nil, int64(n<<(64-size))>>(64-size), 10))
 }
 
 func (p *packed) addInteger(width uint64) { p.addSigned(p.unsigned(width), 8*width) }
 
-// more reports whether an element follows, and not the last byte.
+// more reports whether another element follows before the terminator 0xff.
 func (p *packed) more() bool {
 	if len(p.rest) == 0 || p.rest[0] == 0xff && len(p.rest) > 1 {
 		p.fail(errPacked)
@@ -112,7 +112,7 @@ func (p *packed) more() bool {
 
 func unpackNothing(text []byte, b *builder) { b.add(text) }
 
-// unpackIntset reads the width of the numbers, their count, and the numbers.
+// unpackIntset reads a Redis intset: the width of the numbers, the count, and the numbers.
 func unpackIntset(text []byte, b *builder) {
 	p := packed{text, b}
 	width, count := p.unsigned(4), p.unsigned(4)
@@ -125,7 +125,7 @@ func unpackIntset(text []byte, b *builder) {
 }
 
 // unpackZiplist reads the format of Redis before version 7. After a header of 10 bytes, each element
-// has the size of the one before, a byte that says how it is encoded, and its content.
+// has the size of the previous element, an encoding byte, and the content.
 func unpackZiplist(text []byte, b *builder) {
 	p := packed{text, b}
 	for p.take(10); p.more(); {
@@ -153,8 +153,8 @@ func unpackZiplist(text []byte, b *builder) {
 	}
 }
 
-// unpackListpack reads the format of Redis 7 and later. After a header of 6 bytes, each element has a
-// byte that says how it is encoded, its content, and the size of both.
+// unpackListpack reads the format of Redis 7 and later. After a header of 6 bytes, each element has an
+// encoding byte, the content, and the size of both.
 func unpackListpack(text []byte, b *builder) {
 	p := packed{text, b}
 	for p.take(6); p.more(); {
@@ -179,8 +179,8 @@ func unpackListpack(text []byte, b *builder) {
 	}
 }
 
-// skipSize skips the size behind an element of a listpack, which has 7 bits in each byte. Where it
-// fills two or more bytes exactly, some servers put a zero in front.
+// skipSize skips the size that follows a listpack element, stored with 7 bits in each byte. Some servers
+// put a zero in front of a size that exactly fills two or more bytes.
 func (p *packed) skipSize(size int) {
 	if len(p.rest) > 0 && p.rest[0] == 0 {
 		p.take(1)

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// rdbLayout describes a value in an RDB file. Its elements are:
+// rdbLayout describes the encoding of a value type in an RDB file. Each letter of elements stands for one field:
 //
 //	t  a text
 //	l  a number
@@ -16,7 +16,7 @@ import (
 //	d  a number with a decimal point, as text
 //	m  what a module has stored
 //	a  an array
-//	() a number, and what is in the parentheses that often
+//	()  a count, followed by that many repetitions of the fields in the parentheses
 type rdbLayout struct{ name, elements string }
 
 // rdbLayouts are the types that all servers know.
@@ -43,8 +43,7 @@ var rdbLayouts = [...]rdbLayout{
 	21: {"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb)))"},
 }
 
-// layout returns the layout of a type. Redis and Valkey use the same numbers for different
-// new types.
+// layout returns the layout of an RDB type. Redis and Valkey use the same numbers for different new types.
 func (f *rdbFile) layout(kind byte) (l rdbLayout, known bool) {
 	valkey := strings.HasPrefix(f.name, "VALKEY")
 	switch {
@@ -92,7 +91,7 @@ func (f *rdbFile) skipAs(elements string) {
 	}
 }
 
-// closing returns the index of the parenthesis that closes the first one.
+// closing returns the index of the parenthesis that matches the opening parenthesis at index 0.
 func closing(elements string) int {
 	depth := 0
 	for i, e := range elements {
@@ -109,7 +108,7 @@ func closing(elements string) int {
 	return len(elements)
 }
 
-// skipModule skips the id of a module, and elements that each begin with their kind.
+// skipModule skips a module's value: the module id, and fields that each begin with a type code.
 func (f *rdbFile) skipModule() {
 	f.length()
 	for f.err == nil {
@@ -130,7 +129,7 @@ func (f *rdbFile) skipModule() {
 	}
 }
 
-// skipArray skips an optional cursor, and elements that each begin with their index and kind.
+// skipArray skips a Redis array: an optional cursor, and elements that each begin with an index and a type code.
 func (f *rdbFile) skipArray() {
 	n := f.length()
 	if f.length() != 0 {
@@ -163,8 +162,8 @@ var (
 	errTooLong    = errors.New("too long")
 )
 
-// text reads a text of at most a number of bytes. If it is longer, or if its content is
-// damaged, the error says so, and the reader continues behind it.
+// text reads an RDB string. A string that is longer than most bytes, or damaged, is skipped with an error,
+// and the file stays readable.
 func (f *rdbFile) text(most int) ([]byte, error) {
 	n, encoded := f.size()
 	if !encoded {
@@ -192,7 +191,7 @@ func (f *rdbFile) text(most int) ([]byte, error) {
 	return nil, nil
 }
 
-// bytes reads n bytes that stand for a text of a certain size.
+// bytes reads n stored bytes of a string whose uncompressed length is size. A string longer than most is skipped.
 func (f *rdbFile) bytes(n, size uint64, most int) ([]byte, error) {
 	if most < 0 || max(n, size) > uint64(most) {
 		f.skip(n)
@@ -203,10 +202,10 @@ func (f *rdbFile) bytes(n, size uint64, most int) ([]byte, error) {
 	return b, nil
 }
 
-// decompress unpacks the format of liblzf. A control byte below 32 is followed by one more
-// literal byte than its value. Others refer to bytes that were unpacked before.
+// decompress unpacks the format of liblzf. A control byte c below 32 is followed by c+1 literal bytes.
+// Any other control byte begins a reference to earlier output.
 func decompress(packed []byte, size int) ([]byte, error) {
-	if size > len(packed)*88 { // 3 bytes stand for at most 264
+	if size > len(packed)*88 { // LZF expands 3 bytes to at most 264.
 		return nil, errCompressed
 	}
 	out := make([]byte, 0, size)
@@ -235,7 +234,7 @@ func decompress(packed []byte, size int) ([]byte, error) {
 		if from < 0 || len(out)+length+2 > size {
 			return nil, errCompressed
 		}
-		for n := range length + 2 { // the ranges may overlap
+		for n := range length + 2 { // Copy byte by byte, because source and destination may overlap.
 			out = append(out, out[from+n])
 		}
 	}

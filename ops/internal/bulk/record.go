@@ -19,21 +19,21 @@ import (
 // MaxLineBytes limits a line of JSON. The largest value fits, in base64.
 const MaxLineBytes = 16 << 20
 
-// record is a line of a dump. A key or a string is text if it is valid UTF-8, otherwise
-// base64. The empty key is base64, too. A collection is JSON. If a line would be too long with
-// text or JSON, it has the stored bytes in base64.
+// record is a line of a dump. A key or a string value is text if valid UTF-8, and otherwise base64. The empty
+// key is base64, too. A collection is JSON. A value whose text or JSON would exceed MaxLineBytes is written as
+// the stored bytes in base64.
 type record struct {
 	Key       string          `json:"key,omitempty"`
 	KeyBase64 *string         `json:"key_base64,omitempty"`
 	DB        int             `json:"db,omitempty"`
-	Type      string          `json:"type,omitempty"` // empty: a string
+	Type      string          `json:"type,omitempty"` // Type is empty for a string.
 	Value     *string         `json:"value,omitempty"`
 	Base64    *string         `json:"value_base64,omitempty"`
 	Members   json.RawMessage `json:"members,omitempty"`
-	Expires   int64           `json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
+	Expires   int64           `json:"expires_at_ms,omitempty"` // Expires is in Unix milliseconds; 0 means never.
 }
 
-// encodeRecord appends the line of an entry, without its tenant, including the newline.
+// encodeRecord appends an entry as one JSON line, including the newline. The tenant is not written.
 func encodeRecord(dst *bytes.Buffer, e Entry) (err error) {
 	r := record{Key: e.Key, DB: e.DB, Type: entry.TypeName(e.Type), Expires: e.Expires}
 	if e.Key == "" || !utf8.ValidString(e.Key) {
@@ -133,11 +133,11 @@ var errLineTooLong = fmt.Errorf("longer than %d bytes", MaxLineBytes)
 // lines reads lines of limited length.
 type lines struct {
 	r      *bufio.Reader
-	number int // of the last line read, starting at 1
+	number int // number is the number of the last line read, starting at 1.
 }
 
-// next returns a line without its newline. The caller owns it. A line that
-// is too long is skipped, and the error is errLineTooLong. At the end the error is io.EOF.
+// next returns the next line without the newline, in a new slice. A line that is too long is skipped with
+// errLineTooLong. At the end of the input, the error is io.EOF.
 func (l *lines) next() ([]byte, error) {
 	l.number++
 	var line []byte

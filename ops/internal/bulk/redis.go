@@ -18,8 +18,7 @@ import (
 const (
 	// redisBatch is how many keys are read in one round trip.
 	redisBatch = 500
-	// redisInline limits how much of a value is read together with others, in bytes. The
-	// few that are larger are read again, one by one.
+	// redisInline is how many bytes of a value are read in a batch. Larger values are read again, one by one.
 	redisInline = 16 << 10
 )
 
@@ -27,14 +26,14 @@ const (
 type redisServer struct {
 	client *driver.Client
 	to     RedisSink
-	old    bool // PEXPIRETIME is not permitted, or the server is older than Redis 7
-	only   *int // as RedisSource.DB
-	target int  // the database into which the selected one is imported
-	// lastingFields is set once the server has shown that it cannot tell when fields expire.
+	old    bool // old is set if the server rejects PEXPIRETIME, as before Redis 7.
+	only   *int // only, if not nil, is the single database to import.
+	target int  // target is the PairDB database for the keys of the selected Redis database.
+	// lastingFields is set once the server has rejected HTTL, so that no hash field is assumed to expire.
 	lastingFields bool
 }
 
-// readAll passes on the keys of all databases that are wanted, and counts the others.
+// readAll passes on the keys of the wanted databases, and counts the keys of other databases as skipped.
 func (r *redisServer) readAll(ctx context.Context) error {
 	counts, err := r.countKeys(ctx)
 	if err == nil {
@@ -85,7 +84,7 @@ func (r *redisServer) countKeys(ctx context.Context) (map[int]int64, error) {
 	return counts, nil
 }
 
-// selectDatabase reports false if a database is not wanted, or the server does not offer it.
+// selectDatabase switches to a database, and returns false if the database is unwanted or unavailable.
 func (r *redisServer) selectDatabase(ctx context.Context, db int) (selected bool, err error) {
 	if r.target, selected = targetDatabase(uint64(db), r.only); !selected {
 		return false, nil
@@ -106,7 +105,7 @@ func (r *redisServer) readDatabase(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("list the keys: %w", err)
 		}
-		// A server may return more keys than it was asked for.
+		// SCAN may return more keys than requested.
 		for len(keys) > 0 {
 			n := min(len(keys), redisBatch)
 			if err := r.read(ctx, keys[:n], false); err != nil {
@@ -125,11 +124,11 @@ type redisKey struct {
 	kind    *driver.StatusCmd
 	size    *driver.IntCmd
 	value   *driver.StringCmd
-	expires *driver.IntCmd // in milliseconds; the driver's own type overflows in the year 2262
+	expires *driver.IntCmd // expires is in milliseconds. The driver's duration type overflows in the year 2262.
 }
 
-// ask asks for a key and its whole value, or the beginning of it. The expiry comes last: it
-// shows whether the key still exists.
+// ask queues the commands that read a key: the whole value, or only the first redisInline bytes. The expiry
+// is asked last, because that response shows whether the key still exists.
 func (r *redisServer) ask(ctx context.Context, p driver.Pipeliner, key string, whole bool) redisKey {
 	k := redisKey{kind: p.Type(ctx, key), size: p.StrLen(ctx, key)}
 	if whole {
@@ -147,12 +146,12 @@ func (r *redisServer) askExpiry(ctx context.Context, p driver.Pipeliner, key str
 		name = "pttl"
 	}
 	expires := driver.NewIntCmd(ctx, name, key)
-	_ = p.Process(ctx, expires) // it is only queued
+	_ = p.Process(ctx, expires) // Process only queues the command.
 	return expires
 }
 
-// read passes on keys. Unless it asks for whole values, it reads those strings
-// again that may be incomplete: long ones one by one, and empty ones together.
+// read passes keys to the sink. Unless whole is set, strings that may be incomplete are read again:
+// long strings one by one, and empty strings in one batch.
 func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error {
 	found := make([]redisKey, len(keys))
 	now, err := r.fetch(ctx, len(keys), func(p driver.Pipeliner, i int) { found[i] = r.ask(ctx, p, keys[i], whole) })
@@ -175,7 +174,7 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 		switch partial := !whole && k.kind.Val() == "string" && k.size.Val() <= coord.MaxValueBytes; {
 		case partial && len(k.value.Val()) == redisInline:
 			err = r.read(ctx, keys[i:i+1], true)
-		case partial && k.value.Val() == "": // GETRANGE says the same about a deleted key
+		case partial && k.value.Val() == "": // GETRANGE also returns "" for a deleted key.
 			empty = append(empty, keys[i])
 		default:
 			err = r.pass(keys[i], k, now)
@@ -190,8 +189,8 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 	return r.read(ctx, empty, true)
 }
 
-// fetch calls ask for n keys, and sends their commands in one round trip. It returns the server's time
-// if the server is old and permits TIME, and otherwise that of this machine.
+// fetch calls ask for n keys, and sends the commands in one round trip. The result is the base time for PTTL:
+// the server's clock if the server is old and permits TIME, and otherwise the local clock.
 func (r *redisServer) fetch(ctx context.Context, n int, ask func(p driver.Pipeliner, i int)) (time.Time, error) {
 	var now *driver.TimeCmd
 	began := time.Now()
@@ -204,7 +203,7 @@ func (r *redisServer) fetch(ctx context.Context, n int, ask func(p driver.Pipeli
 		}
 		return nil
 	})
-	// Errors of single commands are in their responses.
+	// The error of a single command is handled with that command's response.
 	if reply := driver.Error(nil); err != nil && !errors.As(err, &reply) {
 		return time.Time{}, fmt.Errorf("read from Redis: %w", err)
 	}
@@ -240,12 +239,12 @@ func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
 	return r.to.Add(e)
 }
 
-// entry returns an entry without a value, for the response to askExpiry. It reports false if
-// the key was deleted since it was listed.
+// entry builds an entry without a value from the response to askExpiry. The result exists is false if
+// the key was deleted after SCAN.
 func (r *redisServer) entry(key string, expires int64, now time.Time) (e Entry, exists bool) {
 	e = Entry{DB: r.target, Key: key}
 	switch {
-	case expires < 0: // -1: never
+	case expires < 0: // Redis returns -1 for no expiry, and -2 for a missing key.
 	case r.old:
 		e.Expires = now.UnixMilli() + expires
 	default:

@@ -17,10 +17,10 @@ import (
 // clusterSlots is the number of hash slots of a Redis Cluster.
 const clusterSlots = 16384
 
-// slotRange is a range of hash slots, including both ends, with its primary.
+// slotRange is an inclusive range of hash slots, and the primary that serves the range.
 type slotRange struct {
 	first, last int64
-	host        string // empty: that of the node that was asked
+	host        string // An empty host means the host of the node that reported the range.
 	port        int64
 	id          string
 }
@@ -28,7 +28,7 @@ type slotRange struct {
 // readCluster reads all primaries of the cluster that a server belongs to.
 //
 // A key that moves from a primary that is read later to one that was read earlier would be
-// missed. So no slot may be migrating before or after, and all must keep their primaries.
+// missed. So no slot may be migrating before or after the read, and no slot may change primaries.
 func readCluster(ctx context.Context, seed *redisServer, options driver.Options) error {
 	ranges, err := seed.slots(ctx)
 	if err != nil {
@@ -58,9 +58,9 @@ func readCluster(ctx context.Context, seed *redisServer, options driver.Options)
 	return nil
 }
 
-// options returns how to connect to the range's primary, given those of another node.
+// options returns the connection options for the range's primary, derived from the options of the seed node.
 func (r slotRange) options(seed driver.Options) driver.Options {
-	host, _, _ := net.SplitHostPort(seed.Addr) // it was connected to
+	host, _, _ := net.SplitHostPort(seed.Addr) // The address is valid, because the seed was reached there.
 	seed.Addr = net.JoinHostPort(cmp.Or(r.host, host), strconv.FormatInt(r.port, 10))
 	// Nodes that announce IP addresses usually share a certificate for the cluster's name.
 	if seed.TLSConfig != nil {
@@ -73,7 +73,7 @@ func (r slotRange) options(seed driver.Options) driver.Options {
 	return seed
 }
 
-// unmoved fails if a primary is migrating a slot, or has other ranges than the given ones.
+// unmoved fails if the primary is migrating a slot, or reports slot ranges that differ from ranges.
 func (r *redisServer) unmoved(ctx context.Context, ranges []slotRange) error {
 	nodes, err := r.client.ClusterNodes(ctx).Result()
 	if err != nil {

@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// maxRedisMemory is the most memory that a collection which fits into a value takes in Redis. It
-	// also limits the collections that are read in one round trip.
+	// maxRedisMemory is the most memory that an importable collection can take in Redis. The same limit applies
+	// to all collections that are read in one round trip.
 	maxRedisMemory = 2*coord.MaxValueBytes + maxMembers*memberOverhead
-	// memberOverhead is more than Redis needs for a member, besides its bytes.
+	// memberOverhead is an upper bound for the memory that Redis needs for a member, besides the content.
 	memberOverhead = 128
-	// guessedMemberBytes is the size of a member if the server does not tell its memory.
+	// guessedMemberBytes is the assumed size of a member if the server rejects MEMORY USAGE.
 	guessedMemberBytes = 1 << 10
 )
 
@@ -31,7 +31,7 @@ type redisCollection struct {
 	memory   *driver.IntCmd
 	elements *driver.Cmd
 	expires  *driver.IntCmd
-	fields   *driver.Cmd // when those of a hash expire; may be nil
+	fields   *driver.Cmd // fields is the response to HTTL for a hash, or nil.
 }
 
 // commands returns the commands that count and read the members.
@@ -47,8 +47,8 @@ func (c *redisCollection) commands() (count, read []any) {
 	return []any{"llen", c.key}, []any{"lrange", c.key, 0, -1}
 }
 
-// readCollections passes on collections. It measures them first, because one command reads all
-// members: that gives them as they were at one moment, but a huge one would stall the server.
+// readCollections passes collections to the sink. One command reads all members, which gives a consistent
+// snapshot. A huge collection would stall the server, so each collection is measured first.
 func (r *redisServer) readCollections(ctx context.Context, all []redisCollection) error {
 	if len(all) == 0 {
 		return nil
@@ -63,7 +63,7 @@ func (r *redisServer) readCollections(ctx context.Context, all []redisCollection
 	var batch []redisCollection
 	bytes := int64(0)
 	for _, c := range all {
-		count, _ := c.count.Int64() // reading the members reports the error
+		count, _ := c.count.Int64() // The read of the members reports any error.
 		if count > maxMembers || c.memory.Val() > maxRedisMemory {
 			r.to.Skipped(tooLarge(c.kind), c.key, 1)
 			continue

@@ -24,28 +24,26 @@ const redisTimeout = time.Minute
 
 // RedisSource is a Redis server or file.
 type RedisSource struct {
-	Location string // an RDB file, HOST:PORT, or a redis:// or rediss:// URL
-	Password string // of a server, if the URL has none
-	// DB is the only database that is read, into database 0. So is one that the URL names.
-	// Without either, all keys keep their database.
+	Location string // Location is an RDB file, HOST:PORT, or a redis:// or rediss:// URL.
+	Password string // Password is used if the URL has no password.
+	// DB selects one database, which is imported into database 0. A database in the URL has the same effect.
+	// Otherwise all databases are imported under the same numbers.
 	DB *int
 	// CA, Cert and Key are PEM files for the connection to a server. CA or Cert enables TLS.
 	CA, Cert, Key string
-	// Partial accepts a file or server that says that it has only a part of the data. No
-	// other node of a cluster is read then.
+	// Partial accepts a file or server that has only a part of the data. Other nodes of a cluster are then not read.
 	Partial bool
 }
 
-// ReadRedis passes the keys of a running Redis server to a sink, or those of all primaries
-// if the server belongs to a cluster. Keys that change in the meantime have their old or their
-// new value, and their old or their new expiry. Keys that are created may be missing. The log
-// of the Redis driver is disabled for the whole process.
+// ReadRedis passes the keys of a running Redis server to a sink. For a Redis Cluster, all primaries are read.
+// A key that changes meanwhile has the old or the new value, and the old or the new expiry. Keys that are
+// created meanwhile may be missing. ReadRedis disables the log of the Redis driver for the whole process.
 func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
 	options, err := source.options()
 	if err != nil {
 		return err
 	}
-	driver.SetLogger(&logging.VoidLogger{}) // errors are returned
+	driver.SetLogger(&logging.VoidLogger{}) // The driver also returns the errors that it logs.
 	r := newRedisServer(*options, to)
 	r.only = source.onlyDatabase(options.DB)
 	defer r.client.Close()
@@ -85,7 +83,7 @@ func (s *RedisSource) options() (*driver.Options, error) {
 	}
 	options, err := driver.ParseURL(address)
 	if quoted := (*url.Error)(nil); errors.As(err, &quoted) {
-		err = quoted.Err // without the URL, which may contain a password
+		err = quoted.Err // The outer error quotes the URL, which may contain a password.
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the address of the Redis server: %w", err)
@@ -110,7 +108,7 @@ func (s *RedisSource) options() (*driver.Options, error) {
 	return options, s.loadCertificates(options.TLSConfig)
 }
 
-// onlyDatabase returns the database of the connection if the user has chosen it, and otherwise nil.
+// onlyDatabase returns the connection's database if the user chose a database explicitly, and otherwise nil.
 func (s *RedisSource) onlyDatabase(connected int) *int {
 	u, err := url.Parse(s.Location)
 	if s.DB != nil || connected != 0 || err == nil && (u.Path == "/0" || u.Query().Has("db")) {
@@ -119,7 +117,7 @@ func (s *RedisSource) onlyDatabase(connected int) *int {
 	return nil
 }
 
-// targetDatabase returns where the keys of a database go, and whether they are imported. Only is as RedisSource.DB.
+// targetDatabase maps a Redis database to a PairDB database. A non-nil only imports just that database, as database 0.
 func targetDatabase(database uint64, only *int) (target int, wanted bool) {
 	if only != nil {
 		return 0, database == uint64(*only)
@@ -150,7 +148,7 @@ func (s *RedisSource) loadCertificates(config *tls.Config) error {
 
 var errReconnected = errors.New("the connection broke; run the import again")
 
-// newRedisServer returns a server that is read on one connection. A second one might lead to
+// newRedisServer returns a server that is read on one connection. A second connection might lead to
 // another process, which would accept the cursor of SCAN and skip keys.
 func newRedisServer(options driver.Options, to RedisSink) *redisServer {
 	var connected atomic.Bool
@@ -164,15 +162,15 @@ func newRedisServer(options driver.Options, to RedisSink) *redisServer {
 	return &redisServer{client: driver.NewClient(&options), to: to}
 }
 
-// redisState is what a server says about the completeness of its data.
+// redisState tells whether a server has all the data, according to INFO or HELLO.
 type redisState struct {
 	unknown bool
 	cluster bool
-	behind  error  // why a replica may lack data
-	history string // of a replica; it changes when the data is replaced
+	behind  error  // behind says why a replica may lack data.
+	history string // history is a replica's replication id, which changes when the data is replaced.
 }
 
-// state asks INFO. A user who may only read keys lacks that right, but HELLO needs none.
+// state queries the server with INFO. A user who may only read keys cannot run INFO, so HELLO is the fallback.
 func (r *redisServer) state(ctx context.Context) (s redisState, err error) {
 	info, err := r.info(ctx)
 	if err != nil {
@@ -219,7 +217,7 @@ func (r *redisServer) info(ctx context.Context) (map[string]string, error) {
 	return fields, nil
 }
 
-// rejected reports whether the server lacks a command, or the user the right to it.
+// rejected reports whether a command failed as unknown to the server, or as forbidden to the user.
 func rejected(err error) bool {
 	return err != nil && (strings.HasPrefix(err.Error(), "NOPERM") || strings.Contains(err.Error(), "unknown command"))
 }

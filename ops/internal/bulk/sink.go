@@ -10,14 +10,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Entry is a key with its value.
+// Entry is a key and a value from an import source or a dump.
 type Entry struct {
-	Tenant  string // empty if the source has no tenants
-	DB      int    // below keyname.Databases
-	Key     string // any bytes
+	Tenant  string // Tenant is empty if the source has no tenants.
+	DB      int    // DB is the Redis database number, below keyname.Databases.
+	Key     string // Key may contain any bytes.
 	Type    coord.ValueType
-	Value   []byte // of a collection: its stored form
-	Expires int64  // Unix milliseconds; 0: never
+	Value   []byte // Value holds a collection in the stored encoding.
+	Expires int64  // Expires is in Unix milliseconds; 0 means never.
 }
 
 // storedEntry returns an entry without a value for a stored key.
@@ -31,33 +31,33 @@ func storedEntry(stored string) Entry {
 // latestExpiry is the latest time that a version can hold, in Unix milliseconds.
 const latestExpiry = math.MaxInt64 / int64(time.Millisecond)
 
-// request returns the write of an entry, without its tenant.
+// request returns the write request for an entry. The caller sets the tenant.
 func (e *Entry) request(consistency string) client.WriteRequest {
 	r := client.WriteRequest{Key: keyname.Stored(e.DB, e.Key), Value: e.Value, Type: entry.TypeName(e.Type), Raw: true, Level: client.Level(consistency)}
 	if e.Expires != 0 {
 		r.ExpiresAt = time.UnixMilli(min(e.Expires, latestExpiry))
 	}
-	if r.Level == client.One && (e.Expires != 0 || r.Type != "") { // the API rejects that
+	if r.Level == client.One && (e.Expires != 0 || r.Type != "") { // The API rejects expiry and collections at level one.
 		r.Level = client.Quorum
 	}
 	return r
 }
 
-// Sink receives what a source contains. Its methods are called one after another.
+// Sink receives the entries of an import source. The methods are never called concurrently.
 type Sink interface {
-	// Add takes an entry. Its error ends the import.
+	// Add takes an entry. An error ends the import.
 	Add(Entry) error
-	// Damaged reports an entry that cannot be read. The import continues behind it.
+	// Damaged reports an entry that cannot be read. The import continues with the next entry.
 	Damaged(where string, err error)
-	// Skipped counts entries that are not imported. Kind is a noun such as "list". Name is
-	// that of one of them, and may be empty.
+	// Skipped counts n entries that are not imported. The kind is a noun such as "list". The name is
+	// an example key, and may be empty.
 	Skipped(kind, name string, n int64)
 }
 
-// RedisSink also receives what a Redis server or file says about itself.
+// RedisSink also receives warnings about the completeness of a Redis server or file.
 type RedisSink interface {
 	Sink
-	// Incomplete reports why the source is only a part of the data. Its error ends the import.
+	// Incomplete reports why the source has only a part of the data. A returned error ends the import.
 	Incomplete(reason error) error
 	// Warn reports that something may be missing.
 	Warn(text string)

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// tableHeader is the size and the checksum before each entry of a table.
+	// tableHeader is the length of the header before each entry of a table: 4 bytes of size and 4 of checksum.
 	tableHeader = 8
-	// tableMarker begins each entry. Nothing else contains it: JSON escapes quotation marks.
+	// tableMarker begins the JSON of each entry. No JSON string contains this text, because JSON escapes quotes.
 	tableMarker = `{"Key":"`
 )
 
-// readTable reads a table. Behind a damaged entry it continues with the next one.
+// readTable reads an SSTable of the earlier PairDB, and continues after a damaged entry.
 func (p *PairDB) readTable(ctx context.Context, f *os.File, add func(*version) error) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -59,10 +59,10 @@ func (p *PairDB) readTable(ctx context.Context, f *os.File, add func(*version) e
 	return nil
 }
 
-// damagedEntry is an error of the data, and not of reading it.
+// damagedEntry marks corrupt data, as opposed to an I/O error.
 type damagedEntry struct{ error }
 
-// readStored reads an entry. Rest is the number of bytes in the file from there on.
+// readStored reads one entry of a table. The argument rest is the number of unread bytes in the file.
 func readStored(in *bufio.Reader, rest int64) (v *version, size int64, err error) {
 	var header [tableHeader]byte
 	if rest < tableHeader {
@@ -109,8 +109,7 @@ func decodeStored(text []byte) (*version, error) {
 	}, nil
 }
 
-// nextStored returns where the next entry begins whose JSON begins at a position or later. It
-// is the end of the file if there is none.
+// nextStored returns the offset of the first entry whose JSON begins at from or later, or else the file's size.
 func nextStored(f io.ReaderAt, from, size int64) (int64, error) {
 	b := make([]byte, 1<<20)
 	for from < size {

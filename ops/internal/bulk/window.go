@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// firstWindow is how many writes may always be in flight.
+	// firstWindow is the initial and the minimum number of writes in flight.
 	firstWindow = 64
-	// bytesPerPlace makes a large value take several places of the window, at most a quarter.
+	// A write takes one place in the window for each bytesPerPlace of value, up to a quarter of the largest window.
 	bytesPerPlace = 16 << 10
 )
 
-// writer sends the writes of several goroutines. Many small writes in flight share messages and
-// syncs, but they would starve behind a tenant's limit. So the window opens while writes succeed,
-// and halves when one must be repeated, like that of TCP. It is safe for concurrent use.
+// writer sends the writes of several goroutines through a congestion window, like TCP. Many small writes in
+// flight share messages and syncs, but would starve under a tenant's rate limit. So the window grows while
+// writes succeed, and halves when a write needs a retry. A writer is safe for concurrent use.
 type writer struct {
 	conn      *remote.Conn
 	most      int
@@ -36,8 +36,8 @@ func newWriter(conn *remote.Conn, concurrency int) *writer {
 	return w
 }
 
-// write waits for a place in the window, and writes with retries. When ctx ends, the writes in
-// flight end, and so the others do.
+// write waits for a place in the window, and writes with retries. The wait need not watch ctx: when ctx ends,
+// the writes in flight fail and free the window.
 func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 	places := max(min(len(request.Value)/bytesPerPlace, w.most/4), 1)
 	w.mu.Lock()
@@ -56,7 +56,7 @@ func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 			_, err := w.conn.Pipelined.Write(ctx, request)
 			return err
 		})
-		// A write that has only lost the tenant's rate to the others keeps its attempts.
+		// A rate-limited attempt does not count against the retry limit while other writes succeed.
 		before := succeeded
 		succeeded = w.succeeded.Load()
 		return succeeded != before && errors.Is(err, client.ErrRateLimited), err
