@@ -1,6 +1,5 @@
-// Package certs provides TLS credentials from files. When certificates, keys or
-// authorities change, it reloads them for new connections. Open connections are not
-// affected.
+// Package certs provides TLS credentials from files. Changed certificates, keys and authorities
+// are reloaded for new connections. Open connections are not affected.
 package certs
 
 import (
@@ -23,26 +22,23 @@ const maxFileBytes = 1 << 20
 
 // Files names the PEM files for one side of a connection.
 type Files struct {
-	// Cert and Key are this process's own certificate, followed by intermediate
-	// certificates, and its private key. They are optional for clients.
+	// Cert is this process's certificate, followed by intermediate certificates. Key is the matching
+	// private key. Both are optional for clients.
 	Cert, Key string
-	// CA contains the authorities that may sign the certificate of the other side. For a
-	// client, empty means the system's authorities. For a server it means that clients need
-	// no certificate.
+	// CA contains the authorities that may sign the peer's certificate. With an empty CA, a client trusts
+	// the system's authorities, and a server asks for no client certificate.
 	CA string
 	// Names applies to servers: a client's certificate must be valid for one of these DNS
-	// names. If it is empty, all client certificates signed by CA are accepted.
+	// names. If Names is empty, all client certificates signed by CA are accepted.
 	Names []string
 }
 
-// Credentials secure connections with the last valid contents of the
-// files. They are safe for concurrent use.
+// Credentials secure connections with the last valid contents of the files, and are safe for concurrent use.
 type Credentials struct {
 	files   Files
 	server  bool
 	current atomic.Pointer[loaded]
-	// serverName is the name that a client expects instead of the
-	// address's host; empty means the host.
+	// serverName, if not empty, is the name that a client expects instead of the address's host.
 	serverName string
 }
 
@@ -113,7 +109,7 @@ func (c *Credentials) Reload() error {
 	return nil
 }
 
-// readPair also returns the text of cert.
+// readPair loads a certificate and a private key, and also returns the certificate's PEM text.
 func readPair(cert, key string) (tls.Certificate, []byte, error) {
 	certPEM, err := readFile(cert)
 	if err != nil {
@@ -130,7 +126,7 @@ func readPair(cert, key string) (tls.Certificate, []byte, error) {
 	return pair, certPEM, nil
 }
 
-// readPool also returns the text of the file.
+// readPool loads a file of certificate authorities, and also returns the PEM text.
 func readPool(path string) (*x509.CertPool, []byte, error) {
 	text, err := readFile(path)
 	if err != nil {
@@ -154,7 +150,8 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// checkNames checks a client's certificate. It also runs for resumed sessions, because Names may have changed.
+// checkNames fails unless the client's certificate is valid for one of names. The check also runs for resumed
+// sessions, because Files.Names may have changed.
 func checkNames(state tls.ConnectionState, names []string) error {
 	if len(state.PeerCertificates) == 0 {
 		return errors.New("no client certificate")
@@ -183,8 +180,7 @@ func (c *Credentials) ClientHandshake(ctx context.Context, authority string, con
 // Info describes the protocol.
 func (c *Credentials) Info() credentials.ProtocolInfo { return c.current.Load().transport.Info() }
 
-// Clone returns credentials with the current contents of the files. They are
-// not reloaded automatically.
+// Clone returns credentials with the current contents of the files. The clone is not reloaded automatically.
 func (c *Credentials) Clone() credentials.TransportCredentials {
 	clone := &Credentials{files: c.files, server: c.server, serverName: c.serverName}
 	clone.current.Store(c.current.Load())
@@ -197,13 +193,12 @@ func (c *Credentials) OverrideServerName(name string) error {
 	return nil
 }
 
-// Secure secures an accepted connection. It is for servers of other protocols than gRPC.
+// Secure wraps an accepted connection in TLS, for servers of protocols other than gRPC.
 func (c *Credentials) Secure(conn net.Conn) net.Conn {
 	return tls.Server(conn, c.current.Load().config)
 }
 
-// DialTLS connects to address, HOST:PORT, and secures the connection. It is for
-// clients of other protocols than gRPC.
+// DialTLS opens a TLS connection to address (HOST:PORT), for clients of protocols other than gRPC.
 func (c *Credentials) DialTLS(ctx context.Context, network, address string) (net.Conn, error) {
 	dialer := tls.Dialer{
 		NetDialer: &net.Dialer{Timeout: dialTimeout, KeepAlive: dialKeepAlive},

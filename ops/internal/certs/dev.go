@@ -18,22 +18,20 @@ import (
 	"time"
 )
 
-// CoordinatorName is the DNS name that storage nodes expect in a coordinator's
-// certificate.
+// CoordinatorName is the DNS name that storage nodes expect in a coordinator's certificate.
 const CoordinatorName = "coordinator"
 
 // devValidity is how long development certificates are valid.
 const devValidity = 365 * 24 * time.Hour
 
-// Dev names the files of a certificate authority for development, and of certificates
-// that it signed. The authority's private key is not kept, so that nobody can use it for
-// others.
+// Dev names the files of a certificate authority for development, and of the certificates that the authority
+// signed. The authority's private key is not kept, so that nobody can sign further certificates.
 type Dev struct {
 	CA                              string
-	ServerCert, ServerKey           string // of a coordinator, for clients
-	CoordinatorCert, CoordinatorKey string // of a coordinator, for storage nodes
-	StorageCert, StorageKey         string // of a storage node; also for registering
-	ClientCert, ClientKey           string // of an application or a person
+	ServerCert, ServerKey           string // A coordinator presents this pair to clients.
+	CoordinatorCert, CoordinatorKey string // A coordinator presents this pair to storage nodes.
+	StorageCert, StorageKey         string // A storage node presents this pair to coordinators, also when joining.
+	ClientCert, ClientKey           string // An application or a person presents this pair to coordinators.
 }
 
 // devFiles returns the file names in a directory.
@@ -48,9 +46,8 @@ func devFiles(dir string) Dev {
 	}
 }
 
-// WriteDev creates an authority and certificates in dir, for this machine's
-// loopback addresses and for hosts (names or addresses). It does not overwrite files:
-// if dir has usable certificates for hosts, its error is ErrExist.
+// WriteDev creates an authority and certificates in dir, for this machine's loopback addresses and for hosts
+// (names or addresses). No file is overwritten: if dir has usable certificates for hosts, the error is ErrExist.
 func WriteDev(dir string, hosts []string) (Dev, error) {
 	files := devFiles(dir)
 	if err := files.existing(dir, hosts); err != nil {
@@ -81,8 +78,8 @@ func WriteDev(dir string, hosts []string) (Dev, error) {
 // ErrExist means that all certificates were created before.
 var ErrExist = errors.New("the certificates exist")
 
-// existing returns nil if there are no files yet. None can be added to some that
-// exist, because the authority's private key was not kept.
+// existing returns nil if no certificate file exists yet. An existing set cannot be extended, because the
+// authority's private key was not kept.
 func (d Dev) existing(dir string, hosts []string) error {
 	var missing []string
 	all := []string{d.CA, d.ServerCert, d.ServerKey, d.CoordinatorCert, d.CoordinatorKey, d.StorageCert, d.StorageKey, d.ClientCert, d.ClientKey}
@@ -139,7 +136,7 @@ func newAuthority() (*authority, error) {
 	return &authority{cert, key}, err
 }
 
-// issue writes a certificate for hosts, and its private key.
+// issue writes a certificate for hosts, and the matching private key.
 func (a *authority) issue(certFile, keyFile, name string, hosts []string, usage ...x509.ExtKeyUsage) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -168,7 +165,7 @@ func (a *authority) issue(certFile, keyFile, name string, hosts []string, usage 
 	return errors.Join(writeNew(certFile, "CERTIFICATE", der, 0o644), writeNew(keyFile, "PRIVATE KEY", private, 0o600))
 }
 
-// serial returns 127 random bits, the most that all implementations accept.
+// serial returns a positive certificate serial number of 127 random bits.
 func serial() *big.Int {
 	var b [16]byte
 	rand.Read(b[:])

@@ -11,20 +11,20 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// Expiry says when the certificates of a file stop to work.
+// Expiry says when the certificates in a file expire.
 type Expiry struct {
 	File string
 	auth.Term
 }
 
-// contents holds the terms of all certificates in a file, the first to expire first.
+// contents holds the validity periods of all certificates in a file, sorted by expiry.
 type contents struct {
 	file        string
-	authorities bool // it is a set of authorities, not a chain
+	authorities bool // authorities is set for a CA bundle, and unset for a certificate chain.
 	terms       []auth.Term
 }
 
-// parseContents ignores whatever is not a certificate, as package tls does.
+// parseContents parses the certificates in PEM text, and ignores other blocks, as package tls does.
 func parseContents(file string, text []byte, authorities bool) contents {
 	c := contents{file: file, authorities: authorities}
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -36,8 +36,8 @@ func parseContents(file string, text []byte, authorities bool) contents {
 	return c
 }
 
-// expiries returns the next expiry in each file. A chain ends with its first certificate
-// that expires. A set of authorities may keep expired ones, as long as another is valid.
+// expiries returns the next expiry in each file. A chain expires with the earliest certificate.
+// Expired authorities in a CA bundle are ignored as long as another authority is valid.
 func expiries(files []contents, now time.Time) (all []Expiry) {
 	for _, c := range files {
 		terms := c.terms
@@ -51,20 +51,20 @@ func expiries(files []contents, now time.Time) (all []Expiry) {
 	return all
 }
 
-// Expiries describes the certificates that are in use. After a failed reload, these are not the ones in the files.
+// Expiries describes the certificates that are in use. After a failed reload, the files may hold other certificates.
 func (c *Credentials) Expiries(now time.Time) []Expiry {
 	return expiries(c.current.Load().contents, now)
 }
 
-// Expiries describes the certificates that are in the files now. It is for files that are
-// read again for each connection. It omits those that it cannot read.
+// Expiries describes the certificates that are in the files now, and omits unreadable files. The method is for
+// files that are read again for each connection.
 func (f Files) Expiries(now time.Time) []Expiry {
 	cert, _ := readFile(f.Cert)
 	ca, _ := readFile(f.CA)
 	return expiries([]contents{parseContents(f.Cert, cert, false), parseContents(f.CA, ca, true)}, now)
 }
 
-// TokenTerm returns the term of the token that is in a file now. Without a file, it is that of $COORDINATOR_TOKEN.
+// TokenTerm returns when the token in a file expires. An empty file name selects $COORDINATOR_TOKEN.
 func TokenTerm(file string) (auth.Term, error) {
 	if file == "" {
 		return auth.ReadTerm(strings.TrimSpace(os.Getenv("COORDINATOR_TOKEN")))

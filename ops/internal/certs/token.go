@@ -18,7 +18,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// The key that signs development tokens, as the configuration usually names it.
+// DevTokenKeyID and DevTokenAlgorithm describe the key that signs development tokens.
 const (
 	DevTokenKeyID     = "dev"
 	DevTokenAlgorithm = "EdDSA"
@@ -26,15 +26,15 @@ const (
 
 // DevToken is the content of a development token.
 type DevToken struct {
-	KeyID   string   // as the configuration names the key; empty: DevTokenKeyID
-	Tenants []string // "*" stands for all
+	KeyID   string   // KeyID is the key's id in the configuration, by default DevTokenKeyID.
+	Tenants []string // The tenant "*" stands for all tenants.
 	Roles   []string
-	Node    string // the only storage node that the role storage may register; empty: any
+	Node    string // Node, if set, is the only storage node that the role storage may register.
 	TTL     time.Duration
 }
 
-// SignDev signs a token with the key in dir, and returns it with the file of the
-// public key. It creates the key if there is none.
+// SignDev signs a token with the key in dir, and returns the token and the path of the public key.
+// A missing key is created.
 func SignDev(dir string, t DevToken) (token, publicKey string, err error) {
 	publicKey = filepath.Join(dir, "token.pem")
 	key, err := devTokenKey(dir, publicKey)
@@ -60,7 +60,7 @@ func SignDev(dir string, t DevToken) (token, publicKey string, err error) {
 	return token, publicKey, nil
 }
 
-// devTokenKey returns the signing key in dir. It creates the files that are missing.
+// devTokenKey returns the signing key in dir, and creates missing key files.
 func devTokenKey(dir, publicKey string) (ed25519.PrivateKey, error) {
 	file := filepath.Join(dir, "token-key.pem")
 	text, err := readFile(file)

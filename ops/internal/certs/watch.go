@@ -15,26 +15,25 @@ type Reloader interface {
 	Reload() error
 }
 
-// Watcher reloads files when they change. Call Add for everything to watch, then
-// Run.
+// Watcher reloads files after a change. Call Add for everything to watch, then Run.
 type Watcher struct {
 	// Interval is the time between checks of the files; default 2 s.
 	Interval time.Duration
-	// Loaded is called after each successful reload. Failed is called after a failed
-	// one, unless the previous one failed for the same reason. Failed reloads are retried until they
-	// succeed, because files that belong together do not change at the same moment.
+	// Loaded is called after each successful reload. Failed is called after a failed reload, unless the previous
+	// reload failed for the same reason. A failed reload is retried at each check, because files that belong
+	// together do not change at the same moment.
 	Loaded func(what string)
 	Failed func(what string, err error)
 
-	mu      sync.Mutex // held during a check, so that only one runs at a time
+	mu      sync.Mutex // mu guards watched, and serializes checks.
 	watched []*watched
 }
 
 type watched struct {
 	what   string
 	source Reloader
-	seen   [sha256.Size]byte // checksum of the files at the last successful reload
-	reason string            // of the last failure
+	seen   [sha256.Size]byte // seen is the checksum of the files at the last successful reload.
+	reason string            // reason is the error text of the last failed reload.
 }
 
 const defaultInterval = 2 * time.Second
@@ -46,8 +45,7 @@ func (w *Watcher) Add(what string, source Reloader) {
 	w.watched = append(w.watched, &watched{what: what, source: source, seen: look(source.Paths())})
 }
 
-// Run checks the files until ctx ends. A value from now makes it reload all of
-// them immediately, even if they did not change.
+// Run checks the files until ctx ends. A signal on now reloads all files immediately, changed or not.
 func (w *Watcher) Run(ctx context.Context, now <-chan os.Signal) {
 	interval := w.Interval
 	if interval == 0 {
@@ -71,8 +69,7 @@ func (w *Watcher) reload(all bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, f := range w.watched {
-		// The checksum is taken before reading. A change in between is detected
-		// by the next check.
+		// The checksum is taken before the reload, so the next check detects a change in between.
 		now := look(f.source.Paths())
 		if now == f.seen && !all {
 			continue
@@ -93,9 +90,8 @@ func (w *Watcher) reload(all bool) {
 	}
 }
 
-// look returns a checksum of the files' contents, or of the errors from reading them. Sizes and times
-// would be cheaper, but they can be equal if a file is replaced by one of the same size
-// within the precision of the file system's clock.
+// look returns a checksum of the files' contents and read errors. Sizes and modification times would be
+// cheaper, but miss a replacement of the same size within the precision of the file system's clock.
 func look(paths []string) [sha256.Size]byte {
 	sum := sha256.New()
 	for _, path := range paths {

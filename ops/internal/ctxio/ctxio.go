@@ -1,4 +1,6 @@
 // Package ctxio makes blocking reads cancellable.
+//
+// The command "go test ./ops/cli" tests this package.
 package ctxio
 
 import (

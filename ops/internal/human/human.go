@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Count formats a number of things.
+// Count formats a number with a noun in the singular or plural, such as "2 backups".
 func Count(n int64, thing string) string {
 	if n == 1 {
 		return "1 " + thing
@@ -18,7 +18,7 @@ func Count(n int64, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// Enumerate joins words like "a, b and c". It shortens long lists.
+// Enumerate joins words like "a, b and c", and shortens long lists.
 func Enumerate(conjunction string, words ...string) string {
 	const most = 10
 	if more := len(words) - most; more > 1 {
@@ -57,7 +57,7 @@ func Size(bytes int64) string {
 	return fmt.Sprintf("%d bytes", bytes)
 }
 
-// Time formats Unix seconds.
+// Time formats Unix seconds as RFC 3339 in UTC, and 0 as "-".
 func Time(unix int64) string {
 	if unix == 0 {
 		return "-"
@@ -65,7 +65,7 @@ func Time(unix int64) string {
 	return time.Unix(unix, 0).UTC().Format(time.RFC3339)
 }
 
-// ParsePeriod parses a positive duration. Unlike time.ParseDuration, it accepts days, as in 30d.
+// ParsePeriod parses a positive duration. Unlike time.ParseDuration, ParsePeriod accepts days, as in 30d.
 func ParsePeriod(text string) (time.Duration, error) {
 	unit := time.Duration(1)
 	if days, ok := strings.CutSuffix(text, "d"); ok && strings.Trim(days, "0123456789") == "" {
@@ -78,7 +78,7 @@ func ParsePeriod(text string) (time.Duration, error) {
 	return d * unit, nil
 }
 
-// Quote prefers backquotes to a text full of backslashes.
+// Quote quotes text as a Go string. Text that contains double quotes gets backquotes, to avoid backslashes.
 func Quote(text string) string {
 	if strings.Contains(text, `"`) {
 		return fmt.Sprintf("%#q", text)

@@ -1,5 +1,4 @@
-// Package loadgen sends reads and writes to a coordinator, and measures their
-// throughput and latency.
+// Package loadgen sends reads and writes to a coordinator, and measures throughput and latency.
 package loadgen
 
 import (
@@ -17,28 +16,28 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Options describe a workload. The caller validates them.
+// Options describe a workload. The caller validates the options.
 type Options struct {
 	Tenant       string
-	Tenants      int           // if not 0, the keys are divided among so many tenants: see TenantOf
-	Consistency  string        // empty: the coordinator's default
-	Workers      int           // requests in flight
-	Duration     time.Duration // of the measurement, unless Count is set
-	Count        int64         // requests to send; 0: as many as fit into Duration
+	Tenants      int           // Tenants, if not 0, spreads the keys over that many tenants; see TenantOf.
+	Consistency  string        // Consistency defaults to the coordinator's level.
+	Workers      int           // Workers is the number of requests in flight.
+	Duration     time.Duration // Duration is how long to measure, unless Count is set.
+	Count        int64         // Count is the number of requests to send; 0 means to send until Duration ends.
 	Keys         int
-	Distribution string // of requests over keys: "uniform" or "zipfian"
-	Sizes        Sizes  // of values
+	Distribution string // Distribution is how keys are chosen: "uniform" or "zipfian".
+	Sizes        Sizes  // Sizes is the range of value sizes.
 	ReadPercent  int
-	IfPresent    bool   // measured writes are conditional on the key's existence
-	Permanent    bool   // values do not expire
-	Seed         uint64 // equal seeds choose equal keys
+	IfPresent    bool   // IfPresent makes the measured writes conditional on the key's existence.
+	Permanent    bool   // Permanent writes values that never expire.
+	Seed         uint64 // Equal seeds choose equal keys.
 	// Rate is in requests per second; 0 means a closed loop. Latency counts from the time
 	// at which a request was due, which avoids coordinated omission.
 	Rate     float64
-	Pipeline bool // batch requests on streams
+	Pipeline bool // Pipeline batches requests on streams instead of sending unary RPCs.
 
-	Interval   time.Duration  // of Report.Series; 0: no series
-	OnInterval func(Interval) // called at the end of each interval, one call at a time; may be nil
+	Interval   time.Duration  // Interval is the length of each entry of Report.Series; 0 disables the series.
+	OnInterval func(Interval) // OnInterval, if not nil, is called after each interval, never concurrently.
 }
 
 // TenantOf returns the tenant of the key with this index: Tenant, or one of Tenant-0, Tenant-1, ...
@@ -59,8 +58,7 @@ func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progr
 	return Measure(ctx, conns, opts, reporter)
 }
 
-// Measure sends requests for the keys bench-0, bench-1, ... Failed requests are counted in the
-// report.
+// Measure sends requests for the keys bench-0, bench-1, ... Failed requests are counted in the report.
 func Measure(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (*Report, error) {
 	report := newGenerator(conns, opts, reporter).measure(ctx)
 	if err := ctx.Err(); err != nil {
@@ -74,8 +72,8 @@ type generator struct {
 	Options
 	reporter progress.Reporter
 	conns    []*remote.Conn
-	value    []byte        // the longest value; the others are prefixes of it
-	keep     time.Duration // until the keys expire; 0: never
+	value    []byte        // Every written value is a prefix of value.
+	keep     time.Duration // keep is the TTL of the keys; 0 means no expiry.
 }
 
 func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *generator {
@@ -83,7 +81,7 @@ func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *
 		Options: o, reporter: reporter, conns: conns,
 		value: make([]byte, o.Sizes.Max), keep: time.Hour + 2*o.Duration.Round(time.Second),
 	}
-	if g.Count > 0 { // nobody knows how long it takes
+	if g.Count > 0 { // A run with a fixed count has an unknown duration.
 		g.keep = 24 * time.Hour
 	}
 	if g.Permanent {
@@ -111,7 +109,7 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // like any other gRPC client
+	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // A plain gRPC client would not wait for acceptance either.
 	return err
 }
 
@@ -128,7 +126,7 @@ func (g *generator) read(ctx context.Context, conn *remote.Conn, key int) error 
 
 func benchKey(i int) string { return "bench-" + strconv.Itoa(i) }
 
-// Fill writes every key once, with the largest value. It retries writes after temporary errors,
+// Fill writes every key once, with the largest value. Fill retries writes after temporary errors,
 // and returns how many attempts have failed.
 func Fill(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (failed int64, err error) {
 	g := newGenerator(conns, opts, reporter)
@@ -172,7 +170,7 @@ func (g *generator) measure(ctx context.Context) *Report {
 	allWrites, allReads := newMeasured(), newMeasured()
 	series := newSeries(g.Interval, g.Workers)
 	stopSeries := series.start(start, g.OnInterval)
-	var next atomic.Int64 // requests begun, if Count limits them
+	var next atomic.Int64 // next counts the requests begun, if Count or Rate is set.
 	if g.Interval == 0 {
 		defer g.reporter.Show(progress.Func(func() string {
 			if g.Count > 0 {
@@ -211,7 +209,7 @@ func (g *generator) measure(ctx context.Context) *Report {
 					err = g.write(ctx, conn, key, g.value[:g.Sizes.pick(random)], g.IfPresent)
 				}
 				if ctx.Err() != nil {
-					break // an interrupted request has not failed
+					break // An interrupted request does not count as failed.
 				}
 				took := time.Since(begin)
 				to.add(err, took)
@@ -241,7 +239,7 @@ func (g *generator) measure(ctx context.Context) *Report {
 // longest limits the duration of a measurement with Count.
 const longest = 1000 * time.Hour
 
-// waitUntil sleeps until t. It returns false if ctx ends first.
+// waitUntil sleeps until t, and returns false if ctx ends first.
 func waitUntil(ctx context.Context, t time.Time) bool {
 	pause := time.Until(t)
 	if pause <= 0 {

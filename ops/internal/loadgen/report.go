@@ -17,7 +17,7 @@ type Report struct {
 	Connections  int         `json:"connections"`
 	Keys         int         `json:"keys"`
 	Distribution string      `json:"distribution"`
-	ValueSize    int         `json:"value_size"` // the largest
+	ValueSize    int         `json:"value_size"` // ValueSize is the largest value size in bytes.
 	ValueSizeMin int         `json:"value_size_min"`
 	Rate         float64     `json:"rate"`
 	Pipeline     bool        `json:"pipeline"`
@@ -35,7 +35,7 @@ func (r *Report) Failed() (n int64) {
 	return n
 }
 
-// Operation is the result of one operation.
+// Operation summarizes all requests of one kind: reads or writes.
 type Operation struct {
 	Operation    string           `json:"operation"`
 	Count        int64            `json:"count"`
@@ -50,13 +50,13 @@ type Operation struct {
 	Errors       map[string]int64 `json:"errors,omitempty"`
 }
 
-// measured holds the results of one operation, of one worker or of all.
+// measured collects the latencies and errors of one kind of request.
 type measured struct {
-	latency *hdrhistogram.Histogram // microseconds, of requests that succeeded
-	errors  map[string]int64        // by reason
+	latency *hdrhistogram.Histogram // latency records successful requests in microseconds.
+	errors  map[string]int64        // errors counts failed requests by reason.
 }
 
-// maxLatency limits the histograms.
+// maxLatency is the largest latency that the histograms record. Longer latencies are clamped.
 const maxLatency = time.Minute
 
 func newMeasured() measured {
@@ -70,7 +70,7 @@ func (m *measured) add(err error, took time.Duration) {
 		m.errors[cmp.Or(reason, remote.CodeName(s.Code()))]++
 		return
 	}
-	// Clamped to the histogram's range, it cannot fail.
+	// RecordValue cannot fail, because the value is clamped to the histogram's range.
 	_ = m.latency.RecordValue(min(max(took.Microseconds(), 1), maxLatency.Microseconds()))
 }
 

@@ -7,24 +7,23 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// series holds the measurements of each interval. Each worker has a part of
-// its own, which the reporter empties, so workers do not wait for each other.
+// series holds the measurements of each interval. Each worker records into a separate part, which the
+// reporter empties, so workers do not wait for each other.
 type series struct {
-	interval time.Duration // 0: no series
+	interval time.Duration // An interval of 0 disables the series.
 	parts    []seriesPart
 	lines    []Interval
 }
 
 type seriesPart struct {
 	mu      sync.Mutex
-	latency *hdrhistogram.Histogram // microseconds
+	latency *hdrhistogram.Histogram // latency is in microseconds.
 	errors  int64
 }
 
-// Interval is one interval. Requests count in the
-// interval in which they end.
+// Interval summarizes the requests that ended during one interval of the measurement.
 type Interval struct {
-	Seconds      float64 `json:"seconds"` // since the start, at the interval's end
+	Seconds      float64 `json:"seconds"` // Seconds is the end of the interval, counted from the start of the run.
 	Count        int64   `json:"count"`
 	Errors       int64   `json:"errors"`
 	OpsPerSecond float64 `json:"ops_per_second"`
@@ -33,7 +32,7 @@ type Interval struct {
 	MaxMicros    int64   `json:"max_us"`
 }
 
-// maxSeries limits the lines that are kept for the report.
+// maxSeries limits the intervals that are kept for the report.
 const maxSeries = 100_000
 
 func newSeries(interval time.Duration, workers int) *series {
@@ -58,12 +57,11 @@ func (s *series) add(worker int, err error, took time.Duration) {
 		p.errors++
 		return
 	}
-	// Clamped to the histogram's range, it cannot fail.
+	// RecordValue cannot fail, because the value is clamped to the histogram's range.
 	_ = p.latency.RecordValue(min(max(took.Microseconds(), 1), maxLatency.Microseconds()))
 }
 
-// start reports each interval until the returned function is called, which
-// returns all lines.
+// start reports each interval until stop is called. The function stop returns all intervals.
 func (s *series) start(began time.Time, report func(Interval)) (stop func() []Interval) {
 	if s.interval == 0 {
 		return func() []Interval { return nil }
@@ -100,12 +98,12 @@ func (s *series) start(began time.Time, report func(Interval)) (stop func() []In
 	return func() []Interval {
 		close(done)
 		<-ended
-		line(false) // the rest after the last whole interval
+		line(false) // Report the incomplete last interval.
 		return s.lines
 	}
 }
 
-// take moves the contents of all parts into a line.
+// take summarizes the measurements of all workers as one Interval, and resets the workers' parts.
 func (s *series) take(at, over time.Duration) Interval {
 	all := hdrhistogram.New(1, maxLatency.Microseconds(), 2)
 	l := Interval{Seconds: at.Seconds()}

@@ -38,8 +38,7 @@ func (s Sizes) String() string {
 
 // keys chooses the key of the next request from n keys.
 type keys interface {
-	// next returns a number in [0, n). It is safe for concurrent use with
-	// different random sources.
+	// next returns a key index in [0, n). Concurrent calls must use different random sources.
 	next(*rand.Rand) int
 }
 
@@ -47,8 +46,8 @@ type uniformKeys int
 
 func (n uniformKeys) next(random *rand.Rand) int { return random.IntN(int(n)) }
 
-// zipfSkew is the exponent that YCSB and most load generators use. Of
-// 10,000 keys, the most popular one gets a tenth of the requests.
+// zipfSkew is the exponent that YCSB and most load generators use. With
+// 10,000 keys, the most popular key gets a tenth of the requests.
 const zipfSkew = 0.99
 
 // zipfKeys draws the key of rank r, starting at 0, with a probability proportional to
@@ -57,9 +56,9 @@ const zipfSkew = 0.99
 type zipfKeys struct {
 	n          float64
 	alpha      float64
-	zeta       float64 // the sum of 1/i^skew up to n
+	zeta       float64 // zeta is the sum of 1/i^skew for i from 1 to n.
 	eta        float64
-	secondUpTo float64 // end of the second key's share, times zeta
+	secondUpTo float64 // secondUpTo is the cumulative probability of the first two keys, times zeta.
 }
 
 func newZipfKeys(n int) *zipfKeys {

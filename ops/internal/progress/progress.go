@@ -1,5 +1,6 @@
-// Package progress lets long-running jobs report their progress without knowing how
-// it is displayed.
+// Package progress lets long-running jobs report progress without knowing how the progress is displayed.
+//
+// The command "go test ./ops/cli" tests this package.
 package progress
 
 import (
@@ -10,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 )
 
-// Reporter receives the progress of a job. It must be safe for concurrent use.
+// Reporter receives the progress of a job, and must be safe for concurrent use.
 type Reporter interface {
 	// Show polls status, from another goroutine, until stop is called.
 	Show(status fmt.Stringer) (stop func())
@@ -18,12 +19,12 @@ type Reporter interface {
 	Printf(format string, args ...any)
 }
 
-// Func returns a line that describes progress.
+// Func adapts a function that returns a line of progress to fmt.Stringer.
 type Func func() string
 
 func (f Func) String() string { return f() }
 
-// Tally counts the progress of a job. It is safe for concurrent use once Start is set.
+// Tally counts the progress of a job. A Tally is safe for concurrent use once Start is set.
 type Tally struct {
 	Records, Bytes, Failed atomic.Int64
 	Start                  time.Time

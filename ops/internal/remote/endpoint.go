@@ -1,6 +1,8 @@
-// Package remote calls a coordinator on behalf of an operator: for the command line,
-// its jobs, and storage nodes that join. It translates the connection flags into options
-// of the Go client, and describes errors in terms of these flags.
+// Package remote calls a coordinator for the command line, for bulk jobs, and for storage nodes that join.
+// The package translates the connection flags into options of the Go client, and describes errors in terms
+// of the flags.
+//
+// The command "go test ./ops/cli" tests this package.
 package remote
 
 import (
@@ -21,23 +23,23 @@ import (
 // MaxMessageBytes is the size of the largest message that the client receives.
 const MaxMessageBytes = 32 << 20
 
-// Endpoint says how to reach a coordinator. Its methods are safe for concurrent use.
+// Endpoint says how to reach a coordinator. All methods are safe for concurrent use.
 type Endpoint struct {
-	Addr          string        // comma-separated HOST:PORT
-	Timeout       time.Duration // of each attempt of a call
-	Attempts      int           // of a call that is retried; 0: DefaultAttempts
-	TokenFile     string        // empty: the token in $COORDINATOR_TOKEN, if any
-	CA, Cert, Key string        // PEM files; CA or Cert enables TLS
-	SystemTLS     bool          // use TLS even without CA and Cert
-	Version       string        // of this program, for the user agent
-	Warnings      io.Writer     // receives a warning if a token is sent unencrypted
+	Addr          string        // Addr is a comma-separated list of HOST:PORT.
+	Timeout       time.Duration // Timeout limits each attempt of a call.
+	Attempts      int           // Attempts limits how often a call is tried; 0 means DefaultAttempts.
+	TokenFile     string        // An empty TokenFile selects the token in $COORDINATOR_TOKEN, if any.
+	CA, Cert, Key string        // These fields name PEM files. CA or Cert enables TLS.
+	SystemTLS     bool          // SystemTLS enables TLS even without CA and Cert.
+	Version       string        // Version is this program's release, sent in the user agent.
+	Warnings      io.Writer     // Warnings receives a warning if a token is sent unencrypted.
 }
 
-// Conn is a connection to each coordinator of an Endpoint. It is safe for concurrent use.
+// Conn is a connection to each coordinator of an Endpoint. A Conn is safe for concurrent use.
 type Conn struct {
 	pb.CoordinatorServiceClient
 	*Endpoint
-	// Pipelined batches operations on the same connections. It makes one attempt per
+	// Pipelined batches operations on the same connections. This client makes only one attempt per
 	// coordinator, because the caller knows better what is safe to repeat: see Retry.
 	Pipelined *client.Client
 }
@@ -45,7 +47,7 @@ type Conn struct {
 // Close closes the connection.
 func (c *Conn) Close() error { return c.Pipelined.Close() }
 
-// Dial returns a connection. It connects on first use.
+// Dial returns a Conn, which connects on first use.
 func (e *Endpoint) Dial() (*Conn, error) {
 	c, err := e.Client(client.Options{MaxAttempts: 1 + strings.Count(e.Addr, ",")})
 	if err != nil {
@@ -54,7 +56,7 @@ func (e *Endpoint) Dial() (*Conn, error) {
 	return &Conn{pb.NewCoordinatorServiceClient(c.Conn()), e, c}, nil
 }
 
-// Client returns a client. The endpoint sets its timeout, connections and credentials.
+// Client returns a client. The endpoint overrides the timeout, connections and credentials in opts.
 func (e *Endpoint) Client(opts client.Options) (*client.Client, error) {
 	opts.Timeout, opts.Connections = e.Timeout, 1
 	opts.DialOptions = []grpc.DialOption{grpc.WithUserAgent("coordinator-cli/" + e.Version)}
@@ -65,7 +67,7 @@ func (e *Endpoint) Client(opts client.Options) (*client.Client, error) {
 	if opts.TokenFile = e.TokenFile; e.TokenFile == "" {
 		opts.Token = os.Getenv("COORDINATOR_TOKEN")
 	}
-	// An operator may know that the network is trusted.
+	// A plaintext token only causes a warning, because the operator may know that the network is trusted.
 	opts.PlaintextToken = true
 	opts.OnPlaintextToken = func() {
 		fmt.Fprintf(e.Warnings, "warning: the token is sent to %s unencrypted; use -ca or -tls\n", e.Addr)

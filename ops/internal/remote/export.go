@@ -13,17 +13,16 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// errCutOff means that a stream ended without its last message.
+// errCutOff means that an export stream ended before the final message.
 var errCutOff = status.Error(codes.Unavailable, "the coordinator ended the export early")
 
-// Export calls receive for each message of an export. It resumes a broken stream, and
-// changes req for that.
+// Export calls receive for each message of an export. To resume a broken stream, Export modifies req.
 func (c *Conn) Export(ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error) error {
 	req.MaxResponseBytes = MaxMessageBytes
 	return c.Resume(ctx, Transient, func() (bool, error) { return c.exportOnce(ctx, req, receive) })
 }
 
-// exportOnce reads one stream to its end.
+// exportOnce reads one export stream until the stream ends or breaks.
 func (c *Conn) exportOnce(ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error) (progressed bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -52,7 +51,7 @@ func (c *Conn) exportOnce(ctx context.Context, req *pb.ExportVersionsRequest, re
 // DataLoss describes the result of an export that accepted data loss.
 const DataLoss = "read without a quorum (-accept-data-loss): keys may be missing or outdated, and deleted keys may be back"
 
-// MissingNodes are the sorted ids of the storage nodes that exports have done without.
+// MissingNodes are the sorted ids of the storage nodes that an export could not read completely.
 type MissingNodes []string
 
 // Add adds the nodes that a message names.
@@ -62,7 +61,7 @@ func (n *MissingNodes) Add(m *pb.ExportVersionsResponse) {
 	*n = slices.Compact(*n)
 }
 
-// Warning returns DataLoss, with the nodes.
+// Warning returns the text DataLoss, followed by the ids of the missing nodes.
 func (n MissingNodes) Warning() string {
 	if len(n) == 0 {
 		return DataLoss
@@ -70,7 +69,7 @@ func (n MissingNodes) Warning() string {
 	return DataLoss + "; " + human.Enumerate("and", n...) + " could not be read, or only in part"
 }
 
-// SuggestDataLoss adds the way out to an error that reports a missing quorum.
+// SuggestDataLoss adds a hint about -accept-data-loss to an error that reports a missing quorum.
 func SuggestDataLoss(err error) error {
 	if reason, _ := Details(status.Convert(err)); reason != "QUORUM_NOT_REACHED" {
 		return err

@@ -37,13 +37,13 @@ func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.
 	}
 }
 
-// EachKey calls found for each key that a request selects, with its value if the coordinator has sent
-// that. It resumes a broken stream, and changes the request for that.
+// EachKey calls found for each key that a request selects. The value is nil unless the coordinator sent a value.
+// To resume a broken stream, EachKey modifies req.
 func (c *Conn) EachKey(ctx context.Context, req *pb.ScanKeysRequest, found func(key string, value *pb.ScannedValue) error) error {
 	return c.Resume(ctx, client.Temporary, func() (bool, error) { return c.scanOnce(ctx, req, found) })
 }
 
-// scanOnce reads one stream to its end.
+// scanOnce reads one stream of keys until the stream ends or breaks.
 func (c *Conn) scanOnce(ctx context.Context, req *pb.ScanKeysRequest, found func(string, *pb.ScannedValue) error) (progressed bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -18,14 +18,14 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Problem is an error as a user sees it.
+// Problem is an error in the form that is shown to the user.
 type Problem struct {
-	Message string `json:"error"`   // in one line, with advice if there is any
-	Reason  string `json:"reason"`  // as in the API; empty for errors of the command itself
-	Outcome string `json:"outcome"` // of a write: not_applied, in_doubt, or empty if it does not matter
+	Message string `json:"error"`   // Message is one line, and may include advice.
+	Reason  string `json:"reason"`  // Reason is the API's error reason, or empty for a local error.
+	Outcome string `json:"outcome"` // Outcome is not_applied or in_doubt for a write, and otherwise empty.
 }
 
-// Describe describes an error.
+// Describe converts an error into a Problem, and adds advice for connection failures.
 func (e *Endpoint) Describe(err error) Problem {
 	var rpcErr interface {
 		error
@@ -35,7 +35,7 @@ func (e *Endpoint) Describe(err error) Problem {
 		return Problem{Message: human.OneLine(err.Error())}
 	}
 	s := rpcErr.GRPCStatus()
-	// Text wrapped around the status stays, but "rpc error: code =" is removed.
+	// Keep the text that wraps the status, but remove gRPC's prefix "rpc error: code =".
 	p := Problem{Message: human.OneLine(strings.Replace(err.Error(), rpcErr.Error(), client.Cause(s.Message()), 1))}
 	p.Reason, p.Outcome = Details(s)
 	if version := currentVersion(s); version != "" {
@@ -56,7 +56,7 @@ func (e *Endpoint) Describe(err error) Problem {
 	return p
 }
 
-// question asks for the likely cause of a connection that failed.
+// question returns a question for the user that points to the likely cause of a failed connection.
 func (e *Endpoint) question(message string) string {
 	for _, likely := range []struct{ text, question string }{
 		{"looked like an HTTP/1.1 header", "an HTTP server listens there, perhaps the ops port. Is -addr the gRPC port?"},
@@ -77,7 +77,7 @@ func (e *Endpoint) question(message string) string {
 	return question
 }
 
-// String returns the message with its reason and outcome.
+// String returns the message, followed by the reason and the outcome.
 func (p Problem) String() string {
 	switch {
 	case p.Reason == "":
@@ -90,8 +90,7 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%s (%s, outcome %s: a write may or may not have taken effect)", p.Message, p.Reason, p.Outcome)
 }
 
-// Details returns the reason of an error and the outcome of a write, if the
-// coordinator sent them.
+// Details returns the error reason and the write outcome that the coordinator attached to a status, if any.
 func Details(s *status.Status) (reason, outcome string) {
 	for _, d := range s.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
@@ -101,8 +100,7 @@ func Details(s *status.Status) (reason, outcome string) {
 	return "", ""
 }
 
-// currentVersion returns the version of the value that did not meet a condition, if there
-// is one.
+// currentVersion returns the version of the value that failed a condition, or "".
 func currentVersion(s *status.Status) string {
 	for _, d := range s.Details() {
 		if current, ok := d.(*pb.CurrentValue); ok {

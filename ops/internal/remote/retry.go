@@ -21,18 +21,17 @@ func (e *Endpoint) Once(ctx context.Context, call func(context.Context) error) e
 	return call(ctx)
 }
 
-// Retry makes a call, and retries it after temporary errors. The call must be idempotent.
+// Retry makes a call, and retries after temporary errors. The call must be idempotent.
 func (e *Endpoint) Retry(ctx context.Context, call func(context.Context) error) error {
 	return e.RetryIf(ctx, client.Temporary, call)
 }
 
-// RetryIf makes a call, and retries it while retriable accepts its error. It returns the
-// error of the last attempt.
+// RetryIf makes a call, retries while retriable accepts the error, and returns the error of the last attempt.
 func (e *Endpoint) RetryIf(ctx context.Context, retriable func(error) bool, call func(context.Context) error) error {
 	return e.Resume(ctx, retriable, func() (bool, error) { return false, e.Once(ctx, call) })
 }
 
-// Resume calls read, which continues a stream, until it succeeds or has used all attempts
+// Resume calls read, which continues a stream, until read succeeds or has used all attempts
 // without progress. Streams have no timeout.
 func (e *Endpoint) Resume(ctx context.Context, retriable func(error) bool, read func() (progressed bool, err error)) error {
 	for attempt := 1; ; attempt++ {

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// supervise runs a command until it has ended, and fails only if it does not start. The
-// console itself sends Ctrl-C to the command.
+// supervise runs a command to the end, and fails only if the command does not start. Ctrl-C needs no relay,
+// because the console sends Ctrl-C to the command directly.
 func supervise(command *exec.Cmd, lease Lease, _ time.Duration, _ chan os.Signal) (Result, error) {
 	if err := command.Start(); err != nil {
 		return Result{}, err
 	}
-	defer context.AfterFunc(lease.Context(), func() { _ = command.Process.Kill() })() // fails if it has ended
-	_ = command.Wait()                                                                // the exit code says it all
+	defer context.AfterFunc(lease.Context(), func() { _ = command.Process.Kill() })() // The command may have ended already.
+	_ = command.Wait()                                                                // The exit code reports any failure.
 	return Result{Code: command.ProcessState.ExitCode()}, nil
 }

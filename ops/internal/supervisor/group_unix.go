@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// pollInterval is how often a group without its leader is checked. No signal reports
-	// the end of a process whose parent is another one.
+	// pollInterval is how often the process group is checked after the command has ended. Polling is needed
+	// because no signal reports the end of a process that is not a child of this process.
 	pollInterval = 50 * time.Millisecond
 	// killTimeout is how long a group may take to end after SIGKILL, which does not reach
 	// the processes of other users.
@@ -24,30 +24,30 @@ const (
 	stopDelay = 100 * time.Millisecond
 )
 
-// group is the process group of a job. One goroutine uses it.
+// group is the process group of a job. Only one goroutine uses a group.
 type group struct {
-	id       int // also the process id of the command
+	id       int // id is the process group id, which equals the command's process id.
 	lease    Lease
 	terminal *terminal
 	signals  chan os.Signal
 
-	status      *unix.WaitStatus // of the command; nil until it has ended
-	interactive bool             // the job gets the terminal whenever this process has it
-	suspended   bool             // the job was stopped together with this process
-	interrupted bool             // this process has got SIGINT
+	status      *unix.WaitStatus // status is the command's exit status, or nil while the command runs.
+	interactive bool             // interactive is set if the job gets the terminal whenever this process has the terminal.
+	suspended   bool             // suspended is set while the job is stopped together with this process.
+	interrupted bool             // interrupted is set once this process has received SIGINT.
 }
 
-// supervise runs a command until its process group has ended, and fails only if it does not start.
+// supervise runs a command until the whole process group has ended, and fails only if the command does not start.
 func supervise(command *exec.Cmd, lease Lease, grace time.Duration, signals chan os.Signal) (Result, error) {
-	// Linux signals the command when the thread that has started it ends.
+	// Pin the thread: Linux sends the parent-death signal when the thread that started the command ends.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	g := &group{lease: lease, terminal: openTerminal(), signals: signals}
 	defer g.terminal.close()
-	defer func() { g.terminal.reclaim(g.id) }() // a command that fails to start may have taken it, too
+	defer func() { g.terminal.reclaim(g.id) }() // Even a command that fails to start may have taken the terminal.
 
 	signal.Notify(signals, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT)
-	if !signal.Ignored(unix.SIGHUP) { // under nohup, the job inherits that it is ignored
+	if !signal.Ignored(unix.SIGHUP) { // Under nohup, SIGHUP stays ignored, so that the job ignores SIGHUP too.
 		signal.Notify(signals, unix.SIGHUP)
 	}
 	children := make(chan os.Signal, 1)
@@ -61,22 +61,23 @@ func supervise(command *exec.Cmd, lease Lease, grace time.Duration, signals chan
 	if g.status == nil {
 		return Result{Code: exitSignal + int(unix.SIGKILL)}, nil
 	}
-	_ = command.Wait() // fails because the command is reaped, but still finishes the copying of its output
+	_ = command.Wait() // Wait fails for the reaped command, but still finishes copying the output.
 	return g.result(), nil
 }
 
 func (g *group) start(command *exec.Cmd) error {
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	bindToParent(command.SysProcAttr)
-	// In a pipeline, or after & in a script, other processes of our own group may need the
-	// terminal. Then the job gets it only when it tries to use it.
+	// In a pipeline, or after & in a script, other processes of our own group may need the terminal.
+	// The job then gets the terminal only on first access.
 	g.interactive = isTerminal(command.Stdin) && isTerminal(command.Stdout)
 	if g.interactive && g.terminal.ours() {
 		command.SysProcAttr.Foreground, command.SysProcAttr.Ctty = true, g.terminal.fd
 	}
 	err := command.Start()
 	if g.terminal != nil {
-		// These would stop the renewals, but not the job. It must not inherit that they are ignored.
+		// SIGTTIN and SIGTTOU would stop the lease renewals, but not the job. Ignore the signals only
+		// after Start, so that the job does not inherit the setting.
 		signal.Ignore(unix.SIGTTIN, unix.SIGTTOU)
 	}
 	if err == nil {
@@ -97,7 +98,7 @@ func (g *group) await(children <-chan os.Signal, grace time.Duration) {
 		case <-poll:
 		case <-lost:
 			if lost = nil; g.suspended {
-				grace = 0 // it must not run again, because another holder may be running by now
+				grace = 0 // A suspended job must not run again, because another holder may be running by now.
 			}
 			g.signal(unix.SIGTERM)
 			kill = time.After(grace)
@@ -128,7 +129,7 @@ func (g *group) relay(s syscall.Signal) {
 	}
 	g.signal(s)
 	if s == unix.SIGTERM && !g.suspended && g.lease.Err() == nil {
-		g.signal(unix.SIGCONT) // a stopped job would not end
+		g.signal(unix.SIGCONT) // A stopped job cannot handle SIGTERM.
 	}
 }
 
@@ -158,12 +159,12 @@ func (g *group) stopped(by syscall.Signal) {
 	hasTerminal := g.terminal.foreground() == g.id
 	switch {
 	case g.terminal == nil, g.suspended, g.lease.Err() != nil:
-	case by == unix.SIGSTOP && !hasTerminal: // whoever has sent it will continue the job
+	case by == unix.SIGSTOP && !hasTerminal: // The sender of SIGSTOP will continue the job.
 	case wantsTerminal && (hasTerminal || g.terminal.ours()):
 		g.resume()
 	case underJobControl():
 		g.suspend()
-	case by == unix.SIGTSTP: // the system, too, ignores Ctrl-Z if there is no shell
+	case by == unix.SIGTSTP: // Without a shell, Ctrl-Z is ignored, as the kernel would do.
 		g.resume()
 	}
 }
@@ -175,7 +176,7 @@ func (g *group) suspend() {
 	g.signal(unix.SIGSTOP)
 	g.terminal.reclaim(g.id)
 	g.suspended = true
-	_ = unix.Kill(0, unix.SIGSTOP) // a Go program cannot restore the default action of SIGTSTP
+	_ = unix.Kill(0, unix.SIGSTOP) // SIGSTOP is used because Go cannot restore the default action of SIGTSTP.
 }
 
 // resume continues the job, unless the lease is lost.
@@ -191,7 +192,7 @@ func (g *group) resume() {
 }
 
 func (g *group) signal(s syscall.Signal) {
-	_ = unix.Kill(-g.id, s) // fails if all have ended
+	_ = unix.Kill(-g.id, s) // Kill fails only if the whole group has ended.
 }
 
 func (g *group) result() Result {
@@ -199,10 +200,10 @@ func (g *group) result() Result {
 		return Result{Code: g.status.ExitStatus()}
 	}
 	r := Result{Code: exitSignal + int(g.status.Signal())}
-	// A script shares the group of its commands, and does not lead a new one for them.
+	// A caller that is a script shares a process group with this process, so this process is not the leader.
 	if g.status.Signal() == unix.SIGINT && ownGroup() != os.Getpid() {
 		switch {
-		case g.interrupted && g.terminal.ours(): // the script has got the signal, and waits for its effect on us
+		case g.interrupted && g.terminal.ours(): // The script also got SIGINT, and waits to see whether this process dies from the signal.
 			r.interrupt = func() { interrupt(os.Getpid()) }
 		case !g.interrupted && g.terminal.foreground() == g.id:
 			r.interrupt = func() { interrupt(0) }
@@ -211,10 +212,10 @@ func (g *group) result() Result {
 	return r
 }
 
-// interrupt ends this process by SIGINT. With the target 0, its whole group gets the signal.
+// interrupt ends this process by SIGINT. With the target 0, the whole process group gets the signal.
 func interrupt(target int) {
 	signal.Reset(unix.SIGINT)
 	if unix.Kill(target, unix.SIGINT) == nil {
-		time.Sleep(time.Second) // another thread may get the signal, and an exit must not overtake it
+		time.Sleep(time.Second) // Wait for delivery, so that a normal exit does not overtake the signal.
 	}
 }

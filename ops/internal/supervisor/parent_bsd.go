@@ -4,5 +4,5 @@ package supervisor
 
 import "syscall"
 
-// bindToParent does nothing, because only Linux is supported.
+// bindToParent does nothing, because only Linux supports a parent-death signal here.
 func bindToParent(*syscall.SysProcAttr) {}

@@ -6,10 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bindToParent makes a command get SIGTERM if this process dies. It also makes this process
-// the parent of the job's orphans: a zombie keeps its process group alive, and the first
-// process of a container may never reap it.
+// bindToParent makes a command get SIGTERM if this process dies. This process also becomes the parent of the
+// job's orphans: a zombie keeps a process group alive, and a container's first process may never reap zombies.
 func bindToParent(a *syscall.SysProcAttr) {
 	a.Pdeathsig = syscall.SIGTERM
-	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // if a sandbox forbids it, init must do
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // If a sandbox forbids the call, init has to reap the orphans.
 }

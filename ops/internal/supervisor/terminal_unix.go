@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is the controlling terminal of this process. A nil *terminal stands for none.
+// terminal is the controlling terminal of this process. A nil *terminal means that there is no terminal.
 type terminal struct{ fd int }
 
 func openTerminal() *terminal {
@@ -21,7 +21,7 @@ func openTerminal() *terminal {
 
 func (t *terminal) close() {
 	if t != nil {
-		_ = unix.Close(t.fd) // nothing was written
+		_ = unix.Close(t.fd) // The descriptor is read-only, so a failed Close loses nothing.
 	}
 }
 
@@ -53,8 +53,8 @@ func (t *terminal) lend(group int) {
 	}
 }
 
-// reclaim takes the terminal back from a group, or from one that has ended. It leaves it to
-// any other, which may be the user's shell.
+// reclaim takes the terminal back if the foreground group is the given group or has ended. Any other
+// foreground group, which may be the user's shell, keeps the terminal.
 func (t *terminal) reclaim(group int) {
 	if has := t.foreground(); has > 0 && (has == group || !groupExists(has)) {
 		t.give(ownGroup())
@@ -63,18 +63,18 @@ func (t *terminal) reclaim(group int) {
 
 // give puts a group in the foreground. SIGTTOU must be ignored.
 func (t *terminal) give(group int) {
-	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group) // fails if the group or the terminal is gone
+	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group) // The call fails if the group or the terminal is gone.
 }
 
-// underJobControl reports whether a shell can continue this process after a stop. There is
-// none if the process is in the first group of its session, as with `ssh -t`.
+// underJobControl reports whether a shell can continue this process after a stop. No such shell exists
+// if the process is in the session leader's group, as with `ssh -t`.
 func underJobControl() bool {
 	session, err := unix.Getsid(0)
 	return err == nil && session != ownGroup()
 }
 
 func ownGroup() int {
-	group, _ := unix.Getpgid(0) // cannot fail for this process
+	group, _ := unix.Getpgid(0) // Getpgid cannot fail for the calling process.
 	return group
 }
 

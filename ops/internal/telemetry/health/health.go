@@ -1,5 +1,5 @@
-// Package health reports to orchestrators and operators whether a process is alive,
-// whether it is ready for requests, and the state of its dependencies.
+// Package health reports to orchestrators and operators whether a process is alive and ready for requests,
+// and whether the process's dependencies work.
 package health
 
 import (
@@ -15,15 +15,13 @@ import (
 const (
 	// probeTimeout limits one probe of a dependency.
 	probeTimeout = time.Second
-	// keep is how long the result of a probe is valid. No matter how often the endpoint is
-	// called, a dependency is not probed more often.
+	// keep is how long the result of a probe is reused, so that frequent health checks do not load a dependency.
 	keep = time.Second
 )
 
-// Health is the state of this process. Its methods are safe for concurrent
-// use. The process is ready after Opened and RingLoaded were called, and until
-// Draining is called. Failed dependencies do not change that, because
-// requests that do not need them are still served, unless they were added with Require.
+// Health is the state of this process, and is safe for concurrent use. The process is ready after Opened and
+// RingLoaded were called, and until Draining is called. Only a dependency that was added with Require affects
+// readiness, because requests that do not need a failed dependency are still served.
 type Health struct {
 	mu         sync.Mutex
 	opened     bool
@@ -37,21 +35,20 @@ type Health struct {
 	now        func() time.Time
 }
 
-// New returns the health of a starting process without dependencies. Changed is called
-// when a probe finds that a dependency has failed, with the reason, and with nil
-// when it works again. It is not called before Opened, and may be nil.
+// New returns the health of a starting process without dependencies. The callback changed gets the error
+// when a dependency fails, and nil when the dependency recovers. The callback may be nil, and is not called
+// before Opened.
 func New(changed func(name string, err error)) *Health {
 	return &Health{changed: changed, now: time.Now}
 }
 
-// Check adds a dependency, or replaces the one with its name. Probe returns nil if the dependency works. Its
-// context ends after a second. It is called from its own goroutine, never
-// twice at once.
+// Check adds a dependency, or replaces the dependency with the same name. The function probe returns nil if the
+// dependency works. Each probe runs in a new goroutine with a timeout of one second, never twice at once.
 func (h *Health) Check(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	c := &check{name: name, probe: probe, changed: h.changed, now: h.now}
-	h.checks = slices.Clone(h.checks) // readers use it without the lock
+	h.checks = slices.Clone(h.checks) // Copy first, because readers use the old slice without the lock.
 	if at := slices.IndexFunc(h.checks, func(c *check) bool { return c.name == name }); at >= 0 {
 		h.checks[at] = c
 	} else {
@@ -59,7 +56,7 @@ func (h *Health) Check(name string, probe func(context.Context) error) {
 	}
 }
 
-// Require is like Check, for something without which the process is not ready.
+// Require is like Check, but the process is not ready while the dependency fails.
 func (h *Health) Require(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -67,8 +64,7 @@ func (h *Health) Require(name string, probe func(context.Context) error) {
 	h.checks, h.required = append(h.checks, c), append(h.required, c)
 }
 
-// Waiting records what must succeed before the stores are open, such as "open the
-// metadata store".
+// Waiting records the startup step that has not succeeded yet, such as "open the metadata store".
 func (h *Health) Waiting(what string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -81,11 +77,11 @@ func (h *Health) Opened() { h.set(&h.opened) }
 // RingLoaded records that the ring of storage nodes is known.
 func (h *Health) RingLoaded() { h.set(&h.ringLoaded) }
 
-// Draining records that the process is shutting down. This is final.
+// Draining records that the process is shutting down, and so will never be ready again.
 func (h *Health) Draining() { h.set(&h.draining) }
 
 // Isolated records whether the process is cut off from storage nodes that other coordinators
-// can reach. It is not ready meanwhile.
+// can reach. An isolated process is not ready.
 func (h *Health) Isolated(isolated bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -114,7 +110,7 @@ func (h *Health) Ready() (ready bool, reason string) {
 	return true, ""
 }
 
-// running reports whether the process is between its start and its shutdown.
+// running reports whether the process has started, and is neither draining nor isolated.
 func (h *Health) running() (ready bool, reason string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -142,15 +138,15 @@ func (h *Health) ServeLive(w http.ResponseWriter, _ *http.Request) {
 
 // readiness is the response of ServeReady.
 type readiness struct {
-	Status string       `json:"status"` // ready or not_ready
+	Status string       `json:"status"` // Status is "ready" or "not_ready".
 	Reason string       `json:"reason,omitempty"`
 	Checks []Dependency `json:"checks"`
 }
 
-// Dependency is the state of a dependency when it was last probed.
+// Dependency is the result of the last probe of a dependency.
 type Dependency struct {
 	Name          string  `json:"name"`
-	State         string  `json:"state"` // up or down
+	State         string  `json:"state"` // State is "up" or "down".
 	LatencyMillis float64 `json:"latency_ms"`
 	Error         string  `json:"error,omitempty"`
 }
@@ -166,8 +162,8 @@ func (h *Health) ServeReady(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, status, body)
 }
 
-// Dependencies returns the state of all dependencies, in the order in which they were
-// added. It takes a second at most. Recent results are reused.
+// Dependencies returns the state of all dependencies, in the order of registration. The call takes
+// a second at most, and reuses recent results.
 func (h *Health) Dependencies() []Dependency {
 	h.mu.Lock()
 	checks, opened := h.checks[:len(h.checks):len(h.checks)], h.opened
@@ -185,10 +181,10 @@ func writeJSON(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(body) // it fails only if the client is gone
+	_ = json.NewEncoder(w).Encode(body) // Encode fails only if the client is gone.
 }
 
-// check is a dependency and the result of its last probe.
+// check is a dependency and the result of the last probe.
 type check struct {
 	name    string
 	probe   func(context.Context) error
@@ -197,17 +193,15 @@ type check struct {
 
 	mu      sync.Mutex
 	latest  Dependency
-	at      time.Time     // time of the last result; zero before the first one that counts
-	failed  bool          // the last result that counts
-	running chan struct{} // closed when the current probe ends; nil without one
-	since   time.Time     // when the current probe began
+	at      time.Time     // at is when latest was measured, or zero until a probe has run after Opened.
+	failed  bool          // failed is set if the last probe after Opened failed.
+	running chan struct{} // running is closed when the current probe ends, and is nil between probes.
+	since   time.Time     // since is when the current probe began.
 }
 
-// result returns the last result if it is still valid, or the result of a new
-// probe. If a probe takes too long, the dependency counts as down, and no other probe
-// starts until this one has ended. So a dependency that hangs blocks one
-// goroutine, not one per request. Until the stores are open, a failure is part of the
-// start: results are neither kept nor reported.
+// result returns a recent result, or runs a new probe. If a probe takes too long, the dependency counts as
+// down, and no other probe starts until the slow probe has ended. So a hanging dependency blocks one
+// goroutine in all. Until the stores are open, failures are expected: results are neither cached nor reported.
 func (c *check) result(opened bool) Dependency {
 	c.mu.Lock()
 	if c.running == nil {

@@ -9,20 +9,20 @@ import (
 	"time"
 )
 
-// AuditEntry is an operation that has ended or was rejected.
+// AuditEntry describes an administrative operation that has ended or was rejected.
 type AuditEntry struct {
 	Time      time.Time `json:"time"`
-	Subject   string    `json:"subject"`   // of the token; empty without authentication
-	KeyID     string    `json:"key_id"`    // of the key that signed the token
-	Peer      string    `json:"peer"`      // the client's address
-	Operation string    `json:"operation"` // the RPC
-	Target    string    `json:"target"`    // the tenant, node or migration
-	Outcome   string    `json:"outcome"`   // ok, or the reason of the error
+	Subject   string    `json:"subject"`   // Subject comes from the caller's token, and is empty without authentication.
+	KeyID     string    `json:"key_id"`    // KeyID identifies the key that signed the token.
+	Peer      string    `json:"peer"`      // Peer is the client's address.
+	Operation string    `json:"operation"` // Operation is the name of the RPC.
+	Target    string    `json:"target"`    // Target is the affected tenant, node or migration.
+	Outcome   string    `json:"outcome"`   // Outcome is "ok", or the reason of the error.
 	RequestID string    `json:"request_id"`
 }
 
 // AuditLog is a file that records administrative operations, one JSON object per
-// line. It is safe for concurrent use.
+// line. An AuditLog is safe for concurrent use.
 type AuditLog struct {
 	path string
 
@@ -30,8 +30,7 @@ type AuditLog struct {
 	file *os.File
 }
 
-// OpenAudit opens a file for appending. If it does not exist, it is created,
-// readable only by its owner.
+// OpenAudit opens a file for appending. A missing file is created, readable only by the owner.
 func OpenAudit(path string) (*AuditLog, error) {
 	l := &AuditLog{path: path}
 	if err := l.Reload(); err != nil {
@@ -40,7 +39,7 @@ func OpenAudit(path string) (*AuditLog, error) {
 	return l, nil
 }
 
-// Reload opens the file again, so that another program can rotate it.
+// Reload reopens the file, so that another program can rotate the log.
 func (l *AuditLog) Reload() error {
 	file, err := os.OpenFile(l.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
@@ -56,18 +55,17 @@ func (l *AuditLog) Reload() error {
 	return old.Close()
 }
 
-// Paths returns no files to watch, because the file
-// changes with every line. It is reopened only on SIGHUP.
+// Paths returns no files to watch, because the log changes with every line. Only SIGHUP reopens the log.
 func (l *AuditLog) Paths() []string { return nil }
 
-// Write appends an entry. Unless the machine crashes, it is written completely or not at all.
+// Write appends an entry. Unless the machine crashes, the entry is written completely or not at all.
 func (l *AuditLog) Write(e AuditEntry) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return writeEntry(l.file, e)
 }
 
-// writeEntry calls w.Write once.
+// writeEntry writes e as one JSON line, with a single call of w.Write.
 func writeEntry(w io.Writer, e AuditEntry) error {
 	line, err := json.Marshal(e)
 	if err == nil {

@@ -12,8 +12,8 @@ import (
 
 // Options configure a logger.
 type Options struct {
-	Level  string // trace, debug, info, warn or error
-	Format string // json: one object per line; text: for people
+	Level  string // Level is trace, debug, info, warn or error.
+	Format string // Format is "json" for one object per line, or "text" for people.
 	Output io.Writer
 }
 
@@ -22,8 +22,8 @@ var (
 	formats = []string{"json", "text"}
 )
 
-// New returns a logger. It writes each line with one call of Output.Write, one
-// at a time. If the level or format is unknown, the error lists the valid ones.
+// New returns a logger that writes each line with one call of Output.Write, never concurrently.
+// The error for an unknown level or format lists the valid choices.
 func New(o Options) (hclog.Logger, error) {
 	if !slices.Contains(levels, o.Level) {
 		return nil, fmt.Errorf("log level %q is unknown; use one of %s", o.Level, strings.Join(levels, ", "))
@@ -36,6 +36,6 @@ func New(o Options) (hclog.Logger, error) {
 		Level:              hclog.LevelFromString(o.Level),
 		Output:             o.Output,
 		JSONFormat:         o.Format == "json",
-		JSONEscapeDisabled: true, // the log is not HTML, and keys may contain < and &
+		JSONEscapeDisabled: true, // The log is not HTML, and keys may contain < and &.
 	}), nil
 }

@@ -12,24 +12,23 @@ type Request struct {
 	Tenant    string
 	Key       string
 	Operation string
-	Code      string // gRPC's name of the status code; "OK" means success
-	Fault     bool   // it failed for a reason that the client did not cause
+	Code      string // Code is gRPC's name of the status code; "OK" means success.
+	Fault     bool   // Fault is set if the request failed for a reason that the client did not cause.
 	Took      time.Duration
 	Err       error
-	// ID is called only for requests that are logged.
+	// ID returns the request id, and is called only for requests that are logged.
 	ID func() string
 }
 
-// Requests logs each request that was slow, or that failed for a reason that the client
-// did not cause. At level debug it logs all requests. It is
-// safe for concurrent use.
+// Requests logs each request that was slow, or that failed for a reason that the client did not cause.
+// At level debug, all requests are logged. Requests is safe for concurrent use.
 type Requests struct {
 	log    hclog.Logger
 	slow   time.Duration
 	limit  int64
-	second atomic.Int64 // Unix time of the second that lines counts
-	lines  atomic.Int64 // lines written in that second
-	silent atomic.Int64 // lines omitted since the last one written
+	second atomic.Int64 // second is the Unix time of the current rate-limit window.
+	lines  atomic.Int64 // lines counts the lines in the current window.
+	silent atomic.Int64 // silent counts the lines omitted since the last written line.
 }
 
 const (
@@ -44,15 +43,14 @@ func NewRequests(log hclog.Logger) *Requests {
 	return &Requests{log: log, slow: slowRequest, limit: requestLinesPerSecond}
 }
 
-// Due reports whether Log would log such a request. The caller can avoid
-// preparing a Request otherwise.
+// Due reports whether Log would log such a request, so that the caller can skip building a Request.
 func (l *Requests) Due(fault bool, took time.Duration) bool {
 	return l.notable(fault, took) || l.log.IsDebug()
 }
 
 func (l *Requests) notable(fault bool, took time.Duration) bool { return fault || took >= l.slow }
 
-// Log logs r if it is slow, failed, or the level is debug.
+// Log logs a slow or failed request, and at level debug every request.
 func (l *Requests) Log(r Request) {
 	notable := l.notable(r.Fault, r.Took)
 	if !notable && !l.log.IsDebug() || notable && !l.admit() {
@@ -78,7 +76,7 @@ func (l *Requests) Log(r Request) {
 	}
 }
 
-// admit counts a line. It returns false if the limit for this second is reached.
+// admit counts a line, and returns false if the limit for this second is reached.
 func (l *Requests) admit() bool {
 	now := time.Now().Unix()
 	if second := l.second.Load(); second != now && l.second.CompareAndSwap(second, now) {

@@ -1,15 +1,14 @@
 package metrics
 
-// Dependency is the state of a dependency when it was last probed.
+// Dependency is the result of the last probe of a dependency.
 type Dependency struct {
 	Name    string
 	Up      bool
-	Seconds float64 // until it responded or timed out
+	Seconds float64 // Seconds is how long the probe took to respond or time out.
 }
 
-// Health adds readiness and dependencies to the page. The names of the metrics begin
-// with what. Both functions are called for each page, from any goroutine. The
-// second one may take a second.
+// Health adds readiness and dependencies to the page, with what as the prefix of the metric names.
+// Both functions are called for each scrape, from any goroutine. The function dependencies may take a second.
 func (p *Page) Health(what string, ready func() bool, dependencies func() []Dependency) {
 	p.Gauge(what+"_ready", "1 if this process is ready for requests, else 0.", func() float64 { return oneIf(ready()) })
 	each := func(name, help string, of func(Dependency) float64) {
@@ -24,7 +23,7 @@ func (p *Page) Health(what string, ready func() bool, dependencies func() []Depe
 		func(d Dependency) float64 { return d.Seconds })
 }
 
-// dependenciesOnce probes the dependencies once per page.
+// dependenciesOnce probes the dependencies once per scrape.
 func (w *writer) dependenciesOnce(ask func() []Dependency) []Dependency {
 	if w.dependencies == nil {
 		w.dependencies = ask()

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// bounds are the upper bounds of the buckets of all latency histograms. They
-// are close together in the range of typical latencies and reach up to the
-// default timeout of a request.
+// bounds are the upper bounds of the buckets of all latency histograms. The bounds are close together
+// for typical latencies, and reach up to the default timeout of a request.
 var bounds = [...]time.Duration{
 	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
 	1 * time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,
@@ -17,16 +16,16 @@ var bounds = [...]time.Duration{
 	1 * time.Second, 2500 * time.Millisecond, 5 * time.Second, 10 * time.Second,
 }
 
-// histogram counts durations in fixed buckets. It uses no lock.
+// histogram counts durations in fixed buckets, without a lock.
 type histogram struct {
-	buckets [len(bounds) + 1]atomic.Uint64 // not cumulative; the last one is above all bounds
-	sum     atomic.Int64                   // nanoseconds
+	buckets [len(bounds) + 1]atomic.Uint64 // The counts are not cumulative. The last bucket is above all bounds.
+	sum     atomic.Int64                   // sum is in nanoseconds.
 }
 
 func (h *histogram) observe(took time.Duration) {
 	took = max(took, 0)
 	i, end := 0, len(bounds)
-	for i < end { // the first bound that is not below took
+	for i < end { // Binary search finds the first bound that is at least took.
 		if middle := (i + end) / 2; bounds[middle] < took {
 			i = middle + 1
 		} else {

@@ -9,15 +9,15 @@ import (
 	"github.com/VictoriaMetrics/metrics"
 )
 
-// other stands for all label values beyond a limit.
+// other is the label value that collects all values beyond a limit.
 const other = "other"
 
-// labelled holds a T for each value of a label: at most limit, plus one for
-// other. Lookups take no lock. Adding a value copies the map, which is rare.
+// labelled holds a T for each of at most limit label values, and one more T for the value "other".
+// Lookups take no lock. Adding a value copies the map, which is rare.
 type labelled[T any] struct {
 	limit int
 	known atomic.Pointer[map[string]*T]
-	mu    sync.Mutex // for adding
+	mu    sync.Mutex // mu serializes additions.
 }
 
 func newLabelled[T any](limit int, values ...string) *labelled[T] {

@@ -3,11 +3,10 @@ package metrics
 // Migration is a topology change in progress.
 type Migration struct {
 	ID, Type    string
-	Moved, Keys int64 // keys moved, and keys to move in total
+	Moved, Keys int64 // Moved counts the keys moved so far, and Keys is the estimated total.
 }
 
-// Migrations adds the topology changes in progress to the page. Read is
-// called for each page, from any goroutine, and must be quick.
+// Migrations adds the topology changes in progress to the page. The rules of Gauge apply to read.
 func (p *Page) Migrations(read func() []Migration) {
 	each := func(name, help string, of func(Migration) float64) {
 		p.add(family{name, "gauge", help, func(w *writer) {

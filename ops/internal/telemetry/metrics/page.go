@@ -17,20 +17,19 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Page is a set of metric families. The zero Page is empty and ready. Its
-// methods are safe for concurrent use.
+// Page is the set of metric families that a scrape returns. The zero Page is empty and safe for concurrent use.
 type Page struct {
 	mu       sync.Mutex
-	families []family // by name
+	families []family // families is sorted by name.
 }
 
-// family is a metric: all samples of one name, with its help and type.
+// family is a Prometheus metric family: all samples of one name, with the help text and the type.
 type family struct {
 	name, kind, help string
 	write            func(*writer)
 }
 
-// add registers a family. It replaces one of the same name.
+// add registers a family, and replaces a family of the same name.
 func (p *Page) add(f family) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -44,19 +43,18 @@ func (p *Page) add(f family) {
 	p.families = slices.Insert(p.families, i, f)
 }
 
-// Gauge adds a value that can go up and down. Read is called for each page, from
-// any goroutine. It must be quick and must not use the Page.
+// Gauge adds a value that can go up and down. Each scrape calls read, from any goroutine.
+// The function read must be quick and must not use the Page.
 func (p *Page) Gauge(name, help string, read func() float64) {
 	p.add(family{name, "gauge", help, func(w *writer) { w.sample(name, "", read()) }})
 }
 
-// Counter adds a value that only goes up. Its name ends in _total. Read is
-// called as by Gauge.
+// Counter adds a value that only goes up. The name ends in _total. The rules of Gauge apply to read.
 func (p *Page) Counter(name, help string, read func() uint64) {
 	p.add(family{name, "counter", help, func(w *writer) { w.count(name, "", read()) }})
 }
 
-// Outcomes adds a counter with the label outcome. Read is called as by Gauge.
+// Outcomes adds a counter with the label "outcome". The rules of Gauge apply to read.
 func (p *Page) Outcomes(name, help string, read func() map[string]uint64) {
 	p.add(family{name, "counter", help, func(w *writer) {
 		counts := read()
@@ -77,7 +75,7 @@ func (p *Page) Write(dst []byte) []byte {
 		w.text("# HELP ", f.name, " ", f.help, "\n# TYPE ", f.name, " ", f.kind, "\n")
 		head := len(w.buf)
 		f.write(&w)
-		if len(w.buf) == head { // a family without samples is omitted
+		if len(w.buf) == head { // A family without samples is omitted.
 			w.buf = w.buf[:start]
 		}
 	}
@@ -87,15 +85,15 @@ func (p *Page) Write(dst []byte) []byte {
 // ServeHTTP serves the page.
 func (p *Page) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	_, _ = w.Write(p.Write(nil)) // it fails only if the client is gone
+	_, _ = w.Write(p.Write(nil)) // Write fails only if the client is gone.
 }
 
-// writer writes one page.
+// writer renders one scrape of a Page.
 type writer struct {
 	buf     []byte
-	process map[string][]string // lines by family, after readProcess was called
+	process map[string][]string // process caches the result of readProcess.
 
-	// Values that several families share, once they were read.
+	// The remaining fields cache values that several families share during one scrape.
 	stored       *coord.NodeStats
 	dependencies []Dependency
 }
@@ -106,7 +104,7 @@ func (w *writer) text(parts ...string) {
 	}
 }
 
-// open writes a sample up to its value. The function label formats labels.
+// open writes the name and the labels of a sample. The labels must already be formatted, as by label.
 func (w *writer) open(name, labels string) {
 	w.text(name)
 	if labels != "" {

@@ -2,8 +2,7 @@ package metrics
 
 import "github.com/pairdb/coordinator/coord"
 
-// Pool adds a connection pool to the page. Store is "metadata" or
-// "idempotency". Read is called for each page, from any goroutine.
+// Pool adds the connection pool of the store "metadata" or "idempotency". Each scrape calls read, from any goroutine.
 func (p *Page) Pool(store string, read func() coord.PoolStats) {
 	name := "coordinator_" + store + "_pool_"
 	p.Gauge(name+"acquired", "Connections in use.", func() float64 { return float64(read().Acquired) })

@@ -35,8 +35,7 @@ var processFamilies = []family{
 	{name: "process_start_time_seconds", kind: "gauge", help: "Start time of the process in Unix seconds."},
 }
 
-// Process adds the Go runtime, the process and the build to the page. It is to
-// be called before the number of the scheduler's processors is changed.
+// Process adds the Go runtime, the process and the build to the page. Call Process before GOMAXPROCS is changed.
 func (p *Page) Process(version, commit string) {
 	labels := label("version", version) + "," + label("commit", commit) + "," + label("go_version", runtime.Version())
 	p.add(family{"coordinator_build_info", "gauge", "Always 1. The labels describe the build.", func(w *writer) {
@@ -55,8 +54,8 @@ func (p *Page) Process(version, commit string) {
 	}
 }
 
-// readProcess returns the lines of process metrics by family. It is called once per
-// page. Metrics that the platform does not provide are missing.
+// readProcess returns the lines of process metrics by family, and reads the metrics only once per scrape.
+// Metrics that the platform does not provide are missing.
 func (w *writer) readProcess() map[string][]string {
 	if w.process != nil {
 		return w.process

@@ -1,15 +1,15 @@
 package metrics
 
-// Quota is how much of its quota a tenant uses.
+// Quota is a tenant's storage use and storage limit.
 type Quota struct {
 	Tenant        string
-	Stored, Limit int64 // in bytes
+	Stored, Limit int64 // Both values are in bytes.
 }
 
 // maxQuotas limits the tenants whose quotas are listed.
 const maxQuotas = maxTenants
 
-// Quotas adds the tenants that use most of their quotas. Read returns at most n.
+// Quotas adds the tenants that are closest to the storage quota. The function read returns at most n tenants.
 func (p *Page) Quotas(read func(n int) []Quota) {
 	each := func(name, help string, of func(Quota) int64) {
 		p.add(family{name, "gauge", help, func(w *writer) {

@@ -2,7 +2,7 @@ package metrics
 
 import "github.com/pairdb/coordinator/rpc/entry/rejections"
 
-// Rejections adds what a coordinator has rejected.
+// Rejections adds the counts of rejected requests, connections and unknown Redis commands.
 func (p *Page) Rejections(c *rejections.Counter) {
 	const rejected, unknown = "coordinator_rejections_total", "coordinator_redis_unknown_commands_total"
 	p.add(family{rejected, "counter", "Rejected requests and connections by protocol and reason.", func(w *writer) {

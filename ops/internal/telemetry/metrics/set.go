@@ -13,14 +13,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Limits for the number of label values that are not known beforehand.
+// The following constants limit how many distinct values a label may take.
 const (
 	maxMethods    = 64
 	maxNodes      = 1024
 	maxBackground = 64
 )
 
-// Set contains the metrics of a coordinator, including those of its process.
+// Set contains the metrics of a coordinator, including the process metrics.
 type Set struct {
 	Page
 
@@ -46,8 +46,8 @@ type Method struct {
 // codeCount is the number of gRPC status codes, including OK.
 const codeCount = int(codes.Unauthenticated) + 1
 
-// shownCodes are the documented codes, which are on the page from the start. The
-// others appear when they are first counted.
+// shownCodes are the documented status codes, which are on the page from the start. Any other code
+// appears when first counted.
 var shownCodes = [codeCount]bool{
 	codes.OK: true, codes.InvalidArgument: true, codes.NotFound: true, codes.AlreadyExists: true,
 	codes.FailedPrecondition: true, codes.Unavailable: true, codes.Unauthenticated: true,
@@ -227,11 +227,11 @@ func (s *Set) addMaintenance() {
 		func() float64 { return s.current().Maintenance.OldestDead.Seconds() })
 }
 
-// ReportStatus adds the status that read returns to the page: operations
-// in flight, and nodes. Read must be quick and safe for concurrent use.
+// ReportStatus sets the source of the metrics for operations in flight, storage nodes and maintenance.
+// The function read must be quick and safe for concurrent use.
 func (s *Set) ReportStatus(read func() coord.Status) { s.status.Store(&read) }
 
-// Method returns the counts of an RPC method by its name or full name
+// Method returns the counts of an RPC method, given the short name or the full name
 // ("/package.Service/Name"). Methods of the same name are counted together.
 func (s *Set) Method(name string) *Method {
 	return s.methods.get(name[strings.LastIndexByte(name, '/')+1:])

@@ -8,22 +8,21 @@ import (
 // faults are the codes of failures that the client did not cause.
 var faults = []codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Internal, codes.Unknown, codes.DataLoss}
 
-// Snapshot holds the figures of the console: totals since the start. Two
-// snapshots give rates.
+// Snapshot holds totals since the start of the process. The console computes rates from two snapshots.
 type Snapshot struct {
 	// BoundsSeconds are the upper bounds of all buckets except the last.
 	BoundsSeconds []float64
-	Reads, Writes Latencies // deletes and transactions are writes
-	Failed        uint64    // of them, for reasons that the client did not cause
+	Reads, Writes Latencies // Deletes and transactions count as writes.
+	Failed        uint64    // Failed counts the reads and writes that failed through no fault of the client.
 	Conflicts     uint64
 	Repairs       uint64
 	QuorumFailed  uint64
-	Replicas      []ReplicaTotals // by node
+	Replicas      []ReplicaTotals // Replicas is sorted by node id.
 }
 
-// Latencies counts requests by their duration.
+// Latencies counts requests by duration.
 type Latencies struct {
-	Buckets []uint64 // not cumulative; there is one more than bounds
+	Buckets []uint64 // The counts are not cumulative. The last bucket is above all bounds.
 }
 
 // ReplicaTotals counts the calls to one storage node.
@@ -39,7 +38,7 @@ func (l *Latencies) add(h *histogram) {
 	}
 }
 
-// Snapshot returns the current counts. It is safe for concurrent use and takes no lock.
+// Snapshot returns the current counts. The method is safe for concurrent use and takes no lock.
 func (s *Set) Snapshot() Snapshot {
 	empty := func() Latencies { return Latencies{make([]uint64, len(bounds)+1)} }
 	n := Snapshot{Reads: empty(), Writes: empty(), Conflicts: s.conflicts.Get(), Repairs: s.repairs.Get()}

@@ -3,13 +3,12 @@ package metrics
 // Spans counts the trace spans of a process.
 type Spans struct {
 	Exported uint64
-	Dropped  uint64 // because too many were waiting
-	Failed   uint64 // because the collector did not accept them
+	Dropped  uint64 // Dropped counts the spans lost to a full queue.
+	Failed   uint64 // Failed counts the spans that the collector did not accept.
 	Waiting  int64
 }
 
-// Spans adds the counts of spans to the page. Process is coordinator or
-// storage. Read is called as by Gauge.
+// Spans adds the span counts of the process "coordinator" or "storage". The rules of Gauge apply to read.
 func (p *Page) Spans(process string, read func() Spans) {
 	p.Counter(process+"_spans_exported_total", "Spans that the trace collector accepted.", func() uint64 { return read().Exported })
 	dropped := process + "_spans_dropped_total"

@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Node adds the ID of a storage node that starts now. If an address is used for
-// another node later, the greater value belongs to the current one.
+// Node adds the ID and the start time of a storage node. If another node later uses the same address,
+// the later start time identifies the current node.
 func (p *Page) Node(id string) {
 	started := float64(time.Now().Unix())
 	p.add(family{"storage_node_start_time_seconds", "gauge", "Start of the process in Unix seconds. The label is the node's ID.", func(w *writer) {
@@ -16,8 +16,7 @@ func (p *Page) Node(id string) {
 	}})
 }
 
-// Storage adds a storage node to the page. Read is called once for each page, from any
-// goroutine, and must be quick.
+// Storage adds a storage node's metrics. Each scrape calls read once, from any goroutine, so read must be quick.
 func (p *Page) Storage(read func() coord.NodeStats) {
 	each := func(name, kind, help string, write func(w *writer, name string, s coord.NodeStats)) {
 		p.add(family{name, kind, help, func(w *writer) { write(w, name, w.store(read)) }})
@@ -68,7 +67,7 @@ func (p *Page) Storage(read func() coord.NodeStats) {
 	counter("storage_block_cache_misses_total", "Blocks read from disk.", func(s coord.NodeStats) uint64 { return s.BlockCacheMisses })
 }
 
-// store reads the node once for a page.
+// store reads the node's statistics once per scrape.
 func (w *writer) store(read func() coord.NodeStats) coord.NodeStats {
 	if w.stored == nil {
 		s := read()

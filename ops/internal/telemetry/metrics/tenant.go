@@ -15,94 +15,90 @@ import (
 )
 
 const (
-	// maxTenants limits the tenants that are counted by name. The others are
-	// counted as "other".
+	// maxTenants limits the tenants that have separate metrics. The remaining tenants are counted as "other".
 	maxTenants = 100
 	// tenantRotation is the time between checks for tenants that became busy.
 	tenantRotation = time.Minute
-	// tenantIdle is how long a tenant without requests keeps its place when
-	// others need it.
+	// tenantIdle is the time without requests after which any other tenant may replace a tracked tenant.
 	tenantIdle = 10 * time.Minute
-	// One in tenantSample requests of tenants without a place is
-	// counted, for at most maxCandidates tenants between two rotations.
+	// To find busy tenants among the untracked, one in tenantSample requests is sampled, for at most
+	// maxCandidates tenants between two rotations.
 	tenantSample  = 16
 	maxCandidates = 1000
 )
 
-// Tenant counts the requests of one tenant. A tenant that loses its place and
-// gets one again starts at zero, as after a restart.
+// Tenant counts the requests of one tenant. A tenant that is replaced and later tracked again starts at zero.
 type Tenant struct {
-	read, written metrics.Counter // requests
-	failed        metrics.Counter // for reasons that the client did not cause
-	rejected      metrics.Counter // because of a limit
-	micros        metrics.Counter // total duration
+	read, written metrics.Counter // Both counters count requests.
+	failed        metrics.Counter // failed counts failures that the client did not cause.
+	rejected      metrics.Counter // rejected counts requests that exceeded a limit.
+	micros        metrics.Counter // micros is the total duration of the requests.
 
-	counted uint64    // requests at the last rotation
-	recent  uint64    // requests between the last two rotations
-	busyAt  time.Time // the last rotation that found new requests
+	counted uint64    // counted is the number of requests at the last rotation.
+	recent  uint64    // recent is the number of requests between the last two rotations.
+	busyAt  time.Time // busyAt is the time of the last rotation that found new requests.
 }
 
 func (t *Tenant) requests() uint64 { return t.read.Get() + t.written.Get() }
 
-// tenants counts requests by tenant. The counts are exact while there
-// are free places. After that, busy tenants replace the least busy ones.
+// tenants counts requests by tenant. The counts are exact for up to maxTenants tenants. Beyond that number,
+// a periodic rotation replaces the least busy tracked tenants by busier tenants.
 type tenants struct {
-	places atomic.Pointer[map[string]*Tenant]
-	other  Tenant
-	now    func() time.Time
+	tracked atomic.Pointer[map[string]*Tenant]
+	other   Tenant
+	now     func() time.Time
 
-	mu           sync.Mutex // guards the fields below, and changes of places
+	mu           sync.Mutex // mu guards candidates, and serializes changes of tracked.
 	candidates   map[string]uint64
-	nextRotation atomic.Int64 // Unix nanoseconds
+	nextRotation atomic.Int64 // nextRotation is in Unix nanoseconds.
 }
 
 func newTenants(now func() time.Time) *tenants {
 	t := &tenants{now: now, candidates: map[string]uint64{}}
-	t.places.Store(&map[string]*Tenant{})
+	t.tracked.Store(&map[string]*Tenant{})
 	t.nextRotation.Store(now().Add(tenantRotation).UnixNano())
 	return t
 }
 
-// get returns the counts for id. An id without a place may get one if it is
-// known to be a tenant.
+// get returns the counts for id, or the shared counts "other". Only an existing tenant can become tracked.
 func (t *tenants) get(id string, exists bool) *Tenant {
-	places := *t.places.Load()
-	if tenant, ok := places[id]; ok {
+	tracked := *t.tracked.Load()
+	if tenant, ok := tracked[id]; ok {
 		return tenant
 	}
 	if !exists {
 		return &t.other
 	}
-	if len(places) < maxTenants {
-		return t.place(id)
+	if len(tracked) < maxTenants {
+		return t.track(id)
 	}
 	if rand.Uint32N(tenantSample) == 0 && t.mu.TryLock() {
 		if _, known := t.candidates[id]; known || len(t.candidates) < maxCandidates {
-			t.candidates[strings.Clone(id)]++ // id may point into a request's buffer
+			t.candidates[strings.Clone(id)]++ // id may point into a request's buffer.
 		}
 		t.mu.Unlock()
 	}
 	return &t.other
 }
 
-func (t *tenants) place(id string) *Tenant {
+func (t *tenants) track(id string) *Tenant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	places := *t.places.Load()
-	if tenant, ok := places[id]; ok {
+	tracked := *t.tracked.Load()
+	if tenant, ok := tracked[id]; ok {
 		return tenant
 	}
-	if len(places) >= maxTenants {
+	if len(tracked) >= maxTenants {
 		return &t.other
 	}
 	tenant := &Tenant{busyAt: t.now()}
-	grown := maps.Clone(places)
-	grown[strings.Clone(id)] = tenant // id may point into a request's buffer
-	t.places.Store(&grown)
+	grown := maps.Clone(tracked)
+	grown[strings.Clone(id)] = tenant // id may point into a request's buffer.
+	t.tracked.Store(&grown)
 	return tenant
 }
 
-// rotate gives places to tenants that became busy, if a rotation is due.
+// rotate starts tracking the tenants that became busy, if a rotation is due.
 func (t *tenants) rotate() {
 	now := t.now()
 	due := t.nextRotation.Load()
@@ -111,53 +107,53 @@ func (t *tenants) rotate() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	places := maps.Clone(*t.places.Load())
-	for _, tenant := range places {
+	tracked := maps.Clone(*t.tracked.Load())
+	for _, tenant := range tracked {
 		n := tenant.requests()
 		tenant.recent, tenant.counted = n-tenant.counted, n
 		if tenant.recent > 0 {
 			tenant.busyAt = now
 		}
 	}
-	// The least busy ones first, and the busiest candidates.
-	byRest := slices.SortedFunc(maps.Keys(places), func(a, b string) int {
-		return cmp.Or(cmp.Compare(places[a].recent, places[b].recent), cmp.Compare(a, b))
+	// Sort the tracked tenants from least to most busy, and the candidates from most to least busy.
+	quietest := slices.SortedFunc(maps.Keys(tracked), func(a, b string) int {
+		return cmp.Or(cmp.Compare(tracked[a].recent, tracked[b].recent), cmp.Compare(a, b))
 	})
-	byTraffic := slices.SortedFunc(maps.Keys(t.candidates), func(a, b string) int {
+	busiest := slices.SortedFunc(maps.Keys(t.candidates), func(a, b string) int {
 		return cmp.Or(cmp.Compare(t.candidates[b], t.candidates[a]), cmp.Compare(a, b))
 	})
-	for _, id := range byTraffic {
-		if len(places) >= maxTenants {
-			if len(byRest) == 0 {
+	for _, id := range busiest {
+		if len(tracked) >= maxTenants {
+			if len(quietest) == 0 {
 				break
 			}
-			rest := places[byRest[0]]
-			// Only if it is twice as busy, so that two similar tenants do not alternate.
-			idle := now.Sub(rest.busyAt) >= tenantIdle
-			if !idle && t.candidates[id]*tenantSample < 2*rest.recent+2*tenantSample {
+			victim := tracked[quietest[0]]
+			// A candidate must be twice as busy as an active tenant, so that two similar tenants do not alternate.
+			idle := now.Sub(victim.busyAt) >= tenantIdle
+			if !idle && t.candidates[id]*tenantSample < 2*victim.recent+2*tenantSample {
 				break
 			}
-			delete(places, byRest[0])
-			byRest = byRest[1:]
+			delete(tracked, quietest[0])
+			quietest = quietest[1:]
 		}
-		places[id] = &Tenant{busyAt: now}
+		tracked[id] = &Tenant{busyAt: now}
 	}
 	clear(t.candidates)
-	t.places.Store(&places)
+	t.tracked.Store(&tracked)
 }
 
-// each calls f with the tenants by id, and then with other.
+// each calls f for the tracked tenants in order of id, and then for "other".
 func (t *tenants) each(f func(id string, tenant *Tenant)) {
 	t.rotate()
-	places := *t.places.Load()
-	for _, id := range slices.Sorted(maps.Keys(places)) {
-		f(id, places[id])
+	tracked := *t.tracked.Load()
+	for _, id := range slices.Sorted(maps.Keys(tracked)) {
+		f(id, tracked[id])
 	}
 	f(other, &t.other)
 }
 
 // TenantRequest counts a read, write or delete. Only a successful request proves that
-// the tenant exists and can give it a place of its own.
+// the tenant exists, and so can make the tenant tracked by name.
 func (s *Set) TenantRequest(id string, write bool, c codes.Code, took time.Duration) {
 	t := s.tenants.get(id, c == codes.OK)
 	if write {
@@ -199,7 +195,7 @@ func (s *Set) addTenants() {
 	}})
 }
 
-// TenantTotals holds a tenant's counts since it got its place.
+// TenantTotals holds a tenant's counts since the tenant became tracked by name.
 type TenantTotals struct {
 	ID                              string
 	Reads, Writes, Failed, Rejected uint64

@@ -1,5 +1,6 @@
-// Package timeline converts the trace of an operation to the rows of a chart, for
-// the command line and the console.
+// Package timeline converts the trace of an operation to the rows of a chart, for the command line and the console.
+//
+// The command "go test ./ops/cli" tests this package.
 package timeline
 
 import (
@@ -11,19 +12,18 @@ import (
 
 // Row is one row of the chart: a step with a beginning and an end, or an event.
 type Row struct {
-	Node, What string // Node is empty for steps of the coordinator
-	From, To   int64  // microseconds since the start of the operation
-	Open       bool   // the step had not ended; To is the end of the trace
+	Node, What string // Node is empty for steps of the coordinator.
+	From, To   int64  // Both times are microseconds since the start of the operation.
+	Open       bool   // Open is set if the step had not ended. To is then the end of the trace.
 	Hedge      bool
 	Failed     bool
-	Skipped    bool // the step never started, because the node was known to be down
+	Skipped    bool // Skipped is set if the step never started, because the node was known to be down.
 	Note       string
 }
 
-// Rows returns the steps in the order of their beginnings, and
-// the time of the last event in microseconds.
+// Rows returns the steps in order of start time, and the time of the last event in microseconds.
 func Rows(t *pb.Trace) (rows []Row, end int64) {
-	begun := map[string]int{} // index of the row that a key waits for
+	begun := map[string]int{} // begun maps each unfinished call to the index of the call's row.
 	for _, s := range t.GetSteps() {
 		end = max(end, s.GetAtUs())
 		switch s.GetKind() {
@@ -64,7 +64,7 @@ func Rows(t *pb.Trace) (rows []Row, end int64) {
 	return rows, end
 }
 
-// whatOf returns the names of an operation's phases.
+// whatOf maps the phases of an operation to the labels in the chart.
 var whatOf = map[string]string{
 	"clocks": "ask version", "send": "write", "read": "read", "fetch": "fetch value", "repair": "repair",
 }
@@ -72,7 +72,7 @@ var whatOf = map[string]string{
 func endRow(rows []Row, begun map[string]int, key string, s *pb.TraceStep) {
 	i, ok := begun[key]
 	if !ok {
-		return // its beginning was not recorded
+		return // The start of the step was not recorded.
 	}
 	r := &rows[i]
 	r.To, r.Open = s.GetAtUs(), false

@@ -13,8 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Call creates the span of an operation that a coordinator sent to this
-// storage node as part of a trace.
+// Call creates the span of an operation that a coordinator sent to this storage node as part of a trace.
 func (t *Tracing) Call(call *coord.Call, began time.Time, err error) {
 	var id trace.TraceID
 	binary.BigEndian.PutUint64(id[:8], call.Trace.High)

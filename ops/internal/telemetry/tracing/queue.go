@@ -20,14 +20,14 @@ const (
 
 // Stats counts the spans of a process.
 type Stats struct {
-	Exported uint64 // accepted by the collector
-	Dropped  uint64 // because too many were waiting
-	Failed   uint64 // not accepted by the collector
+	Exported uint64 // Exported counts the spans that the collector accepted.
+	Dropped  uint64 // Dropped counts the spans lost to a full queue.
+	Failed   uint64 // Failed counts the spans that the collector did not accept.
 	Waiting  int64
 }
 
-// queue passes spans to the library's queue and counts them, which the library does not.
-// It limits the waiting spans itself, so the library never drops one.
+// queue wraps OpenTelemetry's batch processor to count exported and lost spans. The wrapper limits the
+// waiting spans, so that the batch processor never drops a span uncounted.
 type queue struct {
 	sdktrace.SpanProcessor
 	most int64
@@ -47,7 +47,7 @@ func newQueue(exporter sdktrace.SpanExporter, o Options) *queue {
 
 var errQueueFull = errors.New("too many spans are waiting")
 
-// OnEnd queues a finished span. It never waits.
+// OnEnd queues a finished span without blocking.
 func (q *queue) OnEnd(s sdktrace.ReadOnlySpan) {
 	if !s.SpanContext().IsSampled() {
 		return
@@ -61,7 +61,7 @@ func (q *queue) OnEnd(s sdktrace.ReadOnlySpan) {
 	q.SpanProcessor.OnEnd(s)
 }
 
-// lost logs a warning, but not for each span.
+// lost warns about lost spans, at most once per warnEvery.
 func (q *queue) lost(err error) {
 	now := time.Now().UnixNano()
 	last := q.warned.Load()
@@ -75,14 +75,13 @@ func (q *queue) stats() Stats {
 	return Stats{Exported: q.exported.Load(), Dropped: q.dropped.Load(), Failed: q.failed.Load(), Waiting: q.waiting.Load()}
 }
 
-// counted is the exporter of a queue.
+// counted is a span exporter that updates the counters of a queue.
 type counted struct {
 	sdktrace.SpanExporter
 	queue *queue
 }
 
-// ExportSpans sends spans. It hides errors from the library, because the library's
-// error handler is global.
+// ExportSpans sends spans. Errors are counted and not returned, because OpenTelemetry's error handler is global.
 func (c *counted) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	err := c.SpanExporter.ExportSpans(ctx, spans)
 	n := len(spans)

@@ -18,7 +18,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Names of attributes that the semantic conventions do not define.
+// The following span attributes are specific to PairDB, and not part of the semantic conventions.
 const (
 	tenantKey   = attribute.Key("pairdb.tenant.id")
 	keyKey      = attribute.Key("pairdb.key")
@@ -31,8 +31,7 @@ const (
 	leftOutKey  = attribute.Key("pairdb.steps_left_out")
 )
 
-// Request starts recording a request for one key, whose RPC is in ctx. It returns
-// nil if the RPC is not sampled.
+// Request starts recording a request for one key, whose RPC is in ctx. The result is nil if the RPC is not sampled.
 func (t *Tracing) Request(ctx context.Context, tenant, key string, level coord.Level) *coord.Trace {
 	span := trace.SpanFromContext(ctx)
 	if !span.IsRecording() {
@@ -49,17 +48,16 @@ func (t *Tracing) Failed(ctx context.Context, reason string) {
 	}
 }
 
-// Operation starts the span of one of several operations of the RPC in ctx.
-// Parent is the W3C traceparent that the client sent for it. If it is
-// empty, the RPC's span is the parent. Without such a span the operation
-// may start a new trace. Both results are nil if the operation is not sampled.
+// Operation starts the span of one operation in a batch or pipeline, whose RPC is in ctx. The argument parent is
+// the W3C traceparent that the client sent for the operation. If parent is empty, the RPC's span is the parent.
+// Without such a span the operation may start a new trace. Both results are nil if the operation is not sampled.
 func (t *Tracing) Operation(ctx context.Context, parent, method, tenant, key string, level coord.Level) (*coord.Trace, func(entry.Code, string)) {
 	kind, outer := trace.SpanKindInternal, trace.SpanContextFromContext(ctx)
 	switch {
 	case parent != "":
 		kind = trace.SpanKindServer
 		outer = trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), traceparent(parent)))
-	case outer.IsRemote(): // from the client that opened the stream; it applies to all its operations
+	case outer.IsRemote(): // The span of the client that opened the stream would otherwise adopt every operation.
 		outer = trace.SpanContext{}
 	}
 	if outer.IsValid() {
@@ -116,17 +114,17 @@ func (p traceparent) Get(name string) string {
 	return ""
 }
 
-// Set does nothing. It completes the interface propagation.TextMapCarrier.
+// Set does nothing, and exists only to implement propagation.TextMapCarrier.
 func (traceparent) Set(string, string) {}
 
 // Keys returns the names that Get knows.
 func (traceparent) Keys() []string { return []string{"traceparent"} }
 
-// follow returns a recording for the steps of a span. Their spans are created when
-// everything has ended, so the operation only pays for the recording.
+// follow returns a recording for the steps of an operation under the span parent. The steps become spans
+// only after the operation has ended, so the operation only pays for the recording.
 func (t *Tracing) follow(parent trace.SpanContext, tenant string) *coord.Trace {
 	id, span := parent.TraceID(), parent.SpanID()
-	tenant = strings.Clone(tenant) // it may point into a request's buffer
+	tenant = strings.Clone(tenant) // tenant may point into a request's buffer.
 	return &coord.Trace{
 		Context: coord.TraceContext{
 			High: binary.BigEndian.Uint64(id[:8]), Low: binary.BigEndian.Uint64(id[8:]), Span: binary.BigEndian.Uint64(span[:]),
@@ -157,7 +155,7 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 		s := &steps[i]
 		switch s.Kind {
 		case coord.TraceSend:
-			// Steps that were not recorded end with the recording.
+			// A call without a recorded reply ends with the last recorded step.
 			end, reply := steps[len(steps)-1].At, (*coord.TraceStep)(nil)
 			for j := i + 1; j < len(steps) && reply == nil; j++ {
 				if steps[j].Kind == coord.TraceReply && steps[j].Span == s.Span {
@@ -193,7 +191,7 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 	}
 }
 
-// errorType returns the kind of a call's error. There are only a few kinds.
+// errorType maps a call's error to one of a few fixed values for the attribute error.type.
 func errorType(err error) string {
 	for _, kind := range []struct {
 		err  error

@@ -10,9 +10,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// isRequest reports whether an RPC gets a span. Health checks and reflection do
-// not. Streams of operations do not either: they last for minutes or longer, and
-// their operations have spans of their own.
+// isRequest reports whether an RPC gets a span. Health checks, reflection and streams of operations get no span.
+// A stream lasts for minutes or longer, and each operation on a stream gets a separate span.
 func isRequest(method string) bool {
 	return !strings.HasPrefix(method, "/grpc.") && !strings.HasSuffix(method, "/Pipeline") && !strings.HasSuffix(method, "/Exchange")
 }
@@ -55,7 +54,7 @@ func (ids) NewSpanID(ctx context.Context, _ trace.TraceID) (span trace.SpanID) {
 	if given, ok := ctx.Value(presetSpan{}).(uint64); ok {
 		return spanID(given)
 	}
-	return spanID(rand.Uint64() | 1) // never 0
+	return spanID(rand.Uint64() | 1) // A span id must not be 0.
 }
 
 func spanID(n uint64) (id trace.SpanID) {

@@ -1,11 +1,9 @@
-// Package tracing records requests as OpenTelemetry spans and sends them to a
-// collector: each RPC, each operation of batches and pipelines, each call to
-// a storage node, and the node's part. It changes no global state.
+// Package tracing records requests as OpenTelemetry spans and sends the spans to a collector. There is a span
+// for each RPC, each operation of a batch or pipeline, each call to a storage node, and the node's work on
+// the call. The package changes no global state.
 //
-// Spans contain the tenant. They contain the key only if configured: keys may contain
-// personal data, and traces are read by more people, kept longer and stored in
-// other places, where deleting a key does not remove it. Values are
-// never recorded.
+// Spans contain the tenant, but the key only if configured. Keys may contain personal data, and traces are read
+// by more people, kept longer, and not erased when a key is deleted. Values are never recorded.
 package tracing
 
 import (
@@ -27,47 +25,43 @@ import (
 
 // Options configure Tracing.
 type Options struct {
-	Service  string // the name of the service, unless OTEL_SERVICE_NAME is set
-	Instance string // the node's id
-	Version  string // of the program
+	Service  string // Service is the service name, unless OTEL_SERVICE_NAME is set.
+	Instance string // Instance is the node's id.
+	Version  string // Version is the program's release.
 
 	// Endpoint is the HOST:PORT of a collector that accepts OTLP over gRPC.
 	Endpoint string
-	// TLS secures the connection to it; nil means no TLS.
+	// TLS secures the connection to the collector; nil means no TLS.
 	TLS credentials.TransportCredentials
-	// Headers are sent with each message. If there are none, those of the
-	// environment variable OTEL_EXPORTER_OTLP_HEADERS are used.
+	// Headers are sent with each message. If Headers is empty, $OTEL_EXPORTER_OTLP_HEADERS is used.
 	Headers map[string]string
 	// Timeout is the maximum time for the collector to accept a message.
 	Timeout time.Duration
-	// QueueSize limits the spans that wait for the collector. Others are
-	// dropped.
+	// QueueSize limits the spans that wait for the collector. Further spans are dropped.
 	QueueSize int
 
-	// SampleRatio is the share of requests that are recorded, among those that
-	// have no trace context. For others, the trace context decides.
+	// SampleRatio is the share of requests without a trace context that are recorded. A request with a
+	// trace context follows the context's sampling decision.
 	SampleRatio float64
-	// Keys adds the keys of requests to their spans.
+	// Keys adds each request's key to the span.
 	Keys bool
 
-	// Warn is called at most once an hour when spans are lost. It may be nil.
+	// Warn, if not nil, is called at most once an hour when spans are lost.
 	Warn func(message string, err error)
 }
 
-// Tracing creates and sends spans without delaying requests. Its
-// methods are safe for concurrent use.
+// Tracing creates and sends spans without delaying requests, and is safe for concurrent use.
 type Tracing struct {
 	options Options
 	queue   *queue
-	rpcs    *sdktrace.TracerProvider // samples RPCs
-	tracer  trace.Tracer             // creates spans whose sampling is decided
+	rpcs    *sdktrace.TracerProvider // rpcs creates the spans of RPCs, with sampling.
+	tracer  trace.Tracer             // tracer creates spans that are already known to be sampled.
 }
 
 // scope is the instrumentation scope of all spans.
 const scope = "github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 
-// Open starts tracing. It does not wait for the collector, which may be
-// unavailable.
+// Open starts tracing without waiting for the collector, which may be unavailable.
 func Open(o Options) (*Tracing, error) {
 	settings := []otlptracegrpc.Option{otlptracegrpc.WithEndpoint(o.Endpoint), otlptracegrpc.WithTimeout(o.Timeout)}
 	if o.TLS == nil {
@@ -78,7 +72,7 @@ func Open(o Options) (*Tracing, error) {
 	if len(o.Headers) > 0 {
 		settings = append(settings, otlptracegrpc.WithHeaders(o.Headers))
 	}
-	ctx := context.Background() // nothing blocks
+	ctx := context.Background() // No call below blocks.
 	exporter, err := otlptracegrpc.New(ctx, settings...)
 	if err != nil {
 		return nil, fmt.Errorf("open the OTLP exporter to %s: %w", o.Endpoint, err)
@@ -117,8 +111,8 @@ func (t *Tracing) Stats() Stats { return t.queue.stats() }
 // Handler returns the stats handler for a gRPC server.
 func (t *Tracing) Handler() stats.Handler { return otelgrpc.NewServerHandler(t.settings()...) }
 
-// ClientHandler returns the stats handler for gRPC clients of this process. Their RPCs join
-// a trace, but do not start one.
+// ClientHandler returns the stats handler for gRPC clients of this process. Outgoing RPCs join
+// an existing trace, but never start a trace.
 func (t *Tracing) ClientHandler() stats.Handler { return otelgrpc.NewClientHandler(t.settings()...) }
 
 func (t *Tracing) settings() []otelgrpc.Option {
