@@ -303,7 +303,7 @@ func (c *Client) attempt(ctx context.Context, call *call, index uint32) *Error {
 	} else if err = cn.do(ctx, call); err == errOmitted {
 		err = cn.invoke(ctx, call)
 	}
-	cn.standing.observe(call.probe(), err)
+	cn.avoidance.observe(call.probe(), err)
 	return err
 }
 
@@ -322,7 +322,7 @@ func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Er
 	for i := range n {
 		switch cn := conns[(first+i)%n]; {
 		case cn.down.Load() != nil:
-		case !cn.standing.avoided():
+		case !cn.avoidance.avoided():
 			return cn, nil
 		case avoided == nil:
 			avoided = cn

@@ -88,9 +88,9 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 		if err != nil {
 			return timedOut(call.mutates(), false, err)
 		}
-		if cn.standing.avoided() {
+		if cn.avoidance.avoided() {
 			cn.capacity.Release(weight)
-			return left(call.mutates(), false)
+			return avoidedError(call.mutates(), false)
 		}
 	}
 	defer cn.capacity.Release(weight)

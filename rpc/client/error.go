@@ -269,8 +269,8 @@ func lost(mutation, begun bool, message string) *Error {
 	return e
 }
 
-// left returns the error of an operation that has stopped waiting for an avoided coordinator.
-func left(mutation, sent bool) *Error { return lost(mutation, sent, errAvoided.Error()) }
+// avoidedError returns the error of an operation that has stopped waiting for an avoided coordinator.
+func avoidedError(mutation, sent bool) *Error { return lost(mutation, sent, errAvoided.Error()) }
 
 // isolated reports whether the coordinator could not reach a quorum or the metadata store. Another coordinator may.
 func (e *Error) isolated() bool {

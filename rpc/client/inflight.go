@@ -20,7 +20,7 @@ const expiryInterval = 20 * time.Millisecond
 type inFlight struct {
 	down atomic.Pointer[Error] // down is the error of the last stream, and nil once a new stream is open.
 
-	standing standing
+	avoidance avoidance
 
 	// encoding is held while the values of calls are encoded. Whoever takes a sent call from the table must
 	// call awaitEncoding before finishing the call, because the caller may then change the value.
@@ -35,7 +35,7 @@ type inFlight struct {
 }
 
 func (f *inFlight) init(m *monitor) {
-	f.standing.monitor = m
+	f.avoidance.monitor = m
 	f.timer = time.AfterFunc(math.MaxInt64, f.expire)
 	f.timer.Stop()
 }
@@ -141,9 +141,9 @@ func (f *inFlight) expire() {
 	f.mu.Lock()
 	late, never := f.table.TakeExpired(now)
 	var leaving, unsent []*call
-	if f.standing.monitor.enabled.Load() {
+	if f.avoidance.monitor.enabled.Load() {
 		leaving, unsent = f.table.TakeIf(func(c *call, sent bool) bool {
-			return f.standing.leaves(c.probe(), c.began, now, !sent || c.movable())
+			return f.avoidance.leaves(c.probe(), c.began, now, !sent || c.movable())
 		})
 	}
 	f.expiring = !f.closed && f.table.Len() > 0
@@ -155,13 +155,13 @@ func (f *inFlight) expire() {
 		call.finish(timedOut(call.mutates(), false, context.DeadlineExceeded))
 	}
 	for _, call := range unsent {
-		call.finish(left(call.mutates(), false))
+		call.finish(avoidedError(call.mutates(), false))
 	}
 	if len(late)+len(leaving) > 0 {
 		f.awaitEncoding()
 	}
 	for _, call := range leaving {
-		call.finish(left(call.mutates(), true))
+		call.finish(avoidedError(call.mutates(), true))
 	}
 	for _, call := range late {
 		call.finish(timedOut(call.mutates(), true, context.DeadlineExceeded))

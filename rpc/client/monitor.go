@@ -110,7 +110,7 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 	}
 	for i, cn := range conns {
 		avoid := anyServed && results[i] == stalled
-		cn.standing.setAvoided(avoid)
+		cn.avoidance.setAvoided(avoid)
 		avoided = avoided || avoid
 	}
 	return avoided

@@ -38,7 +38,7 @@ var sizeLimits = []grpc.CallOption{grpc.MaxCallRecvMsgSize(maxMessage), grpc.Max
 func (f *failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
 	p, reads := probeOf(request), onlyReads(method)
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
-		guarded, done := cn.standing.guard(ctx, p, true)
+		guarded, done := cn.avoidance.guard(ctx, p, true)
 		defer done()
 		limit := ctx // A write keeps waiting for an avoided coordinator, which may yet report not_applied.
 		if reads {
@@ -47,7 +47,7 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 		var to peer.Peer
 		err = expectingConn{cn.cc}.Invoke(limit, method, request, response, slices.Concat(sizeLimits, options, []grpc.CallOption{grpc.Peer(&to)})...)
 		if status.Code(err) == codes.Canceled && context.Cause(limit) == errAvoided {
-			err = left(false, true).GRPCStatus().Err()
+			err = avoidedError(false, true).GRPCStatus().Err()
 		}
 		return to.Addr != nil, err != nil && (reads || callError(err, true).Outcome == NotApplied), err
 	})
@@ -95,16 +95,16 @@ func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, rep
 // connect waits for the result of a connection attempt, so that an RPC can leave a silent coordinator
 // before being sent. The only error is that the monitor has begun to avoid the conn.
 func (cn *conn) connect(ctx context.Context, p probe) error {
-	if !cn.standing.monitor.enabled.Load() {
+	if !cn.avoidance.monitor.enabled.Load() {
 		return nil
 	}
-	ctx, done := cn.standing.guard(ctx, p, true)
+	ctx, done := cn.avoidance.guard(ctx, p, true)
 	defer done()
 	for state := cn.cc.GetState(); state == connectivity.Idle || state == connectivity.Connecting; state = cn.cc.GetState() {
 		cn.cc.Connect()
 		if !cn.cc.WaitForStateChange(ctx, state) {
 			if context.Cause(ctx) == errAvoided {
-				return left(false, false).GRPCStatus().Err()
+				return avoidedError(false, false).GRPCStatus().Err()
 			}
 			break
 		}

@@ -19,7 +19,7 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
 	defer context.AfterFunc(cn.ctx, cancel)()
-	ctx, done := cn.standing.guard(ctx, c.probe(), c.movable())
+	ctx, done := cn.avoidance.guard(ctx, c.probe(), c.movable())
 	defer done()
 	var to peer.Peer
 	err := cn.rpc(ctx, c, append(slices.Clone(callOptions), grpc.Peer(&to)))
@@ -31,7 +31,7 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	}
 	failed := callError(err, c.mutates())
 	if failed.Code == codes.Canceled && context.Cause(ctx) == errAvoided {
-		return left(c.mutates(), to.Addr != nil && failed.Outcome != NotApplied)
+		return avoidedError(c.mutates(), to.Addr != nil && failed.Outcome != NotApplied)
 	}
 	if to.Addr == nil { // The RPC never got a connection.
 		failed.unsent = true

@@ -86,7 +86,7 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 				err = closed(false, true)
 			case ctx.Err() != nil:
 				err = timedOut(false, true, ctx.Err())
-			case begun && err.passing():
+			case begun && err.resumable():
 				redial.Pause(ctx, time.Since(opened))
 				continue
 			}
@@ -96,8 +96,8 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 	}
 }
 
-// passing reports whether a watch survives an error: another connection may work.
-func (e *Error) passing() bool {
+// resumable reports whether a watch survives an error: another connection may work.
+func (e *Error) resumable() bool {
 	switch e.Code {
 	case codes.DeadlineExceeded:
 		return true

@@ -23,16 +23,16 @@ var errAvoided = errors.New("the coordinator is silent or has no quorum, and ano
 
 // avoidance records whether the monitor avoids one conn. The type also reports slow calls to the monitor,
 // and decides when a call stops waiting for an avoided conn. All methods are safe for concurrent use.
-type standing struct {
+type avoidance struct {
 	monitor *monitor
 	// quietSince is nil unless the conn is avoided. The time is when the avoidance began, or when the conn
 	// last served a call. So calls keep waiting for a coordinator that is only busy.
 	quietSince atomic.Pointer[time.Time]
 }
 
-func (s *standing) avoided() bool { return s.quietSince.Load() != nil }
+func (s *avoidance) avoided() bool { return s.quietSince.Load() != nil }
 
-func (s *standing) setAvoided(avoided bool) {
+func (s *avoidance) setAvoided(avoided bool) {
 	if avoided {
 		s.quietSince.CompareAndSwap(nil, new(time.Now()))
 	} else {
@@ -41,7 +41,7 @@ func (s *standing) setAvoided(avoided bool) {
 }
 
 // observe records how a call has ended.
-func (s *standing) observe(p probe, err *Error) {
+func (s *avoidance) observe(p probe, err *Error) {
 	switch quiet := s.quietSince.Load(); {
 	case quiet != nil && (err == nil || err == errNotFound):
 		s.quietSince.CompareAndSwap(quiet, new(time.Now()))
@@ -51,7 +51,7 @@ func (s *standing) observe(p probe, err *Error) {
 }
 
 // leaves reports whether a call should stop waiting for this conn. Each call in flight is checked periodically.
-func (s *standing) leaves(p probe, began, now time.Time, repeatable bool) bool {
+func (s *avoidance) leaves(p probe, began, now time.Time, repeatable bool) bool {
 	quiet := s.quietSince.Load()
 	if quiet == nil {
 		if now.Sub(began) >= slowAfter {
@@ -65,7 +65,7 @@ func (s *standing) leaves(p probe, began, now time.Time, repeatable bool) bool {
 
 // guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should
 // stop waiting for the conn. The caller must call the returned function after the RPC.
-func (s *standing) guard(ctx context.Context, p probe, repeatable bool) (context.Context, func()) {
+func (s *avoidance) guard(ctx context.Context, p probe, repeatable bool) (context.Context, func()) {
 	if !s.monitor.enabled.Load() {
 		return ctx, func() {}
 	}
