@@ -63,7 +63,7 @@ func (e *cached) weight() int { return cachedWeight + len(e.key) + len(e.value) 
 
 // Cache returns a Cache, which fills in the background. The caller must close the Cache.
 func (c *Client) Cache(opts CacheOptions) *Cache {
-	opts.Tenant = either(opts.Tenant, c.opts.Tenant)
+	opts.Tenant = cmp.Or(opts.Tenant, c.opts.Tenant)
 	opts.MaxAge, opts.MaxBytes = cmp.Or(opts.MaxAge, 30*time.Second), cmp.Or(opts.MaxBytes, 64<<20)
 	cache := &Cache{client: c, opts: opts, entries: map[string]*list.Element{}, reads: map[string]*cached{}}
 	ctx, cancel := context.WithCancel(c.ctx)
@@ -222,7 +222,7 @@ func (c *Cache) wrote(key, version string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.reads, key)
-	e := &cached{key: clone(key), version: changeOf(version), written: true, unversioned: version == ""}
+	e := &cached{key: strings.Clone(key), version: changeOf(version), written: true, unversioned: version == ""}
 	if at := c.entries[key]; at != nil && version != "" && !older(at.Value.(*cached).version, e.version) {
 		return // The watch has already reported this write or a later change.
 	}

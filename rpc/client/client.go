@@ -1,12 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -183,7 +183,7 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 	if req.Delete {
 		kind = coordinatorpb.PipelineOperation_KIND_DELETE
 	}
-	call := c.take(kind, either(req.Tenant, c.opts.Tenant), req.Key, Level(either(string(req.Level), string(c.opts.Level))))
+	call := c.take(kind, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, cmp.Or(req.Level, c.opts.Level))
 	if !req.Delete {
 		call.value = req.Value
 	}
@@ -222,20 +222,12 @@ type ReadResult struct {
 
 // Read is like Get, with all options and the full response.
 func (c *Client) Read(ctx context.Context, req ReadRequest) (ReadResult, error) {
-	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, either(req.Tenant, c.opts.Tenant), req.Key,
-		Level(either(string(req.Level), string(c.opts.Level))))
+	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, cmp.Or(req.Level, c.opts.Level))
 	call.full, call.raw = true, req.Raw
 	err := c.do(ctx, call)
 	result := call.found
 	c.release(call)
 	return result, asError(err)
-}
-
-func either(first, second string) string {
-	if first != "" {
-		return first
-	}
-	return second
 }
 
 // asError returns nil, and not an interface with a nil pointer, if e is nil.
@@ -342,5 +334,3 @@ func newIdempotencyKey() string {
 	rand.Read(id[:])
 	return hex.EncodeToString(id[:])
 }
-
-func clone(s string) string { return strings.Clone(s) }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -94,7 +95,7 @@ type StepResult struct {
 // Commit runs a transaction atomically: either all steps take effect at one moment, or no step does.
 // If the outcome is in doubt, Commit retries only if the request has an idempotency key.
 func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResult, error) {
-	rpc := commitCall{request: &coordinatorpb.TransactRequest{TenantId: either(req.Tenant, c.opts.Tenant), IdempotencyKey: req.IdempotencyKey}}
+	rpc := commitCall{request: &coordinatorpb.TransactRequest{TenantId: cmp.Or(req.Tenant, c.opts.Tenant), IdempotencyKey: req.IdempotencyKey}}
 	kind := coordinatorpb.PipelineOperation_KIND_READ
 	if slices.ContainsFunc(slices.Concat(req.Then, req.Otherwise), func(s Step) bool { return s.Kind != StepRead }) {
 		kind = coordinatorpb.PipelineOperation_KIND_UNSPECIFIED

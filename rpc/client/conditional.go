@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -139,7 +140,7 @@ type IncrementRequest struct {
 // Increment adds to a number and returns the result. If the outcome is in doubt,
 // Increment tries again only with an idempotency key.
 func (c *Client) Increment(ctx context.Context, req IncrementRequest) (int64, error) {
-	call := c.take(coordinatorpb.PipelineOperation_KIND_INCREMENT, either(req.Tenant, c.opts.Tenant), req.Key, "")
+	call := c.take(coordinatorpb.PipelineOperation_KIND_INCREMENT, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, "")
 	call.increment, call.ttl, call.idempotencyKey = &req, req.TTL, req.IdempotencyKey
 	err := c.do(ctx, call)
 	number := call.number

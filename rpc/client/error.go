@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -118,7 +119,7 @@ func currentOf(m *coordinatorpb.CurrentValue) *Current {
 	if m == nil {
 		return nil
 	}
-	c := &Current{Absent: m.Absent, Omitted: m.ValueOmitted, Version: clone(m.Version), Type: clone(m.Type)}
+	c := &Current{Absent: m.Absent, Omitted: m.ValueOmitted, Version: strings.Clone(m.Version), Type: strings.Clone(m.Type)}
 	if !c.Absent && !c.Omitted {
 		c.Value = append([]byte{}, m.Value...)
 	}
@@ -198,11 +199,11 @@ func operationError(s *coordinatorpb.OperationStatus) *Error {
 	}
 	return &Error{
 		Code:       codes.Code(s.Code),
-		Reason:     clone(s.Reason),
-		Message:    clone(s.Message),
+		Reason:     strings.Clone(s.Reason),
+		Message:    strings.Clone(s.Message),
 		Outcome:    outcomeOf(s.Outcome),
 		RetryDelay: time.Duration(s.RetryDelayMs) * time.Millisecond,
-		RequestID:  clone(s.RequestId),
+		RequestID:  strings.Clone(s.RequestId),
 		Current:    currentOf(s.Current),
 	}
 }

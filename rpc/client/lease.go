@@ -66,8 +66,8 @@ func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 		return nil, invalid(true, fmt.Sprintf("Margin is %v, want at least 0 and less than TTL, %v", req.Margin, ttl))
 	}
 	l := &Lease{
-		client: c, tenant: either(req.Tenant, c.opts.Tenant), name: req.Name, ended: make(chan struct{}), usable: ttl - req.Margin,
-		call: leaseCall{holder: either(req.Holder, newIdempotencyKey()), ttl: ttl},
+		client: c, tenant: cmp.Or(req.Tenant, c.opts.Tenant), name: req.Name, ended: make(chan struct{}), usable: ttl - req.Margin,
+		call: leaseCall{holder: cmp.Or(req.Holder, newIdempotencyKey()), ttl: ttl},
 	}
 	acquired, err := l.acquire(ctx, &req)
 	if err != nil {

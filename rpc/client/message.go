@@ -3,6 +3,7 @@ package client
 import (
 	"math"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -93,11 +94,11 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 		if c.mutates() {
 			c.written = WriteResult{
 				Clock: clock, Replicas: int(a.ReplicaCount), Level: Level(known.Copy(a.Consistency)), Duplicate: a.IsDuplicate,
-				Version: clone(a.Version),
+				Version: strings.Clone(a.Version),
 			}
 		} else {
 			c.found.Clock, c.found.UpdatedAt = clock, time.UnixMilli(a.UpdatedAt)
-			c.found.Version, c.found.Type, c.found.ExpiresAt = clone(a.Version), clone(a.Type), expiry(a.ExpiresAtMs)
+			c.found.Version, c.found.Type, c.found.ExpiresAt = strings.Clone(a.Version), strings.Clone(a.Type), expiry(a.ExpiresAtMs)
 		}
 	}
 	if c.increment != nil {

@@ -55,9 +55,7 @@ type Options struct {
 }
 
 func (o Options) complete() (Options, error) {
-	if o.Tenant == "" {
-		o.Tenant = "default"
-	}
+	o.Tenant = cmp.Or(o.Tenant, "default")
 	o.Timeout = cmp.Or(o.Timeout, 15*time.Second)
 	o.MaxBytes = cmp.Or(o.MaxBytes, 8<<20)
 	if min(o.Timeout, time.Duration(min(o.MaxAttempts, o.MaxBytes, o.Connections))) < 0 {

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -79,8 +80,8 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 func (c *call) wrote(r *coordinatorpb.WriteKeyValueResponse) {
 	if c.full {
 		c.written = WriteResult{
-			Clock: clockOf(r.VectorClock, new(stream.Strings)), Replicas: int(r.ReplicaCount), Level: Level(clone(r.Consistency)),
-			Duplicate: r.IsDuplicate, Version: clone(r.Version),
+			Clock: clockOf(r.VectorClock, new(stream.Strings)), Replicas: int(r.ReplicaCount), Level: Level(strings.Clone(r.Consistency)),
+			Duplicate: r.IsDuplicate, Version: strings.Clone(r.Version),
 		}
 	}
 }

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"iter"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -64,7 +66,7 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 		defer cancel()
 		defer context.AfterFunc(c.ctx, cancel)()
 		w := watchCall{request: &coordinatorpb.WatchKeysRequest{
-			TenantId: either(req.Tenant, c.opts.Tenant), Prefix: req.Prefix, IncludeValues: req.Values, FromNow: req.FromNow, ResumeToken: req.Token,
+			TenantId: cmp.Or(req.Tenant, c.opts.Tenant), Prefix: req.Prefix, IncludeValues: req.Values, FromNow: req.FromNow, ResumeToken: req.Token,
 		}}
 		redial := stream.NewRedial(reopenMin, reopenMax)
 		for begun := false; ; {
@@ -143,7 +145,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 	w.first = nil
 	for {
 		update = WatchUpdate{
-			Changes: changesOf(m, w.request.IncludeValues), Token: clone(m.ResumeToken),
+			Changes: changesOf(m, w.request.IncludeValues), Token: strings.Clone(m.ResumeToken),
 			Resync: m.Resync, Reset: m.Resync && !update.Resync,
 		}
 		// Without a token, an interrupted resync begins again.
@@ -164,7 +166,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 func changesOf(m *coordinatorpb.WatchKeysResponse, values bool) []Change {
 	changes := make([]Change, len(m.Changes))
 	for i, k := range m.Changes {
-		c := Change{Key: clone(k.Key), Type: clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted, Version: clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs)}
+		c := Change{Key: strings.Clone(k.Key), Type: strings.Clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted, Version: strings.Clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs)}
 		if values && !k.Deleted && !k.ValueOmitted {
 			c.Value = append([]byte{}, k.Value...)
 		}

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -47,11 +48,7 @@ func (w *Watcher) Add(what string, source Reloader) {
 
 // Run checks the files until ctx ends. A signal on now reloads all files immediately, changed or not.
 func (w *Watcher) Run(ctx context.Context, now <-chan os.Signal) {
-	interval := w.Interval
-	if interval == 0 {
-		interval = defaultInterval
-	}
-	ticker := time.NewTicker(interval)
+	ticker := time.NewTicker(cmp.Or(w.Interval, defaultInterval))
 	defer ticker.Stop()
 	for {
 		select {

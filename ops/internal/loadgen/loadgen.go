@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -242,15 +243,5 @@ const longest = 1000 * time.Hour
 // waitUntil sleeps until t, and returns false if ctx ends first.
 func waitUntil(ctx context.Context, t time.Time) bool {
 	pause := time.Until(t)
-	if pause <= 0 {
-		return true
-	}
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return pause <= 0 || backoff.Sleep(ctx, pause)
 }

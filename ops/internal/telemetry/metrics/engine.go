@@ -16,10 +16,7 @@ func (p *Page) Engine(read func() coord.Counters) {
 	p.Counter("coordinator_metadata_restorations_total", "Times that the metadata store had gone back in time, and was restored from the storage nodes.",
 		func() uint64 { return read().Catalog.Restorations })
 	p.Gauge("coordinator_metadata_diverged", "1 while the metadata store contradicts the storage nodes, so that changes are rejected.", func() float64 {
-		if read().Catalog.Diverged != nil {
-			return 1
-		}
-		return 0
+		return oneIf(read().Catalog.Diverged != nil)
 	})
 	p.Gauge("coordinator_unrecorded_keyspaces", "Keyspaces on storage nodes that have neither a tenant nor a recorded deletion.",
 		func() float64 { return float64(len(read().Catalog.Unrecorded)) })

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -24,14 +25,7 @@ type histogram struct {
 
 func (h *histogram) observe(took time.Duration) {
 	took = max(took, 0)
-	i, end := 0, len(bounds)
-	for i < end { // Binary search finds the first bound that is at least took.
-		if middle := (i + end) / 2; bounds[middle] < took {
-			i = middle + 1
-		} else {
-			end = middle
-		}
-	}
+	i, _ := slices.BinarySearch(bounds[:], took)
 	h.buckets[i].Add(1)
 	h.sum.Add(int64(took))
 }

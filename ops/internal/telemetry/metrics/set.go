@@ -161,10 +161,7 @@ func (s *Set) addStatus() {
 		}})
 	}
 	perNode("coordinator_replica_up", "1 if a storage node is available, else 0.", func(n coord.NodeState) float64 {
-		if n.Unavailable != nil {
-			return 0
-		}
-		return 1
+		return oneIf(n.Unavailable == nil)
 	})
 	const offset = "coordinator_replica_clock_offset_seconds"
 	s.add(family{offset, "gauge", "How far the wall clock of a storage node is ahead of the time that this coordinator uses.", func(w *writer) {
@@ -199,10 +196,7 @@ func (s *Set) addStatus() {
 
 func (s *Set) addMaintenance() {
 	s.Gauge("coordinator_maintenance_lease_held", "1 if this coordinator holds the maintenance lease of the cluster, else 0.", func() float64 {
-		if s.current().Maintenance.LeaseHolder {
-			return 1
-		}
-		return 0
+		return oneIf(s.current().Maintenance.LeaseHolder)
 	})
 	counter := func(name, help string, of func(coord.MaintenanceStats) int64) {
 		s.Counter(name, help, func() uint64 { return uint64(of(s.current().Maintenance)) })
