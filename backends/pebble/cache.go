@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
@@ -39,7 +40,7 @@ type cache struct {
 type scratch [128]byte
 
 func (s *scratch) key(p *coord.Position) []byte {
-	return appendKey(s[:0], nsRecord, p.Token, p.Keyspace, p.Key)[1:]
+	return layout.AppendKey(s[:0], layout.Record, p.Token, p.Keyspace, p.Key)[1:]
 }
 
 func (s *scratch) record(e *entry) resident.Record {

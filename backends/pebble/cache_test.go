@@ -83,7 +83,7 @@ func TestCachedReadsFinishAtOnce(t *testing.T) {
 	mustApply(t, n, "k", testVersion(1, []byte("value")))
 	mustApply(t, n, "deleted", deletion(1))
 	read(n, "absent")
-	n.reads.close() // only Do can answer now
+	n.calls.reads.close(errClosed) // only Do can answer now
 	for key, want := range map[string]string{"k": "value", "deleted": "", "absent": ""} {
 		var caller answered
 		call := &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: key, Token: ring.KeyToken("t", key), Caller: &caller}
@@ -113,7 +113,7 @@ func TestLongValueIsOmitted(t *testing.T) {
 	const size = 2 * inlineBytes
 	mustApply(t, n, "k", testVersion(1, make([]byte, size)))
 	for _, most := range []int{size - 1, size, 0} {
-		n.cache.Reset(false)
+		n.records.cache.Reset(false)
 		for range 2 {
 			call := do(n, &coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", MaxValue: most})
 			if omitted := most == size-1; call.Err != nil || !call.Held.Exists() || call.Omitted != omitted || (len(call.Held.Value) == 0) != omitted {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -35,30 +36,22 @@ type storedTopology struct {
 	Encoded []byte              `json:"encoded"`
 }
 
-func (c *catalog) load(n *Node) error {
-	text, err := n.get([]byte(catalogKey))
+func (c *catalog) load(db pebble.Reader) error {
+	text, err := layout.Get(db, []byte(layout.CatalogKey))
 	if err == nil && text != nil {
 		err = json.Unmarshal(text, &c.topology)
 	}
 	if err != nil {
 		return fmt.Errorf("read topology: %w", err)
 	}
-	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsTenant}, UpperBound: []byte{nsTenant + 1}})
-	if err != nil {
-		return fmt.Errorf("read tenants: %w", explain(err))
-	}
-	defer it.Close()
-	for it.First(); it.Valid(); it.Next() {
+	return layout.Each(db, layout.Tenant, func(id, value []byte) error {
 		var r coord.TenantRecord
-		if err := json.Unmarshal(it.Value(), &r); err != nil {
-			return fmt.Errorf("read tenant %q: %w: %w", it.Key()[1:], coord.ErrCorrupt, err)
+		if err := json.Unmarshal(value, &r); err != nil {
+			return fmt.Errorf("read tenant %q: %w: %w", id, coord.ErrCorrupt, err)
 		}
 		c.put(r)
-	}
-	if err := it.Error(); err != nil {
-		return fmt.Errorf("read tenants: %w", explain(err))
-	}
-	return nil
+		return nil
+	})
 }
 
 // find returns the record of an id, or the zero record, and its place in the order.
@@ -88,12 +81,12 @@ func (n *Node) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.Cat
 	}
 	if err == nil && len(req.Topology)+len(req.Tenants) > 0 {
 		stamp, encoded, tenants := req.Stamp, bytes.Clone(req.Topology), slices.Clone(req.Tenants)
-		err = n.run(ctx, 0, func() error { return n.mergeCatalog(storedTopology{stamp, encoded}, tenants) })
+		err = n.calls.run(ctx, 0, func() error { return n.mergeCatalog(storedTopology{stamp, encoded}, tenants) })
 	}
 	if err != nil {
 		return coord.CatalogResponse{}, fmt.Errorf("catalog: %w", err)
 	}
-	keyspaces, c := n.tree.liveKeyspaces(), &n.catalog
+	keyspaces, c := n.tree.LiveKeyspaces(), &n.catalog
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, from := c.find(req.From)
@@ -101,7 +94,7 @@ func (n *Node) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.Cat
 		NodeID: who.ID, UUID: who.UUID, Epoch: n.epoch.current.Load(), Stamp: c.topology.Stamp, Checksum: c.checksum,
 		Tenants: slices.Clone(c.tenants[from:min(from+req.Limit, len(c.tenants))]),
 	}
-	if resp.Stamp.Foreign(req.Stamp) && n.vacant() {
+	if resp.Stamp.Foreign(req.Stamp) && c.vacant(n.records.count.Load()) {
 		resp.Stamp = coord.TopologyStamp{}
 	}
 	if resp.Stamp != req.Stamp && !req.Stamp.After(resp.Stamp) {
@@ -136,25 +129,25 @@ func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) 
 func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord) error {
 	// Raising the generation changes the topology. If storing that counted as a change of
 	// the disk, the generation of an idle node would rise for ever.
-	defer n.generation.changed.Store(n.generation.changed.Load())
-	c, b := &n.catalog, n.newBatch()
+	defer n.db.changed.Store(n.db.changed.Load())
+	c, b := &n.catalog, n.db.newBatch()
 	defer b.Close()
-	b.sync = true
+	b.Sync = true
 	topology := c.topology
-	if len(offered.Encoded) > 0 && (offered.Stamp.After(topology.Stamp) || offered.Stamp.Foreign(topology.Stamp) && n.vacant()) {
+	if len(offered.Encoded) > 0 && (offered.Stamp.After(topology.Stamp) || offered.Stamp.Foreign(topology.Stamp) && c.vacant(n.records.count.Load())) {
 		topology = offered
-		b.setJSON([]byte(catalogKey), topology)
+		b.PutJSON([]byte(layout.CatalogKey), topology)
 	}
 	news := map[string]coord.TenantRecord{}
 	for _, r := range tenants {
 		held, _ := c.find(r.ID)
 		if topology.Stamp.Cluster == offered.Stamp.Cluster && held != r && !held.After(r) && !news[r.ID].After(r) {
 			news[r.ID] = r
-			b.setJSON(append([]byte{nsTenant}, r.ID...), r)
+			b.PutJSON(append([]byte{layout.Tenant}, r.ID...), r)
 		}
 	}
 	if b.Empty() {
-		return b.err
+		return b.Err
 	}
 	if err := n.adopt(topology.Stamp.Epoch, b); err != nil {
 		return err
@@ -170,14 +163,14 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 
 // vacant reports whether nothing depends on the node's cluster, so that another one may claim
 // it. The caller is the committer, or holds the lock of the catalog.
-func (n *Node) vacant() bool { return len(n.catalog.tenants) == 0 && n.keys.Load() == 0 }
+func (c *catalog) vacant(keys int64) bool { return len(c.tenants) == 0 && keys == 0 }
 
 // cluster returns the id of the cluster that the node belongs to, or "".
-func (n *Node) cluster() string {
-	n.catalog.mu.Lock()
-	defer n.catalog.mu.Unlock()
-	if n.vacant() {
+func (c *catalog) cluster(keys int64) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.vacant(keys) {
 		return ""
 	}
-	return n.catalog.topology.Stamp.Cluster
+	return c.topology.Stamp.Cluster
 }

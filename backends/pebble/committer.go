@@ -8,6 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/mutant"
@@ -33,6 +36,12 @@ type committer struct {
 	now           moment                 // of the batch
 
 	key, record []byte // buffers
+	treeChanges []hashtree.Change
+
+	// Other goroutines read the following fields.
+	opened               time.Time
+	lastProgress         atomic.Int64 // lastProgress is the time from opened to the current commit or lookup; 0 means idle.
+	commits, commitNanos atomic.Int64
 }
 
 // change is what a batch does to one key.
@@ -53,21 +62,14 @@ type response struct {
 	undecided int64 // see coord.Call.Undecided
 }
 
-// commitStats are counters of the committer.
-type commitStats struct {
-	count, nanoseconds atomic.Int64
-	written            atomic.Int64 // bytes, since reclaim last looked
-	deleted            atomic.Int64 // bytes, since the last compaction by reclaim
-}
-
 // newCommitter makes a committer for batches of up to maxBytes, unless one call is larger.
 func newCommitter(n *Node, maxBytes int64) *committer {
-	return &committer{node: n, maxBytes: maxBytes, byKey: make(map[coord.Position]int), now: moment{incarnation: n.incarnation}}
+	return &committer{node: n, opened: time.Now(), maxBytes: maxBytes, byKey: make(map[coord.Position]int), now: moment{incarnation: n.clock.incarnation}}
 }
 
 func (c *committer) run() {
 	for {
-		c.calls = c.node.writes.take(c.calls[:0], maxBatchCalls, c.maxBytes)
+		c.calls = c.node.calls.writes.take(c.calls[:0], maxBatchCalls, c.maxBytes)
 		if len(c.calls) == 0 {
 			return
 		}
@@ -75,14 +77,27 @@ func (c *committer) run() {
 			c.progress()
 			rest = c.step(rest)
 		}
-		c.node.lastProgress.Store(0)
+		c.lastProgress.Store(0)
 		clear(c.calls)
 	}
 }
 
 // progress restarts the time after which the disk counts as frozen. A frozen disk may hold up a
 // lookup before any commit begins.
-func (c *committer) progress() { c.node.lastProgress.Store(max(int64(time.Since(c.node.opened)), 1)) }
+func (c *committer) progress() { c.lastProgress.Store(max(int64(time.Since(c.opened)), 1)) }
+
+// stalledAfter is how long a commit may take before the disk counts as frozen.
+const stalledAfter = 5 * time.Second
+
+// stalled returns how long the commit in progress has taken, or 0 if that is not unusual.
+func (c *committer) stalled() time.Duration {
+	if began := c.lastProgress.Load(); began != 0 {
+		if took := time.Since(c.opened) - time.Duration(began); took >= stalledAfter {
+			return took
+		}
+	}
+	return 0
+}
 
 // step processes the calls up to the first one that needs a commit of its own: a task, or
 // a call of a higher epoch. It returns the calls that are left.
@@ -98,7 +113,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	}
 	call := calls[0]
 	if n.epoch.behind(call.Epoch) {
-		b := n.newBatch()
+		b := n.db.newBatch()
 		defer b.Close()
 		if err := n.adopt(call.Epoch, b); err != nil {
 			call.Finish(err)
@@ -121,14 +136,14 @@ func (c *committer) process(calls []*coord.Call) {
 	n := c.node
 	now, wall, size := time.Now(), n.opts.Wall(), int64(0)
 	c.tick()
-	rejection := n.space.rejection()
+	rejection := n.space.Check()
 	for _, call := range calls {
 		var err error
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
 			n.read(call) // it waited here for its epoch
 			continue
-		case rejection != nil && needsSpace(call):
+		case rejection != nil && space.NeedsSpace(call):
 			err = rejection
 		case expired(call, now):
 			err = errLate
@@ -141,14 +156,13 @@ func (c *committer) process(calls []*coord.Call) {
 		}
 	}
 	if len(c.waiting) > 0 {
-		n.space.write(size)
-		n.commits.written.Add(size)
+		n.space.Write(size)
 		c.commit()
 	}
 }
 
 // tick gives the next batch a moment of its own.
-func (c *committer) tick() { c.now.clock = max(c.node.clock(), c.now.clock+1) }
+func (c *committer) tick() { c.now.clock = max(c.node.clock.now(), c.now.clock+1) }
 
 // decide finishes a call that changes nothing, and adds others to the batch. If it returns
 // an error, the caller finishes the call.
@@ -171,9 +185,9 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		current, lowWater = c.changes[at].after, max(lowWater, c.changes[at].lowWater)
 	} else {
 		wanted := wantedBytes(call)
-		if current = (&entry{key: n.keyOf(call)}); !n.cache.lookUp(current, wanted) {
+		if current = (&entry{key: n.records.keyOf(call)}); !n.records.cache.lookUp(current, wanted) {
 			c.progress()
-			if err := n.load(current, &c.key, wanted); err != nil {
+			if err := n.records.load(current, &c.key, wanted); err != nil {
 				return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 			}
 		}
@@ -186,7 +200,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 			found.value, found.valued = c.changes[at].value, true
 			if mutant.Planted == mutant.PrepareFromDisk {
 				before := &entry{key: current.key}
-				_ = n.load(before, &c.key, wantedBytes(call))
+				_ = n.records.load(before, &c.key, wantedBytes(call))
 				found = response{found: before, value: before.value, valued: before.known}
 			}
 		}
@@ -246,7 +260,7 @@ func (c *committer) cover(key *coord.Position, cover acceptor.Cover) {
 
 // checkMutation returns an error if an apply or drop is malformed.
 func checkMutation(call *coord.Call) error {
-	if err := checkKey(call.Keyspace, call.Key); err != nil {
+	if err := layout.CheckKey(call.Keyspace, call.Key); err != nil {
 		return err
 	}
 	if call.Kind == coord.CallApply {
@@ -284,7 +298,7 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		return
 	}
 	if call.Kind == coord.CallApply {
-		ch.after.held, ch.value = c.node.own(call), call.Version.Value
+		ch.after.held, ch.value = c.node.records.own(call), call.Version.Value
 		ch.reported = ch.reported || call.Intent.Reported()
 		if lock := current.head.Lock; lock != nil && call.Version.Lock == nil && call.Intent == coord.IntentPropose {
 			c.node.claims.End(&current.key, lock.Since) // the transaction has unlocked the key
@@ -294,39 +308,21 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 	}
 }
 
-// own returns what a call stores. It shares no memory with the call, unless that was owned.
-func (n *Node) own(call *coord.Call) held {
-	v := &call.Version
-	h := held{head: v.Head, size: len(v.Value), known: len(v.Value) <= inlineBytes}
-	if h.known {
-		h.value = v.Value
-	}
-	if !call.Owned {
-		h.value = slices.Clone(h.value)
-		h.head.Writer.ID = n.ids.string(h.head.Writer.ID)
-		h.head.Clock = slices.Clone(h.head.Clock)
-		for i := range h.head.Clock {
-			h.head.Clock[i].ID = n.ids.string(h.head.Clock[i].ID)
-		}
-	}
-	return h
-}
-
 // commit writes all changes in one batch and completes the calls that waited for it.
 func (c *committer) commit() {
 	n := c.node
-	b := n.newBatch()
+	b := n.db.newBatch()
 	defer b.Close()
 	var created int64
 	for i := range c.changes {
 		created += c.write(b, &c.changes[i])
 	}
-	n.changes.trim(b, time.Since(n.opened))
+	n.changes.Trim(b)
 	if created != 0 {
-		b.setNumber(keyCountKey, uint64(n.keys.Load()+created))
+		b.PutNumber(layout.KeyCountKey, uint64(n.records.count.Load()+created))
 	}
 	if c.promise != 0 {
-		b.setNumber(promiseKey, uint64(c.promise))
+		b.PutNumber(layout.PromiseKey, uint64(c.promise))
 	}
 	for _, f := range c.lowWaterMarks {
 		n.lowWaterMarks.raise(f.Range, f.Timestamp, b)
@@ -337,9 +333,9 @@ func (c *committer) commit() {
 		err = c.makeDurable(b)
 	}
 	if err == nil {
-		n.keys.Add(created)
-		n.tree.committed(c.changes, c.now.clock)
-		n.changes.publish()
+		n.records.count.Add(created)
+		n.tree.Apply(c.treeChanges, c.now.clock)
+		n.changes.Publish()
 	}
 	for i, a := range c.responses {
 		call := c.inFlight.take(i)
@@ -361,6 +357,8 @@ func (c *committer) commit() {
 		call.Finish(err)
 	}
 	c.inFlight.set(nil)
+	clear(c.treeChanges)
+	c.treeChanges = c.treeChanges[:0]
 	clear(c.changes)
 	clear(c.waiting)
 	clear(c.responses)
@@ -369,29 +367,35 @@ func (c *committer) commit() {
 }
 
 // makeDurable commits the batch. Its changes become visible if that succeeds.
-func (c *committer) makeDurable(b *batch) error {
+func (c *committer) makeDurable(b *layout.Batch) error {
 	n, began := c.node, time.Now()
-	n.committing.Lock()
-	defer n.committing.Unlock()
-	position := n.synced.stage(b)
-	if err := b.commit(); err != nil {
+	n.records.committing.Lock()
+	defer n.records.committing.Unlock()
+	var position uint64
+	if n.opts.Sync { // A node that does not sync may lose commits at any time, so the commits get no position.
+		position = n.disk.Stage(b)
+	}
+	if err := n.db.commit(b); err != nil {
 		return err
 	}
-	n.synced.position.Store(position)
-	for i := range c.changes {
-		n.cache.commit(c.changes[i].after)
+	if n.opts.Sync {
+		n.disk.Committed(position)
 	}
-	n.committed.Store(int64(c.now.clock))
-	n.commits.count.Add(1)
-	n.commits.nanoseconds.Add(int64(time.Since(began)))
+	for i := range c.changes {
+		n.records.cache.commit(c.changes[i].after)
+	}
+	n.records.committed.Store(int64(c.now.clock))
+	c.commits.Add(1)
+	c.commitNanos.Add(int64(time.Since(began)))
 	return nil
 }
 
 // write adds a change to a batch, and returns how many keys it creates: -1 if it removes one.
-func (c *committer) write(b *batch, ch *change) (created int64) {
+func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	n, before, after := c.node, ch.before, ch.after
 	key := &after.key
-	c.key = appendKey(c.key[:0], nsRecord, key.Token, key.Keyspace, key.Key)
+	c.treeChanges = append(c.treeChanges, hashtree.Change{Key: key, Before: &before.head, After: &after.head, SizeBefore: before.size, SizeAfter: after.size})
+	c.key = layout.AppendKey(c.key[:0], layout.Record, key.Token, key.Keyspace, key.Key)
 	if ch.lowWater != 0 {
 		n.lowWaterMarks.raise(coord.RangeOf(key.Token), ch.lowWater, b)
 	}
@@ -401,31 +405,31 @@ func (c *committer) write(b *batch, ch *change) (created int64) {
 	if after.head.Exists() {
 		created++
 		c.record = appendRecord(c.record[:0], &after.held, ch.value, cmp.Or(ch.stored, c.now))
-		b.set(c.key, c.record)
+		b.Put(c.key, c.record)
 	} else if before.head.Exists() {
-		b.remove(c.key)
+		b.Remove(c.key)
 	}
-	c.key[0] = nsValue
+	c.key[0] = layout.Value
 	if after.size > inlineBytes {
-		b.set(c.key, ch.value)
+		b.Put(c.key, ch.value)
 	} else if before.size > inlineBytes {
-		b.remove(c.key)
+		b.Remove(c.key)
 	}
 	if created != 0 {
-		if c.key = appendIndexKey(c.key[:0], key); created > 0 {
-			b.set(c.key, nil)
+		if c.key = layout.AppendIndexKey(c.key[:0], key); created > 0 {
+			b.Put(c.key, nil)
 		} else {
-			b.remove(c.key)
+			b.Remove(c.key)
 		}
 	}
 	if before.head.Expires != 0 || after.head.Expires != 0 {
-		c.indexExpiry(b, before, after)
+		n.expiries.Update(b, key, &before.head, &after.head, after.size)
 	}
 	if ch.reported && after.head.Exists() {
-		n.changes.add(b, key, &after.head)
+		n.changes.Add(b, key, &after.head)
 	}
 	if before.head.Exists() && (after.head.Tombstone || after.head.Stripped || !after.head.Exists()) {
-		n.commits.deleted.Add(keyBytes(key.Keyspace, key.Key, before.size))
+		n.space.Deleted.Add(hashtree.KeyBytes(key, before.size))
 	}
 	return created
 }

@@ -13,22 +13,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
-
-// stalledAfter is how long a commit may take before the disk counts as frozen.
-const stalledAfter = 5 * time.Second
-
-// stalled returns how long the commit in progress has taken, or 0 if that is not unusual.
-func (n *Node) stalled() time.Duration {
-	if began := n.lastProgress.Load(); began != 0 {
-		if took := time.Since(n.opened) - time.Duration(began); took >= stalledAfter {
-			return took
-		}
-	}
-	return 0
-}
 
 // Probe returns why the disk does not work, or nil. It does not wait for the disk. Even an idle
 // node notices a frozen one, because it commits its running time.
@@ -36,7 +25,7 @@ func (n *Node) Probe() error {
 	if err := n.Unavailable(); err != nil {
 		return err
 	}
-	if took := n.stalled(); took > 0 {
+	if took := n.committer.stalled(); took > 0 {
 		return coord.StalledError(took)
 	}
 	if damaged, _ := n.scrubber.Stats(); damaged > 0 {
@@ -49,26 +38,22 @@ func (n *Node) Probe() error {
 // are open, and would acknowledge what no restart finds.
 func (n *Node) checkDirectory() {
 	if _, err := n.opts.FS.Stat(n.opts.FS.PathJoin(n.opts.Dir, "LOCK")); errors.Is(err, iofs.ErrNotExist) {
-		n.files.freeze(fmt.Errorf("the data directory %s is gone: %w", n.opts.Dir, err))
+		n.db.files.freeze(fmt.Errorf("the data directory %s is gone: %w", n.opts.Dir, err))
 	}
 }
 
 // scrub checks the tables until the node is closed, and repairs what needs no other replica.
 func (n *Node) scrub() {
-	ctx, cancel := context.WithCancel(context.Background())
-	n.running.Go(func() {
-		<-n.stop
-		cancel()
-	})
+	ctx := n.background
 	tick := time.NewTicker(min(n.opts.ScrubPeriod/16, time.Minute))
 	defer tick.Stop()
 	for last := n.opts.Wall(); ; {
 		var err error
 		if slices.ContainsFunc(n.scrubber.Damaged(), func(keys pebble.KeyRange) bool { return tokensOf(keys) == nil }) {
-			err = n.run(ctx, 0, func() error { return n.discard(nil) })
+			err = n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) })
 		}
-		for err == nil && n.unindexed.Load() {
-			err = n.run(ctx, 0, n.reindex)
+		for err == nil && n.records.unindexed.Load() {
+			err = n.calls.run(ctx, 0, n.reindex)
 		}
 		if err != nil && n.Unavailable() == nil {
 			n.warn(fmt.Errorf("repair damaged tables: %w", err))
@@ -84,7 +69,7 @@ func (n *Node) scrub() {
 		case <-n.scrubber.Suspected():
 		}
 		now := n.opts.Wall()
-		n.scrubber.Check(ctx, n.db, last, now, func(err error) {
+		n.scrubber.Check(ctx, n.db.DB, last, now, func(err error) {
 			line, _, _ := strings.Cut(err.Error(), "\n")
 			n.opts.Warn(line)
 		})
@@ -104,7 +89,7 @@ func tokensOf(keys pebble.KeyRange) (spans []ring.Span) {
 		copy(padded[:], key[1:])
 		return ring.Token(binary.BigEndian.Uint64(padded[:]))
 	}
-	for _, ns := range []byte{nsRecord, nsValue} {
+	for _, ns := range []byte{layout.Record, layout.Value} {
 		if !touches(keys, ns) {
 			continue
 		}
@@ -134,46 +119,46 @@ func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 		return fmt.Errorf("%w: discard damaged ranges: no epoch is given", coord.ErrReplicaRejected)
 	}
 	spans = ring.Union(spans, len(spans))
-	if err := n.run(ctx, epoch, func() error {
+	if err := n.calls.run(ctx, epoch, func() error {
 		if err := n.epoch.check(epoch); err != nil {
 			return err
 		}
-		return n.discard(spans)
+		return n.dropDamaged(spans)
 	}); err != nil {
 		return fmt.Errorf("discard damaged ranges: %w", err)
 	}
 	return nil
 }
 
-// discard removes the damage that has no tokens outside of spans. Only the committer calls it.
-func (n *Node) discard(spans []ring.Span) error {
+// dropDamaged removes the damage that has no tokens outside of spans. Only the committer calls it.
+func (n *Node) dropDamaged(spans []ring.Span) error {
 	outside := func(lost ring.Span) bool {
 		return !slices.ContainsFunc(spans, func(s ring.Span) bool { return s.Contains(lost.First) && s.Contains(lost.Last) })
 	}
-	for _, keys := range n.scrubber.Current(n.db) {
+	for _, keys := range n.scrubber.Current(n.db.DB) {
 		if slices.ContainsFunc(tokensOf(keys), outside) {
 			continue
 		}
-		if err := n.space.rejection(); err != nil {
+		if err := n.space.Check(); err != nil {
 			return err // the node could not take the copies
 		}
 		if err := n.forget(keys); err != nil {
 			return err
 		}
-		state := &batch{Batch: n.db.NewIndexedBatch(), node: n}
+		state := &layout.Batch{Batch: n.db.NewIndexedBatch()}
 		n.saveState(state)
-		err := state.err
+		err := state.Err
 		if err == nil {
-			err = n.scrubber.Excise(n.db, keys, state.Batch)
+			err = n.scrubber.Excise(n.db.DB, keys, state.Batch)
 		}
 		_ = state.Close() // it was not committed
 		n.running.Go(n.countTree)
 		if err != nil {
-			return explain(err)
+			return layout.Explain(err)
 		}
 		n.opts.Warn(fmt.Sprintf("removed a damaged range; %.2g %% of the tokens are rebuilt from other replicas", 100*ring.Share(tokensOf(keys))))
 	}
-	return n.failure()
+	return n.db.failure()
 }
 
 // forget deletes everything that depends on a range of keys, so that the database is consistent
@@ -181,80 +166,76 @@ func (n *Node) discard(spans []ring.Span) error {
 func (n *Node) forget(keys pebble.KeyRange) error {
 	n.content.Lock()
 	defer n.content.Unlock()
-	b := n.newBatch()
+	b := n.db.newBatch()
 	defer b.Close()
-	b.sync = true
+	b.Sync = true
 	for _, span := range tokensOf(keys) {
 		first, end := recordsOf(span, nil)
-		b.keep(b.DeleteRange(first, end, nil))
-		first[0], end[0] = nsValue, end[0]-nsRecord+nsValue
-		b.keep(b.DeleteRange(first, end, nil))
+		b.Keep(b.DeleteRange(first, end, nil))
+		first[0], end[0] = layout.Value, end[0]-layout.Record+layout.Value
+		b.Keep(b.DeleteRange(first, end, nil))
 	}
 	// The entries of deleted records would be subtracted from the sizes of their keyspaces.
-	expiries := touches(keys, nsExpiry) || tokensOf(keys) != nil && n.expiries.last.Load() >= 0
+	expiries := touches(keys, layout.Expiry) || tokensOf(keys) != nil && n.expiries.Last() >= 0
 	if expiries {
-		b.keep(b.DeleteRange([]byte{nsExpiry}, []byte{nsExpiry + 1}, nil))
+		b.RemoveAll(layout.Expiry)
 	}
-	if expiries || touches(keys, nsIndex) {
-		b.setNumber(unindexedKey, 1)
-		n.unindexed.Store(true)
-		n.indexed = nil
+	if expiries || touches(keys, layout.Index) {
+		b.PutNumber(layout.UnindexedKey, 1)
+		n.records.unindexed.Store(true)
+		n.records.reindexFrom = nil
 	}
-	if touches(keys, nsChange) || touches(keys, nsWatch) {
-		b.keep(b.DeleteRange([]byte{nsChange}, []byte{nsChange + 1}, nil))
-		b.keep(b.DeleteRange([]byte{nsWatch}, []byte{nsWatch + 1}, nil))
-		n.changes.clear()
+	if touches(keys, layout.Change) || touches(keys, layout.Watch) {
+		b.RemoveAll(layout.Change, layout.Watch)
+		n.changes.Clear()
 	}
-	if err := b.commit(); err != nil {
+	if err := n.db.commit(b); err != nil {
 		return err
 	}
-	n.cache.Reset(false)
-	n.tree.begin(time.Duration(n.committed.Load()))
+	n.records.cache.Reset(false)
+	n.tree.Begin(time.Duration(n.records.committed.Load()))
 	return nil
 }
 
 // saveState writes all that loadState reads, except the change log. Only the committer calls it.
-func (n *Node) saveState(b *batch) {
-	b.setIdentity(identity{Format: dataFormat, ID: n.opts.ID, UUID: n.uuid})
-	b.setNumber(keyCountKey, uint64(n.keys.Load()))
-	b.setNumber(incarnationKey, n.incarnation)
-	b.setNumber(runningKey, uint64(n.clock()))
-	b.setNumber(deletedKey, uint64(n.commits.deleted.Load()))
-	b.setNumber(epochKey, n.epoch.current.Load())
-	b.setNumber(promiseKey, uint64(n.promises.Stored()))
-	b.setNumber(generationKey, n.generation.disk.Load())
-	b.setNumber(forfeitedKey, n.generation.forfeited.Load())
-	b.setNumber(syncedKey, n.synced.position.Load())
-	if n.unindexed.Load() {
-		b.setNumber(unindexedKey, 1)
+func (n *Node) saveState(b *layout.Batch) {
+	n.disk.Write(b, n.disk.State())
+	b.PutNumber(layout.KeyCountKey, uint64(n.records.count.Load()))
+	b.PutNumber(layout.IncarnationKey, n.clock.incarnation)
+	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
+	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
+	b.PutNumber(layout.EpochKey, n.epoch.current.Load())
+	b.PutNumber(layout.PromiseKey, uint64(n.promises.Stored()))
+	if n.records.unindexed.Load() {
+		b.PutNumber(layout.UnindexedKey, 1)
 	}
-	b.setJSON([]byte(catalogKey), n.catalog.topology)
+	b.PutJSON([]byte(layout.CatalogKey), n.catalog.topology)
 	for _, r := range n.catalog.tenants {
-		b.setJSON(append([]byte{nsTenant}, r.ID...), r)
+		b.PutJSON(append([]byte{layout.Tenant}, r.ID...), r)
 	}
 	for at := range n.lowWaterMarks {
 		if mark := n.lowWaterMarks[at].Load(); mark != 0 {
-			b.setNumber(string(lowWaterKey(uint16(at))), uint64(mark))
+			b.PutNumber(string(layout.LowWaterKey(uint16(at))), uint64(mark))
 		}
 	}
 }
 
-// correctKeyCount takes the number of keys from the hash tree, because discard cannot count
-// what it removes. Only the committer calls it.
+// correctKeyCount takes the number of keys from the hash tree, because dropDamaged cannot count the keys of
+// an unreadable range. Only the committer calls correctKeyCount.
 func (n *Node) correctKeyCount() error {
-	table := checksumTable{checksums: map[string]coord.KeyspaceChecksum{}}
-	if rest := n.tree.checksums(ring.Everything(), &table); len(rest) > 0 {
-		return nil // it is being counted again
+	table := hashtree.NewTable("")
+	if rest := n.tree.Checksums(ring.Everything(), table); len(rest) > 0 {
+		return nil // The tree is being counted again.
 	}
 	var keys int64
-	for _, s := range table.checksums {
+	for _, s := range table.Take() {
 		keys += s.Keys
 	}
-	if n.keys.Swap(keys) == keys {
+	if n.records.count.Swap(keys) == keys {
 		return nil
 	}
-	b := n.newBatch()
+	b := n.db.newBatch()
 	defer b.Close()
-	b.setNumber(keyCountKey, uint64(keys))
-	return b.commit()
+	b.PutNumber(layout.KeyCountKey, uint64(keys))
+	return n.db.commit(b)
 }

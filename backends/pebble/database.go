@@ -1,13 +1,13 @@
 package pebble
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	iofs "io/fs"
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/compaction"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -45,22 +46,22 @@ func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options 
 }
 
 // openDatabase locks a directory, and opens the database in it or creates one.
-func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*pebble.DB, *pebble.Lock, error) {
+func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*database, error) {
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	names, err := fs.List(dir)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if slices.Contains(names, "KEYREGISTRY") { // a file of Badger
-		return nil, nil, errUnreleased
+		return nil, layout.ErrUnreleased
 	}
 	lock, err := pebble.LockDirectory(dir, fs)
 	if path := (*iofs.PathError)(nil); errors.As(err, &path) {
-		return nil, nil, err // the lock file cannot be created
+		return nil, err // the lock file cannot be created
 	} else if err != nil {
-		return nil, nil, fmt.Errorf("%w (%w)", ErrInUse, err)
+		return nil, fmt.Errorf("%w (%w)", ErrInUse, err)
 	}
 	o.Lock = lock
 	// Pebble would create a new database if it does not find the manifest, and remove the tables.
@@ -72,27 +73,13 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*pebble
 		scheduler.Unregister() // which Pebble forgets
 		_ = lock.Close()
 		if failure := fs.failure(); failure != nil {
-			return nil, nil, failure
+			return nil, failure
 		}
-		return nil, nil, explain(err)
+		return nil, layout.Explain(err)
 	}
-	return db, lock, nil
-}
-
-var errUnreleased = errors.New("it was written by a build before 0.1.0, or by another program: start with an empty data directory")
-
-// explain makes one line of an error that Pebble returned about damaged or missing files. It
-// wraps coord.ErrCorrupt. Other errors stay as they are.
-func explain(err error) error {
-	missing := errors.Is(err, iofs.ErrNotExist) || errors.Is(err, pebble.ErrDBDoesNotExist) || errors.Is(err, pebble.ErrDBNotPristine)
-	if !missing && !pebble.IsCorruptionError(err) {
-		return err
-	}
-	reason, _, _ := strings.Cut(err.Error(), "\n")
-	if info := pebble.ExtractDataCorruptionInfo(err); info != nil {
-		reason = info.Path + ": " + reason
-	}
-	return fmt.Errorf("%w: %s", coord.ErrCorrupt, reason)
+	opened := &database{DB: db, files: fs, lock: lock}
+	opened.changed.Store(true)
+	return opened, nil
 }
 
 const repairAdvice = "keep this directory, and start the node with another one and -join: it is then rebuilt from the other replicas"
@@ -125,7 +112,7 @@ func (l logger) background(err error) {
 	now, warned := time.Now().UnixNano(), l.warned.Load()
 	l.failed.Store(now)
 	if now-warned >= int64(warnEvery) && l.files.failure() == nil && l.warned.CompareAndSwap(warned, now) {
-		l.warn(explain(err))
+		l.warn(layout.Explain(err))
 	}
 }
 
@@ -135,40 +122,44 @@ func (l logger) paused() bool {
 	return !l.files.running.Load() || l.files.failure() != nil || time.Now().UnixNano()-l.failed.Load() < int64(retryAfter)
 }
 
-// batch is a Pebble batch that keeps its first error until it is committed.
-type batch struct {
-	*pebble.Batch
-	node *Node
-	sync bool // wait for the disk even if the node does not
-	err  error
+// database is the open Pebble database of a node.
+type database struct {
+	*pebble.DB
+	files   *files
+	lock    *pebble.Lock
+	changed atomic.Bool  // changed is set if a commit may have happened since the generation was last raised.
+	closing sync.RWMutex // closing keeps Close from running while the metrics are read.
 }
 
-func (n *Node) newBatch() *batch { return &batch{Batch: n.db.NewBatch(), node: n} }
+func (db *database) newBatch() *layout.Batch { return layout.NewBatch(db.DB) }
 
-func (b *batch) set(key, value []byte) { b.keep(b.Set(key, value, nil)) }
-
-func (b *batch) setNumber(key string, value uint64) {
-	b.set([]byte(key), binary.BigEndian.AppendUint64(nil, value))
+// commit makes a batch durable. A failed commit stops the node, because Pebble may show the changes of the batch.
+func (db *database) commit(b *layout.Batch) error {
+	if b.Err == nil && !b.Empty() {
+		db.files.must.Store(b.Sync)
+		b.Err = b.Commit(pebble.Sync)
+		db.changed.Store(true)
+	}
+	if b.Err != nil {
+		db.files.freeze(fmt.Errorf("commit: %w", b.Err))
+	}
+	return db.failure()
 }
 
-func (b *batch) remove(key []byte) { b.keep(b.Delete(key, nil)) }
-
-func (b *batch) keep(err error) {
-	if b.err == nil {
-		b.err = err
+// failure returns an error once the node has failed.
+func (db *database) failure() error {
+	if err := db.files.failure(); err != nil {
+		return fmt.Errorf("%w: storage node has failed: %w", coord.ErrReplicaUnavailable, err)
 	}
+	return nil
 }
 
-// commit makes the changes durable. If that fails, the node has failed: Pebble may show
-// the changes, but the node must not.
-func (b *batch) commit() error {
-	if b.err == nil && !b.Empty() {
-		b.node.files.must.Store(b.sync)
-		b.err = b.Commit(pebble.Sync)
-		b.node.generation.changed.Store(true)
+// Close closes the database and unlocks the directory.
+func (db *database) Close() error {
+	db.closing.Lock()
+	defer db.closing.Unlock()
+	if db.files.inconsistent.Load() {
+		return nil // Pebble must not be closed in this state. The end of the process frees the resources.
 	}
-	if b.err != nil {
-		b.node.files.freeze(fmt.Errorf("commit: %w", b.err))
-	}
-	return b.node.failure()
+	return errors.Join(layout.Explain(db.DB.Close()), db.lock.Close())
 }

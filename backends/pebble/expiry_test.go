@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
@@ -105,7 +106,7 @@ func TestExpiriesFollowModel(t *testing.T) {
 
 func TestManyValuesExpireAtOnce(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		const keys, size = countedAtOnce + 10, len("k0000") + 1
+		const keys, size = expiry.MovedAtOnce + 10, len("k0000") + 1
 		w := openWallNode(t)
 		for i := range keys {
 			mustApply(t, w.Node, fmt.Sprintf("k%04d", i), expiringVersion(1, 100, 1))
@@ -114,8 +115,8 @@ func TestManyValuesExpireAtOnce(t *testing.T) {
 			w.wall.Store(int64(step.wall))
 			w.wantSize(step.size)
 		}
-		if calls := w.strip(200); calls != keys/strippedAtOnce+1 {
-			t.Errorf("stripped in %d calls, want %d", calls, keys/strippedAtOnce+1)
+		if calls := w.strip(200); calls != keys/expiry.DrainedAtOnce+1 {
+			t.Errorf("stripped in %d calls, want %d", calls, keys/expiry.DrainedAtOnce+1)
 		}
 		w.wall.Store(0)
 		w.wantSize(0)

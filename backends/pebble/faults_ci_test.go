@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
@@ -29,7 +30,7 @@ func storedState(t *testing.T, n *Node) map[string]string {
 	defer it.Close()
 	state := map[string]string{}
 	for it.First(); it.Valid(); it.Next() {
-		if ns := it.Key()[0]; !slices.Contains([]byte{nsRecord, nsValue, nsIndex, nsExpiry, nsChange, nsWatch}, ns) {
+		if ns := it.Key()[0]; !slices.Contains([]byte{layout.Record, layout.Value, layout.Index, layout.Expiry, layout.Change, layout.Watch}, ns) {
 			state[string(it.Key())] = string(it.Value())
 		}
 	}
@@ -71,7 +72,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				mustApply(t, n, key(i), v)
 			}
 			check(nil, do(n, &coord.Call{Kind: coord.CallPrepare, Keyspace: "t", Key: "promised", Version: testVersion(2, nil)}).Err)
-			check(nil, n.run(t.Context(), 0, n.saveProgress))
+			check(nil, n.calls.run(t.Context(), 0, n.saveProgress))
 			check(nil, n.db.Flush())
 			before := storedState(t, n)
 			tables, err := n.db.SSTables()
@@ -99,7 +100,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, n.Probe())
 			after := storedState(t, n)
 			for name, was := range before {
-				if now, kept := after[name]; !kept || now != was && name != keyCountKey && name != runningKey && name != deletedKey {
+				if now, kept := after[name]; !kept || now != was && name != layout.KeyCountKey && name != layout.RunningKey && name != layout.DeletedKey {
 					t.Errorf("damage at byte %d: state %q is %q, was %q", at, name, now, was)
 				}
 			}
@@ -114,12 +115,12 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				}
 				if !lost {
 					left, live = left+1, live+int64(i%2*(len(key(i))+len(value(i))))
-					if entry, err := n.get(appendIndexKey(nil, &coord.Position{Token: token, Keyspace: "t", Key: key(i)})); entry == nil {
+					if entry, err := layout.Get(n.db, layout.AppendIndexKey(nil, &coord.Position{Token: token, Keyspace: "t", Key: key(i)})); entry == nil {
 						t.Fatalf("damage at byte %d: key %d is not in the index, error %v", at, i, err)
 					}
 				}
 			}
-			if got := n.keys.Load(); got != left {
+			if got := n.records.count.Load(); got != left {
 				t.Errorf("damage at byte %d: the node counts %d keys, and has %d", at, got, left)
 			}
 			time.Sleep(2 * period)

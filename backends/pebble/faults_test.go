@@ -225,8 +225,8 @@ func TestFailedCommitStopsTheNode(t *testing.T) {
 		t.Errorf("the failure was reported again: %v", err)
 	}
 	n = openTestNode(t, NodeOptions{FS: disk})
-	if call := read(n, "k"); call.Err != nil || string(call.Held.Value) != "first" || n.keys.Load() != 1 || n.epoch.current.Load() != 0 {
-		t.Errorf("after opening: got %q, error %v, %d keys, epoch %d", call.Held.Value, call.Err, n.keys.Load(), n.epoch.current.Load())
+	if call := read(n, "k"); call.Err != nil || string(call.Held.Value) != "first" || n.records.count.Load() != 1 || n.epoch.current.Load() != 0 {
+		t.Errorf("after opening: got %q, error %v, %d keys, epoch %d", call.Held.Value, call.Err, n.records.count.Load(), n.epoch.current.Load())
 	}
 }
 

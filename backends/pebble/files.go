@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
@@ -34,7 +34,7 @@ type files struct {
 	// error like others.
 	running atomic.Bool
 	full    func(error) // called each time that the disk has no space for a write
-	ballast *ballast
+	ballast *space.Ballast
 
 	freezing sync.Once
 	frozen   chan struct{}
@@ -46,7 +46,7 @@ type files struct {
 }
 
 func newFiles(fs vfs.FS, dir string, sync bool) *files {
-	return &files{FS: fs, sync: sync, ballast: newBallast(fs, dir), frozen: make(chan struct{})}
+	return &files{FS: fs, sync: sync, ballast: space.NewBallast(fs, dir), frozen: make(chan struct{})}
 }
 
 func (fs *files) freeze(cause error) {
@@ -82,11 +82,11 @@ func (fs *files) change(name string, do func() error) {
 			err = path.Err
 		}
 		err = fmt.Errorf("write %s: %w", name, err)
-		if isFull(err) && fs.ballast.release() {
+		if space.IsFull(err) && fs.ballast.Release() {
 			fs.full(err)
 			continue
 		}
-		if !isFull(err) || isLog(name) || !fs.running.Load() {
+		if !space.IsFull(err) || isLog(name) || !fs.running.Load() {
 			fs.freeze(err)
 			return
 		}
@@ -105,9 +105,6 @@ func (fs *files) settle(name string, do func() error) {
 		fs.freeze(fmt.Errorf("sync %s: %w", name, err))
 	}
 }
-
-// isFull reports whether an error means that the disk is full.
-func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 func isLog(name string) bool { return strings.HasSuffix(name, ".log") }
 
@@ -186,7 +183,7 @@ func (f file) Write(b []byte) (int, error) {
 // Preallocate takes space for later writes, which succeed without it if there is less.
 func (f file) Preallocate(offset, length int64) error {
 	f.fs.change(f.name, func() error {
-		if err := f.File.Preallocate(offset, length); !isFull(err) {
+		if err := f.File.Preallocate(offset, length); !space.IsFull(err) {
 			return err
 		}
 		return nil

@@ -16,9 +16,10 @@ import (
 	"testing/quick"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -41,16 +42,16 @@ func TestFormats(t *testing.T) {
 		name  string
 		bytes []byte
 	}{
-		{"record key", appendKey(nil, nsRecord, 0x0102030405060708, "tenant", "key")},
-		{"value key", appendKey(nil, nsValue, ^ring.Token(0), "t", "")},
-		{"index key", appendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
-		{"floor key", lowWaterKey(0x0a0b)},
+		{"record key", layout.AppendKey(nil, layout.Record, 0x0102030405060708, "tenant", "key")},
+		{"value key", layout.AppendKey(nil, layout.Value, ^ring.Token(0), "t", "")},
+		{"index key", layout.AppendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
+		{"floor key", layout.LowWaterKey(0x0a0b)},
 		{"record with a short value", appendRecord(nil, &held{head: version.Head, size: 5}, []byte("value"), now)},
 		{"record with a long value", appendRecord(nil, &held{head: version.Head, size: 10 << 20}, make([]byte, 10<<20), now)},
 		{"record that expires", appendRecord(nil, &held{head: expires}, nil, now)},
 		{"tombstone", appendRecord(nil, &held{head: tombstone}, nil, now)},
 		{"stripped record", appendRecord(nil, &held{head: stripped}, nil, now)},
-		{"expiry key", expiry{expires.Expires, coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"}}.append(nil)},
+		{"expiry key", expiry.Position{At: expires.Expires, Key: coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"}}.Append(nil)},
 	} {
 		fmt.Fprintf(&text, "%s\n%s\n", stored.name, hex.Dump(stored.bytes))
 	}
@@ -78,14 +79,14 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 			}
 		}
 	}
-	stored := func(p coord.Position) []byte { return appendKey(nil, nsRecord, p.Token, p.Keyspace, p.Key) }
+	stored := func(p coord.Position) []byte { return layout.AppendKey(nil, layout.Record, p.Token, p.Keyspace, p.Key) }
 	for _, p := range positions {
 		for _, q := range positions {
 			if got, want := bytes.Compare(stored(p), stored(q)), p.Compare(q); got != want {
 				t.Fatalf("%+v and %+v: keys compare %d, positions %d", p, q, got, want)
 			}
 		}
-		token, tenant, key, err := splitKey(stored(p))
+		token, tenant, key, err := layout.SplitKey(stored(p))
 		if err != nil || token != p.Token || string(tenant) != p.Keyspace || string(key) != p.Key {
 			t.Fatalf("%+v: split into %d, %q, %q, error %v", p, token, tenant, key, err)
 		}
@@ -93,7 +94,7 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 	law := func(a, b uint64, t1, t2, k1, k2 string) bool {
 		p := coord.Position{Token: ring.Token(a % 4), Keyspace: t1, Key: k1}
 		q := coord.Position{Token: ring.Token(b % 4), Keyspace: t2, Key: k2}
-		if checkKey(t1, k1) != nil || checkKey(t2, k2) != nil {
+		if layout.CheckKey(t1, k1) != nil || layout.CheckKey(t2, k2) != nil {
 			return true
 		}
 		return cmp.Compare(bytes.Compare(stored(p), stored(q)), 0) == p.Compare(q)
@@ -123,14 +124,14 @@ func FuzzDecodeRecord(f *testing.F) {
 
 // FuzzSplitKey checks that a key that can be split is the one that its parts make.
 func FuzzSplitKey(f *testing.F) {
-	f.Add(appendKey(nil, nsRecord, ring.KeyToken("t", "k"), "t", "k"))
-	f.Add([]byte{nsRecord})
+	f.Add(layout.AppendKey(nil, layout.Record, ring.KeyToken("t", "k"), "t", "k"))
+	f.Add([]byte{layout.Record})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		token, tenant, key, err := splitKey(b)
+		token, tenant, key, err := layout.SplitKey(b)
 		if err != nil {
 			return
 		}
-		if again := appendKey(nil, b[0], token, string(tenant), string(key)); !bytes.Equal(again, b) {
+		if again := layout.AppendKey(nil, b[0], token, string(tenant), string(key)); !bytes.Equal(again, b) {
 			t.Errorf("%x comes back as %x", b, again)
 		}
 	})
@@ -140,7 +141,7 @@ func TestOtherFormatsAreRejected(t *testing.T) {
 	var n *Node
 	for format, want := range map[int]string{3: "a build before 0.1.0", 99: "its format is 99, and this release knows formats up to"} {
 		n = openTestNode(t, NodeOptions{FS: vfs.NewMem()})
-		storeRaw(t, n, []byte(identityKey), fmt.Appendf(nil, `{"format":%d,"id":"storage-1","uuid":"u"}`, format))
+		storeRaw(t, n, []byte(layout.IdentityKey), fmt.Appendf(nil, `{"format":%d,"id":"storage-1","uuid":"u"}`, format))
 		if err := n.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -170,7 +171,7 @@ func TestDirectoryOfBadgerIsRejected(t *testing.T) {
 		}
 	}
 	_, err := OpenNode(NodeOptions{ID: "storage-1", Dir: dir, MinFreeBytes: 1})
-	if !errors.Is(err, errUnreleased) || !strings.Contains(err.Error(), dir) {
+	if !errors.Is(err, layout.ErrUnreleased) || !strings.Contains(err.Error(), dir) {
 		t.Errorf("got error %v", err)
 	}
 	if names, _ := os.ReadDir(dir); len(names) != 3 {
@@ -224,7 +225,7 @@ func scanToEnd(t *testing.T, n *Node, req coord.ScanRequest) (found []coord.Posi
 
 func indexEntries(t *testing.T, n *Node) (entries int) {
 	t.Helper()
-	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsIndex}, UpperBound: []byte{nsIndex + 1}})
+	it, err := n.db.NewIter(layout.Bounds(layout.Index))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -121,7 +121,7 @@ func TestKillKeepsAcknowledgedWrites(t *testing.T) {
 			if got := read(n, "hot"); got.Err != nil || got.Held.Timestamp < acknowledged {
 				t.Errorf("after %d writes of a key it is %s, error %v", acknowledged, &got.Held.Head, got.Err)
 			}
-			if keys := n.keys.Load() - 1; keys < acknowledged || keys > acknowledged+1 {
+			if keys := n.records.count.Load() - 1; keys < acknowledged || keys > acknowledged+1 {
 				t.Errorf("%d keys are counted, %d were acknowledged", keys, acknowledged)
 			}
 		})
@@ -145,7 +145,7 @@ func TestKillKeepsEpochsAndLowWaterMarks(t *testing.T) {
 			t.Fatalf("key %d of %d: got %s and low-water mark %d, error %v", i, acknowledged, &got.Held.Head, got.LowWaterMark, got.Err)
 		}
 	}
-	if keys := n.keys.Load(); keys > 1 {
+	if keys := n.records.count.Load(); keys > 1 {
 		t.Errorf("%d keys are counted, all were dropped", keys)
 	}
 }

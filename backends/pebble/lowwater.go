@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -21,29 +22,21 @@ func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load
 
 // raise makes a low-water mark at least timestamp, in memory and in a batch. Only the committer
 // calls it.
-func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *batch) {
+func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
 	if timestamp > f[at].Load() {
 		f[at].Store(timestamp)
-		b.set(lowWaterKey(at), binary.BigEndian.AppendUint64(nil, uint64(timestamp)))
+		b.Put(layout.LowWaterKey(at), binary.BigEndian.AppendUint64(nil, uint64(timestamp)))
 	}
 }
 
-func (f *lowWaterMarks) load(n *Node) error {
-	it, err := n.db.NewIter(&pebble.IterOptions{LowerBound: []byte{nsLowWater}, UpperBound: []byte{nsLowWater + 1}})
-	if err != nil {
-		return fmt.Errorf("read low-water marks: %w", explain(err))
-	}
-	defer it.Close()
-	for it.First(); it.Valid(); it.Next() {
-		if len(it.Key()) != 3 || len(it.Value()) != 8 {
-			return fmt.Errorf("read low-water mark %x: %w", it.Key(), coord.ErrCorrupt)
+func (f *lowWaterMarks) load(r pebble.Reader) error {
+	return layout.Each(r, layout.LowWater, func(key, value []byte) error {
+		if len(key) != 2 || len(value) != 8 {
+			return fmt.Errorf("read low-water mark %x: %w", key, coord.ErrCorrupt)
 		}
-		f[binary.BigEndian.Uint16(it.Key()[1:])].Store(int64(binary.BigEndian.Uint64(it.Value())))
-	}
-	if err := it.Error(); err != nil {
-		return fmt.Errorf("read low-water marks: %w", explain(err))
-	}
-	return nil
+		f[binary.BigEndian.Uint16(key)].Store(int64(binary.BigEndian.Uint64(value)))
+		return nil
+	})
 }
 
 // LowWaterMarks implements coord.Replica.
@@ -53,7 +46,7 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 			return nil, fmt.Errorf("%w: raise low-water mark of range %d to %d", coord.ErrReplicaRejected, r.Range, r.Timestamp)
 		}
 	}
-	err := n.generation.check(generation)
+	err := n.disk.Check(generation)
 	if err == nil {
 		err = n.reach(ctx, epoch)
 	}
@@ -62,12 +55,12 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 	}
 	if len(raise) > 0 {
 		raise = slices.Clone(raise)
-		if err := n.run(ctx, epoch, func() error { return n.raiseLowWaterMarks(raise) }); err != nil {
+		if err := n.calls.run(ctx, epoch, func() error { return n.raiseLowWaterMarks(raise) }); err != nil {
 			return nil, fmt.Errorf("raise low-water marks: %w", err)
 		}
 	}
 	var all []coord.LowWaterMark
-	promised := n.promised.Load()
+	promised := n.epoch.promised.Load()
 	for at := range n.lowWaterMarks {
 		// The nodes that get the range must not accept less than this one has promised.
 		if timestamp := max(n.lowWaterMarks[at].Load(), promised); timestamp != 0 {
@@ -78,10 +71,10 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 }
 
 func (n *Node) raiseLowWaterMarks(raise []coord.LowWaterMark) error {
-	b := n.newBatch()
+	b := n.db.newBatch()
 	defer b.Close()
 	for _, r := range raise {
 		n.lowWaterMarks.raise(r.Range, r.Timestamp, b)
 	}
-	return b.commit()
+	return n.db.commit(b)
 }

@@ -1,12 +1,11 @@
 package pebble
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/mutant"
 )
@@ -24,123 +23,74 @@ func (n *Node) maintain() {
 	defer measure.Stop()
 	for {
 		select {
-		case <-n.stop:
+		case <-n.background.Done():
 			return
-		case <-n.files.frozen:
+		case <-n.db.files.frozen:
 			n.fail()
 			return
 		case now := <-expire.C:
-			n.expire(now)
+			n.calls.expire(now)
 		case <-measure.C:
 			n.checkDirectory()
-			if n.files.failure() != nil {
+			if n.db.files.failure() != nil {
 				continue
 			}
-			n.warn(n.space.measure())
-			if n.space.plenty(ballastBytes) {
-				n.warn(n.files.ballast.renew())
+			n.warn(n.space.Measure())
+			if n.space.HasRoomForBallast() {
+				n.warn(n.db.files.ballast.Renew())
 			}
 		}
 	}
 }
 
 func (n *Node) fail() {
-	err := n.failure()
-	n.finishQueued(err)
-	for _, f := range n.inFlight {
+	err := n.db.failure()
+	n.calls.close(err)
+	for _, f := range n.calls.inFlight {
 		f.finish(err, func(*coord.Call) bool { return true })
 	}
 	if !n.closed.Load() { // else Close returns it
 		n.reported.Store(true)
-		n.failed <- fmt.Errorf("storage node %s: %w", n.opts.ID, n.files.failure())
+		n.failed <- fmt.Errorf("storage node %s: %w", n.opts.ID, n.db.files.failure())
 	}
 }
 
-// expire finishes the calls whose deadline has passed.
-func (n *Node) expire(now time.Time) {
-	for _, call := range n.reads.expire(now, n.writes.expire(now, nil)) {
-		call.Finish(errLate)
-	}
-	for _, f := range n.inFlight {
-		f.finish(errOverdue, func(call *coord.Call) bool { return expired(call, now) })
-	}
+// nodeClock measures the running time of a node across restarts (see coord.Heartbeat.Clock).
+type nodeClock struct {
+	incarnation uint64        // incarnation rises each time the node is opened.
+	ranBefore   time.Duration // ranBefore is the running time of all earlier incarnations.
+	sinceOpen   func() time.Duration
 }
 
-// inFlight holds the calls that a goroutine is working on, so that others can finish them
-// while a disk hangs. Each call belongs to the goroutine that takes it first.
-type inFlight struct {
-	mu    sync.Mutex
-	calls []*coord.Call // nil: taken
-}
+func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
 
-func (f *inFlight) set(calls []*coord.Call) {
-	f.mu.Lock()
-	f.calls = calls
-	f.mu.Unlock()
-}
-
-func (f *inFlight) take(i int) *coord.Call {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	call := f.calls[i]
-	f.calls[i] = nil
-	return call
-}
-
-// finish takes the calls that match, and finishes them with an error.
-func (f *inFlight) finish(err error, match func(*coord.Call) bool) {
-	f.mu.Lock()
-	var taken []*coord.Call
-	for i, call := range f.calls {
-		if call != nil && match(call) {
-			taken, f.calls[i] = append(taken, call), nil
-		}
+// heldSince returns the reading of the node's clock from which the age of a record counts.
+func (c *nodeClock) heldSince(stored moment) time.Duration {
+	switch {
+	case stored.incarnation == c.incarnation:
+		return stored.clock
+	case mutant.Planted == mutant.AgeFromStart:
+		return c.ranBefore
 	}
-	f.mu.Unlock()
-	for _, call := range taken {
-		call.Finish(err)
-	}
+	return min(stored.clock, c.ranBefore) // a crash may have set the clock back
 }
 
 // saveEvery is how often the running time is stored, and so how much of it a crash loses.
 const saveEvery = 5 * time.Second
 
-// clock reads the node's own clock (see coord.Heartbeat.Clock).
-func (n *Node) clock() time.Duration { return n.ranBefore + n.opts.Clock() }
-
-// heldSince returns the reading of the node's clock from which the age of a record counts.
-func (n *Node) heldSince(stored moment) time.Duration {
-	switch {
-	case stored.incarnation == n.incarnation:
-		return stored.clock
-	case mutant.Planted == mutant.AgeFromStart:
-		return n.ranBefore
-	}
-	return min(stored.clock, n.ranBefore) // a crash may have set the clock back
-}
-
-// loadProgress reads what saveProgress has stored.
-func (n *Node) loadProgress() error {
-	running, err1 := n.number(runningKey)
-	deleted, err2 := n.number(deletedKey)
-	n.ranBefore = time.Duration(running)
-	n.commits.deleted.Store(int64(deleted))
-	return cmp.Or(err1, err2)
-}
-
 // saveProgress stores the running time and the count of deleted bytes, unless the disk is
 // full or the node has failed. Only the committer calls it, and Close after its end.
 func (n *Node) saveProgress() error {
-	if n.failure() != nil || n.space.shortage(ballastBytes/4) != nil {
+	if n.db.failure() != nil || n.space.CheckSmall() != nil {
 		return nil
 	}
-	b := n.newBatch()
+	b := n.db.newBatch()
 	defer b.Close()
-	b.setNumber(runningKey, uint64(n.clock()))
-	b.setNumber(deletedKey, uint64(n.commits.deleted.Load()))
+	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
+	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
 	// A copy of the disk without these numbers lacks nothing, so an idle node keeps its generation.
-	defer n.generation.changed.Store(n.generation.changed.Load())
-	return b.commit()
+	defer n.db.changed.Store(n.db.changed.Load())
+	return n.db.commit(b)
 }
 
 // keepTime does what the passing of time requires of the committer, until the node is closed.
@@ -151,12 +101,39 @@ func (n *Node) keepTime() {
 	defer save.Stop()
 	for {
 		select {
-		case <-n.stop:
+		case <-n.background.Done():
 			return
 		case <-count.C:
 			n.countExpired()
 		case <-save.C:
-			_ = n.run(context.Background(), 0, n.saveProgress)
+			_ = n.calls.run(context.Background(), 0, n.saveProgress)
+		}
+	}
+}
+
+const reclaimEvery = 5 * time.Second
+
+// reclaim compacts the database of an idle node to free the space of deleted data. On a busy node, new writes
+// cause the compactions. A node with a full disk rejects writes, and would otherwise stay full.
+func (n *Node) reclaim() {
+	ticker := time.NewTicker(reclaimEvery)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-n.background.Done():
+			return
+		case <-ticker.C:
+		}
+		deleted := n.space.Reclaimable(func() uint64 { return n.Stats().FileBytes })
+		if deleted == 0 {
+			continue
+		}
+		err := n.db.Compact(n.background, []byte{layout.Expiry}, []byte{layout.Value + 1}, true)
+		if n.background.Err() != nil {
+			return // The count of deleted bytes stays, so that the next incarnation compacts again.
+		}
+		if n.space.Deleted.Add(-deleted); err != nil {
+			n.warn(fmt.Errorf("reclaim disk space: %w", layout.Explain(err)))
 		}
 	}
 }

@@ -3,7 +3,6 @@ package pebble
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
@@ -12,9 +11,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/changelog"
 	"github.com/pairdb/coordinator/backends/pebble/internal/claims"
+	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
+	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
+	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
 )
@@ -22,56 +27,37 @@ import (
 // ErrInUse is returned if another store has the data directory open.
 var ErrInUse = errors.New("data directory is in use")
 
-// Node is a storage node on a directory. It implements coord.Replica.
+// Node is a storage node on a directory. Node implements coord.Replica.
 type Node struct {
-	opts          NodeOptions
-	incarnation   uint64 // rises with each opening
-	files         *files
-	db            *pebble.DB
-	lock          *pebble.Lock
-	space         *diskSpace
-	cache         *cache
-	ids           *internTable
-	tree          *tree
-	keys          atomic.Int64 // that have a record, tombstones included
+	opts      NodeOptions
+	clock     nodeClock
+	db        *database
+	calls     backlog
+	committer *committer
+	records   records
+	tree      *hashtree.Tree
+	changes   *changelog.Log
+	expiries  *expiry.Index
+	disk      *diskstate.Disk
+	space     *space.Monitor
+	scrubber  *scrub.Scrubber
+
 	epoch         epochState
 	catalog       catalog
 	lowWaterMarks lowWaterMarks
 	promises      *acceptor.Promises
 	claims        claims.Table
-	promised      atomic.Int64 // all ballots that were promised before the current epoch are below it
-	generation    generation
-	synced        syncedCommits
-	changes       changeLog
-	ranBefore     time.Duration // the running time of earlier incarnations, from which the clock continues
-	expiries      expiryIndex
-	committer     *committer
-	scrubber      *scrub.Scrubber
-	unindexed     atomic.Bool // the indexes lack entries
-	indexed       []byte      // the record at which the committer continues to add them
-	opened        time.Time
-	lastProgress  atomic.Int64 // when the committer began its current commit or lookup, after opened; 0: it is idle
 
-	// content is held to read from the database, and by clear. It protects uuid.
+	// content is read-locked during reads of the database, and locked while whole ranges are deleted.
 	content sync.RWMutex
-	uuid    string
 
-	committing sync.RWMutex // held while a commit is not durable yet
-	committed  atomic.Int64 // clock of the last durable commit
-	commits    commitStats
-
-	writes, reads *queue
-	inFlight      []*inFlight // of the committer and each reader
-	scans         chan struct{}
-
-	closed    atomic.Bool
-	failed    chan error  // capacity 1
-	reported  atomic.Bool // failed got the failure
-	stop      chan struct{}
-	running   sync.WaitGroup
-	metrics   sync.RWMutex // held to read db's metrics, or to close it
-	closeOnce sync.Once
-	closeErr  error
+	background context.Context // background ends when the node is closed.
+	stop       context.CancelFunc
+	running    sync.WaitGroup
+	closed     atomic.Bool
+	closeOnce  func() error
+	failed     chan error  // failed has capacity 1.
+	reported   atomic.Bool // reported is set once failed has received the error.
 }
 
 var _ coord.Replica = (*Node)(nil)
@@ -81,10 +67,10 @@ var _ coord.Replica = (*Node)(nil)
 func OpenNode(opts NodeOptions) (*Node, error) {
 	opts = opts.withDefaults()
 	n, err := openNode(opts)
-	if isFull(err) {
-		space := diskSpace{fs: opts.FS, dir: opts.Dir}
-		_ = space.measure() // err is the reason
-		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", space.free.Load()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
+	if space.IsFull(err) {
+		disk := space.NewMonitor(opts.FS, opts.Dir, 0)
+		_ = disk.Measure() // err is the reason
+		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", disk.Free()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
 	}
 	if errors.Is(err, coord.ErrCorrupt) {
 		err = fmt.Errorf("%w (%s)", err, repairAdvice)
@@ -104,42 +90,39 @@ func openNode(opts NodeOptions) (*Node, error) {
 		m.keyCache = opts.KeyCacheBytes
 	}
 	n := &Node{
-		opts:   opts,
-		opened: time.Now(),
-		files:  newFiles(opts.FS, opts.Dir, opts.Sync),
-		ids:    newInternTable(),
-		tree:   newTree(m.treeBits(), m.treeEntries),
-		writes: newQueue(opts.MaxQueuedCalls, m.writeQueue),
-		reads:  newQueue(opts.MaxQueuedCalls, m.readQueue),
-		scans:  make(chan struct{}, maxScans),
-		stop:   make(chan struct{}),
+		opts: opts,
+		calls: backlog{
+			writes: newQueue(opts.MaxQueuedCalls, m.writeQueue),
+			reads:  newQueue(opts.MaxQueuedCalls, m.readQueue),
+			scans:  make(chan struct{}, maxScans),
+		},
+		tree:   hashtree.New(m.treeBits(), m.treeEntries),
+		space:  space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
 		failed: make(chan error, 1),
 	}
-	n.cache = &cache{Cache: resident.New(m.keyCache), intern: n.ids.bytes}
-	n.space = &diskSpace{fs: opts.FS, dir: opts.Dir, minFree: opts.MinFreeBytes}
-	log := logger{n.files, n.warn, new(backgroundErrors)}
-	n.files.full = func(err error) {
-		_ = n.space.measure() // the periodic measurement reports errors
+	files := newFiles(opts.FS, opts.Dir, opts.Sync)
+	log := logger{files, n.warn, new(backgroundErrors)}
+	files.full = func(err error) {
+		_ = n.space.Measure() // The periodic measurement reports errors.
 		log.background(err)
 	}
-	o := options(n.files, m, opts.MaxOpenFiles, log)
+	o := options(files, m, opts.MaxOpenFiles, log)
 	n.scrubber = scrub.New(opts.Dir, o, opts.ScrubPeriod)
 	o.EventListener.DataCorruption = func(info pebble.DataCorruptionInfo) {
 		n.scrubber.Suspect(info.Path)
 		log.background(info.Details)
 	}
 	var err error
-	if n.db, n.lock, err = openDatabase(opts.Dir, n.files, o, log); err != nil {
+	if n.db, err = openDatabase(opts.Dir, files, o, log); err != nil {
 		return nil, err
 	}
+	ids := newInternTable()
+	n.records = records{db: n.db.DB, clock: &n.clock, ids: ids, cache: &cache{Cache: resident.New(m.keyCache), intern: ids.bytes}}
 	if err = n.loadState(); err == nil {
-		err = n.space.measure()
+		err = n.space.Measure()
 	}
-	if failure := n.files.failure(); failure != nil {
-		err = failure
-	}
-	if err != nil {
-		_ = n.closeDatabase() // err is the reason
+	if err = cmp.Or(files.failure(), err); err != nil {
+		_ = n.db.Close() // err is the reason
 		return nil, err
 	}
 	n.start(m)
@@ -148,72 +131,57 @@ func openNode(opts NodeOptions) (*Node, error) {
 
 // loadState reads the state that the node keeps in memory, and begins an incarnation.
 func (n *Node) loadState() error {
-	if err := n.epoch.load(n); err != nil { // first, because it decides the format of the rest
+	db, b := n.db.DB, n.db.newBatch()
+	defer b.Close()
+	if err := n.epoch.load(db, n.opts.Supports); err != nil { // The epoch decides the format of everything else.
 		return err
 	}
-	who, err := n.identify()
-	if err != nil {
-		return err
+	uuid, err := diskstate.Identify(db, n.opts.ID, b)
+	number := func(key string) (value uint64) {
+		if err == nil {
+			value, err = layout.Number(db, key)
+		}
+		return value
 	}
-	n.uuid = who.UUID
-	keys, err := n.number(keyCountKey)
-	if err != nil {
-		return err
-	}
-	n.keys.Store(int64(keys))
-	if err := n.catalog.load(n); err != nil {
-		return err
-	}
-	if err := n.lowWaterMarks.load(n); err != nil {
-		return err
-	}
-	promised, err := n.number(promiseKey)
+	// The incarnation follows the wall clock, so that a node on an older copy of the directory repeats no incarnation.
+	incarnation := max(number(layout.IncarnationKey)+1, uint64(max(n.opts.Wall().UnixMilli(), 0)))
+	n.clock = nodeClock{incarnation, time.Duration(number(layout.RunningKey)), n.opts.Clock}
+	n.records.count.Store(int64(number(layout.KeyCountKey)))
+	n.records.unindexed.Store(number(layout.UnindexedKey) != 0)
+	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
+	promised := number(layout.PromiseKey)
 	if err != nil {
 		return err
 	}
 	n.promises = acceptor.NewPromises(int64(promised), n.opts.Wall, n.opts.MaxClockOffset)
-	n.promised.Store(int64(promised))
-	if err := n.generation.load(n); err != nil {
+	n.epoch.promised.Store(int64(promised))
+	n.tree.MoveHorizon(expiry.After(n.opts.Wall()), nil)
+	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db)); err != nil {
 		return err
 	}
-	last, err := n.number(incarnationKey)
-	if err != nil {
+	if n.disk, err = diskstate.Load(db, n.opts.ID, uuid, incarnation); err != nil {
 		return err
 	}
-	// A node that continues from an older copy of its directory must not have an
-	// incarnation that it had before. That is why the incarnation follows the clock.
-	n.incarnation = max(last+1, uint64(max(n.opts.Wall().UnixMilli(), 0)))
-	if err := n.changes.load(n); err != nil {
+	if n.changes, err = changelog.Open(db, incarnation, n.opts.MaxChangeBytes); err != nil {
 		return err
 	}
-	if err := n.loadExpiries(); err != nil {
+	if n.expiries, err = expiry.Open(db); err != nil {
 		return err
 	}
-	if err := n.synced.load(n); err != nil {
-		return err
-	}
-	unindexed, err := n.number(unindexedKey)
-	if err != nil {
-		return err
-	}
-	n.unindexed.Store(unindexed != 0)
-	if err := n.loadProgress(); err != nil {
-		return err
-	}
-	b := n.newBatch()
-	defer b.Close()
-	b.setNumber(incarnationKey, n.incarnation)
-	return b.commit()
+	b.PutNumber(layout.IncarnationKey, incarnation)
+	return n.db.commit(b)
 }
 
 func (n *Node) start(m memory) {
+	n.background, n.stop = context.WithCancel(context.Background())
+	n.closeOnce = sync.OnceValue(n.close)
 	for range readers {
 		r := &reader{node: n}
-		n.inFlight = append(n.inFlight, &r.inFlight)
+		n.calls.inFlight = append(n.calls.inFlight, &r.inFlight)
 		n.running.Go(r.run)
 	}
 	c := newCommitter(n, int64(m.memTable/4))
-	n.inFlight = append(n.inFlight, &c.inFlight)
+	n.calls.inFlight = append(n.calls.inFlight, &c.inFlight)
 	n.committer = c
 	n.running.Go(c.run)
 	n.running.Go(n.keepTime)
@@ -221,7 +189,7 @@ func (n *Node) start(m memory) {
 	n.running.Go(n.countTree)
 	n.running.Go(n.reclaim)
 	n.running.Go(n.scrub)
-	n.files.running.Store(true)
+	n.db.files.running.Store(true)
 }
 
 var (
@@ -238,13 +206,13 @@ func (n *Node) Do(call *coord.Call) {
 		call.Finish(err)
 		return
 	}
-	if err := n.generation.check(call.Generation); err != nil {
+	if err := n.disk.Check(call.Generation); err != nil {
 		call.Finish(err)
 		return
 	}
 	switch call.Kind {
 	case coord.CallApply, coord.CallDrop, coord.CallPrepare:
-		if err := n.space.admit(call); err != nil {
+		if err := n.space.Admit(call); err != nil {
 			call.Finish(err)
 			return
 		}
@@ -262,33 +230,16 @@ func (n *Node) Do(call *coord.Call) {
 		call.Finish(errUnknownCall)
 		return
 	}
-	n.enqueue(n.writes, call)
-}
-
-func (n *Node) enqueue(q *queue, call *coord.Call) {
-	switch q.push(call) {
-	case queueFull:
-		call.Finish(errQueueFull)
-	case queueClosed:
-		call.Finish(n.Unavailable())
-	}
+	n.calls.writes.submit(call)
 }
 
 // Unavailable implements coord.Replica. A node with a full disk can still be read.
 func (n *Node) Unavailable() error {
-	if err := n.failure(); err != nil {
+	if err := n.db.failure(); err != nil {
 		return err
 	}
 	if n.closed.Load() {
 		return errClosed
-	}
-	return nil
-}
-
-// failure returns an error once the node has failed.
-func (n *Node) failure() error {
-	if err := n.files.failure(); err != nil {
-		return fmt.Errorf("%w: storage node has failed: %w", coord.ErrReplicaUnavailable, err)
 	}
 	return nil
 }
@@ -301,8 +252,8 @@ func (n *Node) Failed() <-chan error { return n.failed }
 func (n *Node) Heartbeat() coord.Heartbeat {
 	damaged, _ := n.scrubber.Stats()
 	return coord.Heartbeat{
-		Incarnation: n.incarnation, Clock: n.clock(), Wall: n.opts.Wall(), At: time.Now(),
-		Synced: n.synced.position.Load(), Degraded: damaged > 0 && n.damagedSpans() != nil || n.stalled() > 0,
+		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
+		Synced: n.disk.State().Synced, Degraded: damaged > 0 && n.damagedSpans() != nil || n.committer.stalled() > 0,
 	}
 }
 
@@ -315,17 +266,18 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	if err := n.Unavailable(); err != nil {
 		return coord.NodeDescription{}, err
 	}
-	size, known := n.tree.size()
+	size, known := n.tree.Size()
 	if !known {
 		size = int64(n.Stats().FileBytes)
 	}
 	n.content.RLock()
 	defer n.content.RUnlock()
+	disk := n.disk.State()
 	return coord.NodeDescription{
-		ID: n.opts.ID, UUID: n.uuid, Version: n.opts.Version, Supports: n.opts.Supports,
-		Keys: n.keys.Load(), Bytes: size, DiskUsedFraction: n.space.usedFraction(),
-		Generation: n.generation.disk.Load(), Epoch: n.epoch.current.Load(), Cluster: n.cluster(),
-		Damaged: n.damagedSpans(), Stalled: n.stalled(), LostGeneration: n.generation.forfeited.Load(),
+		ID: n.opts.ID, UUID: disk.UUID, Version: n.opts.Version, Supports: n.opts.Supports,
+		Keys: n.records.count.Load(), Bytes: size, DiskUsedFraction: n.space.UsedFraction(),
+		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
+		Damaged: n.damagedSpans(), Stalled: n.committer.stalled(), LostGeneration: disk.LostGeneration,
 	}, nil
 }
 
@@ -334,86 +286,37 @@ func (n *Node) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
 	if err := cmp.Or(ctx.Err(), n.Unavailable()); err != nil {
 		return nil, fmt.Errorf("%w: sizes of keyspaces on node %s: %w", coord.ErrReplicaUnavailable, n.opts.ID, err)
 	}
-	sizes, known := n.tree.sizesOf(keyspaces)
+	sizes, known := n.tree.Sizes(keyspaces)
 	if !known {
 		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
 	}
 	return sizes, nil
 }
 
-// Close implements coord.Replica. It does not return an error that Failed has reported.
-func (n *Node) Close() error {
-	n.closeOnce.Do(func() {
-		n.closed.Store(true)
-		n.files.running.Store(false)
-		n.finishQueued(errClosed)
-		close(n.stop)
-		n.running.Wait()
-		for range maxScans { // those in progress end first
-			n.scans <- struct{}{}
-		}
-		_ = n.saveProgress() // a failure is read below
-		err := n.closeDatabase()
-		if failure := n.files.failure(); failure != nil {
-			err = failure
-		}
-		if isFull(err) {
-			// What was acknowledged is on disk. The next start recovers it, as after a crash.
-			n.warn(fmt.Errorf("the node was not closed cleanly: %w", err))
-			err = nil
-		}
-		if err != nil && !n.reported.Load() {
-			n.closeErr = fmt.Errorf("close storage node %s: %w", n.opts.ID, err)
-		}
-	})
-	return n.closeErr
-}
+// Close implements coord.Replica. Close does not return an error that Failed has reported.
+func (n *Node) Close() error { return n.closeOnce() }
 
-// finishQueued closes the queues and finishes the calls in them.
-func (n *Node) finishQueued(err error) {
-	for _, call := range append(n.writes.close(), n.reads.close()...) {
-		call.Finish(err)
+func (n *Node) close() error {
+	n.closed.Store(true)
+	n.db.files.running.Store(false)
+	n.calls.close(n.Unavailable())
+	n.stop()
+	n.running.Wait()
+	for range maxScans { // Taking every slot waits for the scans in progress.
+		n.calls.scans <- struct{}{}
 	}
-}
-
-func (n *Node) closeDatabase() error {
-	n.metrics.Lock()
-	defer n.metrics.Unlock()
-	if n.files.inconsistent.Load() {
-		return nil // the process frees what it holds
-	}
+	_ = n.saveProgress() // A failure is read from the files below.
 	err := n.db.Close()
-	return errors.Join(explain(err), n.lock.Close())
-}
-
-// get returns a copy of the value of a stored key, or nil if there is none.
-func (n *Node) get(key []byte) ([]byte, error) { return getFrom(n.db, key) }
-
-func getFrom(r pebble.Reader, key []byte) ([]byte, error) {
-	b, closer, err := r.Get(key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil, nil
+	err = cmp.Or(n.db.files.failure(), err)
+	if space.IsFull(err) {
+		// All acknowledged writes are on the disk. The next start recovers the writes as after a crash.
+		n.warn(fmt.Errorf("the node was not closed cleanly: %w", err))
+		return nil
 	}
-	if err != nil {
-		return nil, explain(err)
+	if err == nil || n.reported.Load() {
+		return nil
 	}
-	defer closer.Close()
-	return append([]byte{}, b...), nil
-}
-
-// number reads a number of the node's state; 0 if it was never written.
-func (n *Node) number(key string) (uint64, error) {
-	b, err := n.get([]byte(key))
-	if err == nil && b != nil && len(b) != 8 {
-		err = coord.ErrCorrupt
-	}
-	if err != nil {
-		return 0, fmt.Errorf("read %q: %w", key, err)
-	}
-	if b == nil {
-		return 0, nil
-	}
-	return binary.BigEndian.Uint64(b), nil
+	return fmt.Errorf("close storage node %s: %w", n.opts.ID, err)
 }
 
 func (n *Node) warn(err error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/memdisk"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -157,7 +158,7 @@ func divideMemory(total int64) memory {
 		keyCache:    working/2 + rest/4*3,
 		writeQueue:  max(working/8, MinMemoryBytes/4),
 		readQueue:   working / 16,
-		treeEntries: int(working / 32 / leafEntryBytes),
+		treeEntries: int(working / 32 / hashtree.EntryBytes),
 	}
 }
 

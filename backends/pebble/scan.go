@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
@@ -30,44 +31,44 @@ type visitor func(coord.Position, *record) (more bool, err error)
 
 // walk calls each with the records of a span, in order, until it returns false or fails.
 // It starts after a position if one is given. With a keyspace, it skips most records of others.
-func (n *Node) walk(ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
+func (s *records) walk(ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
 	first, end := recordsOf(span, after)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
 	if err != nil {
-		return explain(err)
+		return layout.Explain(err)
 	}
 	defer it.Close()
-	return n.visitKeyspace(ctx, it, keyspace, first, end, each)
+	return s.visitKeyspace(ctx, it, keyspace, first, end, each)
 }
 
 // recordsOf returns where the records of a span begin and end in the database.
 func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
-	first = appendKey(nil, nsRecord, span.First, "", "")[:9]
+	first = layout.AppendKey(nil, layout.Record, span.First, "", "")[:9]
 	if after != nil && after.Token >= span.First {
-		first = append(appendKey(nil, nsRecord, after.Token, after.Keyspace, after.Key), 0)
+		first = append(layout.AppendKey(nil, layout.Record, after.Token, after.Keyspace, after.Key), 0)
 	}
 	if span.Last == ^ring.Token(0) {
-		return first, []byte{nsRecord + 1}
+		return first, []byte{layout.Record + 1}
 	}
-	return first, binary.BigEndian.AppendUint64([]byte{nsRecord}, uint64(span.Last)+1)
+	return first, binary.BigEndian.AppendUint64([]byte{layout.Record}, uint64(span.Last)+1)
 }
 
 // visit calls each with the records from first until end, as walk does.
-func (n *Node) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each visitor) error {
+func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each visitor) error {
 	last := "" // tenant; neighbours often have the same
 	state := it.SeekGEWithLimit(first, end)
 	// The iterator may pass the limit.
 	for visits := 1; state == pebble.IterValid && bytes.Compare(it.Key(), end) < 0; visits++ {
-		token, tenant, key, err := splitKey(it.Key())
+		token, tenant, key, err := layout.SplitKey(it.Key())
 		if err != nil {
 			return err
 		}
 		if last != string(tenant) {
 			last = string(tenant)
 		}
-		rec, err := decodeRecord(it.Value(), n.ids.bytes)
+		rec, err := decodeRecord(it.Value(), s.ids.bytes)
 		if err == nil {
-			err = n.awaitDurable(rec.stored)
+			err = s.awaitDurable(rec.stored)
 		}
 		if err != nil {
 			return fmt.Errorf("read key %q of tenant %q: %w", key, tenant, err)
@@ -80,30 +81,30 @@ func (n *Node) visit(ctx context.Context, it *pebble.Iterator, first, end []byte
 		}
 		state = it.NextWithLimit(end)
 	}
-	return explain(it.Error())
+	return layout.Explain(it.Error())
 }
 
 // beginScan waits until a scan may start, and makes the node know its epoch.
 func (n *Node) beginScan(ctx context.Context, epoch, generation uint64) (end func(), err error) {
 	select {
-	case n.scans <- struct{}{}:
+	case n.calls.scans <- struct{}{}:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
 	}
 	if err = n.Unavailable(); err == nil {
-		err = n.generation.check(generation)
+		err = n.disk.Check(generation)
 	}
 	if err == nil {
 		err = n.reach(ctx, epoch)
 	}
 	if err != nil {
-		<-n.scans
+		<-n.calls.scans
 		return nil, err
 	}
 	n.content.RLock()
 	return func() {
 		n.content.RUnlock()
-		<-n.scans
+		<-n.calls.scans
 	}, nil
 }
 
@@ -117,10 +118,10 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 		return page, fmt.Errorf("scan: %w", err)
 	}
 	defer end()
-	now, wall := n.clock(), n.opts.Wall()
-	page.At = coord.Moment{Incarnation: n.incarnation, Clock: time.Duration(n.committed.Load())}
+	now, wall := n.clock.now(), n.opts.Wall()
+	page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
 	visits, size, values := 0, 0, 0
-	err = n.walk(ctx, n.db, req.Keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
+	err = n.records.walk(ctx, n.db, req.Keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
 		if len(page.Items) == req.Limit || size > maxScanBytes || values >= max(req.ValueBytes, 1) {
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil
@@ -128,7 +129,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 		unchanged := !coord.Moment{Incarnation: rec.stored.incarnation, Clock: rec.stored.clock}.After(req.Since)
 		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
-			held := max(now-n.heldSince(rec.stored), 0)
+			held := max(now-n.clock.heldSince(rec.stored), 0)
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
 				// A lease that cannot be read is reported when it is acquired.
 				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.inline}, held)

@@ -8,18 +8,18 @@ import (
 
 // Stats returns the state of the node. After Close it is zero.
 func (n *Node) Stats() coord.NodeStats {
-	n.metrics.RLock()
-	defer n.metrics.RUnlock()
-	if n.closed.Load() || n.files.inconsistent.Load() {
+	n.db.closing.RLock()
+	defer n.db.closing.RUnlock()
+	if n.closed.Load() || n.db.files.inconsistent.Load() {
 		return coord.NodeStats{}
 	}
 	m := n.db.Metrics()
 	total := m.Total()
 	s := coord.NodeStats{
-		Keys: n.keys.Load(), DiskUsedFraction: n.space.usedFraction(),
-		DiskFreeBytes: n.space.free.Load(), DiskFull: n.space.rejection() != nil,
+		Keys: n.records.count.Load(), DiskUsedFraction: n.space.UsedFraction(),
+		DiskFreeBytes: n.space.Free(), DiskFull: n.space.Check() != nil,
 
-		Commits: uint64(n.commits.count.Load()), CommitTime: time.Duration(n.commits.nanoseconds.Load()),
+		Commits: uint64(n.committer.commits.Load()), CommitTime: time.Duration(n.committer.commitNanos.Load()),
 
 		FileBytes: m.DiskSpaceUsage(), LogBytesWritten: m.WAL.BytesWritten,
 		TableBytesWritten: total.TableBytesFlushed + total.TableBytesCompacted,
@@ -33,13 +33,13 @@ func (n *Node) Stats() coord.NodeStats {
 		s.Tables = append(s.Tables, level.TablesCount)
 		s.TableBytes += level.TablesSize
 	}
-	cached := n.cache.Stats()
-	s.KeyCacheBytes, s.KeyCacheComplete, s.KeyCacheHits, s.KeyCacheMisses = cached.Bytes, cached.Complete, n.cache.hits.Load(), n.cache.misses.Load()
-	s.DiskStalled = n.stalled()
+	cached := n.records.cache.Stats()
+	s.KeyCacheBytes, s.KeyCacheComplete, s.KeyCacheHits, s.KeyCacheMisses = cached.Bytes, cached.Complete, n.records.cache.hits.Load(), n.records.cache.misses.Load()
+	s.DiskStalled = n.committer.stalled()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	var bytes int64
-	s.QueuedReads, bytes = n.reads.length()
-	s.QueuedWrites, s.QueuedBytes = n.writes.length()
+	s.QueuedReads, bytes = n.calls.reads.length()
+	s.QueuedWrites, s.QueuedBytes = n.calls.writes.length()
 	s.QueuedBytes += bytes
 	return s
 }

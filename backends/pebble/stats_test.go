@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
@@ -64,8 +65,8 @@ func TestMemTablesDiffer(t *testing.T) {
 
 func TestLargeCallJoinsSmallOnes(t *testing.T) {
 	q, large := newQueue(10, 1<<10), &coord.Call{Version: coord.Version{Value: make([]byte, 1<<20)}}
-	if small, first, second := q.push(&coord.Call{}), q.push(large), q.push(large); small != queued || first != queued || second != queueFull {
-		t.Errorf("got %d, %d and %d; want only the last one rejected", small, first, second)
+	if small, first, second := q.push(&coord.Call{}), q.push(large), q.push(large); small != nil || first != nil || !errors.Is(second, errQueueFull) {
+		t.Errorf("got %v, %v and %v; want only the last one rejected", small, first, second)
 	}
 }
 
@@ -73,11 +74,11 @@ func TestSmallCallsJoinALargeOne(t *testing.T) {
 	const limit, small = 400 * callOverhead, 100
 	q, large := newQueue(1000, limit), &coord.Call{Version: coord.Version{Value: make([]byte, limit)}}
 	for range 2 {
-		if q.push(large) != queued || q.push(large) != queueFull {
+		if q.push(large) != nil || !errors.Is(q.push(large), errQueueFull) {
 			t.Fatal("want room for exactly one large call")
 		}
 		for i := range small + 1 {
-			if accepted := q.push(new(coord.Call)) == queued; accepted != (i < small) {
+			if accepted := q.push(new(coord.Call)) == nil; accepted != (i < small) {
 				t.Fatalf("small call %d is accepted: %t, want %d of them", i+1, accepted, small)
 			}
 		}

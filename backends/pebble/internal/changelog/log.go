@@ -1,0 +1,322 @@
+// Package changelog records which keys have changed in the watched keyspaces of a storage node.
+//
+// A change is written in the same batch as the version that the change reports, and is shown only after the commit.
+// Each change has a position, which rises across keyspaces and restarts (see layout.FirstPosition).
+// The log forgets changes after coord.ChangeMemory, or earlier if the log exceeds the size limit.
+package changelog
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Log holds the change logs of one node. Ask and Read may be called from any goroutine.
+// Only the node's committer may call the other methods.
+type Log struct {
+	db       *pebble.DB
+	opened   time.Time
+	limit    int64        // limit is the size of all logs together, in bytes.
+	watching atomic.Int32 // watching is len(keyspaces), and saves the lock while no keyspace is watched.
+
+	mu        sync.Mutex
+	keyspaces map[string]*watchedKeyspace
+	last      uint64             // last is the highest position that has been assigned.
+	fresh     []*watchedKeyspace // fresh lists the logs with changes that are not durable yet.
+	periods   []period           // periods is ordered by age, and ends with the current period.
+}
+
+// watchedKeyspace is the log of one keyspace. Changes after since are remembered.
+type watchedKeyspace struct {
+	since   uint64
+	written uint64        // newest change in a batch
+	durable uint64        // newest change that may be shown
+	asked   time.Time     // when somebody last asked
+	changed chan struct{} // closed at the next change; nil without waiters
+}
+
+// period is a part of the log that is forgotten at once.
+type period struct {
+	began time.Duration
+	last  uint64
+	bytes int64
+}
+
+const (
+	changePeriod = time.Minute
+	// changePeriods is how many periods fill the log, if it is limited by its size.
+	changePeriods = 16
+)
+
+// changeKey returns the stored key of a change.
+func changeKey(keyspace string, at uint64) []byte {
+	key := append([]byte{layout.Change}, keyspace...)
+	return binary.BigEndian.AppendUint64(append(key, 0), at)
+}
+
+func positionOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[len(key)-8:]) }
+
+func watchKey(keyspace string) []byte { return append([]byte{layout.Watch}, keyspace...) }
+
+// appendChange appends the stored form of a change:
+//
+//	timestamp (8 bytes, big-endian) | incarnation of the writer (the same) | length of its id | id | key
+func appendChange(dst []byte, c *coord.KeyChange) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, uint64(c.Version.Timestamp))
+	dst = binary.BigEndian.AppendUint64(dst, c.Version.Writer.Incarnation)
+	dst = append(dst, byte(len(c.Version.Writer.ID)))
+	dst = append(dst, c.Version.Writer.ID...)
+	return append(dst, c.Key...)
+}
+
+func decodeChange(b []byte) (c coord.KeyChange, err error) {
+	if len(b) < 17 || len(b) < 17+int(b[16]) {
+		return c, fmt.Errorf("decode change: %w: %d bytes", coord.ErrCorrupt, len(b))
+	}
+	id := 17 + int(b[16])
+	c.Version.Timestamp = int64(binary.BigEndian.Uint64(b))
+	c.Version.Writer = coord.Writer{ID: string(b[17:id]), Incarnation: binary.BigEndian.Uint64(b[8:])}
+	c.Key = string(b[id:])
+	return c, nil
+}
+
+// Open loads the watched keyspaces for a new incarnation. The logs together keep about limit bytes at most.
+func Open(db *pebble.DB, incarnation uint64, limit int64) (*Log, error) {
+	l := &Log{db: db, opened: time.Now(), limit: limit, keyspaces: map[string]*watchedKeyspace{}, last: layout.FirstPosition(incarnation)}
+	bytes, err := db.EstimateDiskUsage([]byte{layout.Change}, []byte{layout.Change + 1})
+	if err != nil {
+		return nil, fmt.Errorf("read the change log: %w", layout.Explain(err))
+	}
+	l.periods = []period{{last: l.last, bytes: int64(bytes)}}
+	err = layout.Each(db, layout.Watch, func(keyspace, value []byte) error {
+		if len(value) != 8 {
+			return fmt.Errorf("read the change log of %q: %w", keyspace, coord.ErrCorrupt)
+		}
+		since := binary.BigEndian.Uint64(value)
+		last, err := l.lastChange(string(keyspace), since, l.last)
+		l.keyspaces[string(keyspace)] = &watchedKeyspace{since: since, written: last, durable: last, asked: time.Now()}
+		return err
+	})
+	l.watching.Store(int32(len(l.keyspaces)))
+	return l, err
+}
+
+// lastChange returns the position of a keyspace's newest change in (since, upTo], or since if there is none.
+func (l *Log) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
+	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: changeKey(keyspace, since+1), UpperBound: changeKey(keyspace, max(since, upTo)+1)})
+	if err != nil {
+		return 0, fmt.Errorf("read the change log: %w", layout.Explain(err))
+	}
+	defer it.Close()
+	if !it.Last() {
+		return since, layout.Explain(it.Error())
+	}
+	return positionOf(it.Key()), nil
+}
+
+// Add writes a change to the log of its keyspace, if that is watched. Only the committer
+// calls it.
+func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
+	if l.watching.Load() == 0 {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	k := l.keyspaces[key.Keyspace]
+	if k == nil {
+		return
+	}
+	if k.written == k.durable {
+		l.fresh = append(l.fresh, k)
+	}
+	l.last++
+	k.written = l.last
+	stored, value := changeKey(key.Keyspace, l.last), appendChange(nil, &coord.KeyChange{Key: key.Key, Version: head.Ballot()})
+	b.Put(stored, value)
+	current := &l.periods[len(l.periods)-1]
+	current.last = l.last
+	current.bytes += int64(len(stored) + len(value))
+}
+
+// Publish shows what was written, once it is durable.
+func (l *Log) Publish() {
+	if l.watching.Load() == 0 {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, k := range l.fresh {
+		k.durable = k.written
+		k.notify()
+	}
+	clear(l.fresh)
+	l.fresh = l.fresh[:0]
+}
+
+func (k *watchedKeyspace) notify() {
+	if k.changed != nil {
+		close(k.changed)
+		k.changed = nil
+	}
+}
+
+// WakeAll closes the channels that Ask has returned.
+func (l *Log) WakeAll() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, k := range l.keyspaces {
+		k.notify()
+	}
+}
+
+// Trim makes a batch remove what need not be remembered any more.
+func (l *Log) Trim(b *layout.Batch) {
+	if l.watching.Load() == 0 {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	current, now := &l.periods[len(l.periods)-1], time.Since(l.opened)
+	if now-current.began < changePeriod && current.bytes < l.limit/changePeriods {
+		return
+	}
+	l.periods = append(l.periods, period{began: now, last: l.last})
+	size := int64(0)
+	for _, p := range l.periods {
+		size += p.bytes
+	}
+	forgotten := uint64(0)
+	for len(l.periods) > 2 && (now-l.periods[1].began > coord.ChangeMemory || size > l.limit) {
+		forgotten, size = l.periods[0].last, size-l.periods[0].bytes
+		l.periods = l.periods[1:]
+	}
+	for keyspace, k := range l.keyspaces {
+		if time.Since(k.asked) > coord.ChangeMemory {
+			b.Remove(watchKey(keyspace))
+			k.dropUpTo(b, keyspace, k.written)
+			delete(l.keyspaces, keyspace)
+			k.notify()
+			continue
+		}
+		if forgotten > k.since {
+			l.forget(b, keyspace, k, forgotten)
+		}
+	}
+	l.watching.Store(int32(len(l.keyspaces)))
+}
+
+// forget makes a batch remove a keyspace's changes up to a position. The last of them remains a
+// valid position: nothing is missing after it.
+func (l *Log) forget(b *layout.Batch, keyspace string, k *watchedKeyspace, upTo uint64) {
+	since, err := l.lastChange(keyspace, k.since, upTo)
+	if err != nil || since <= k.since {
+		b.Keep(err)
+		return
+	}
+	b.Put(watchKey(keyspace), binary.BigEndian.AppendUint64(nil, since))
+	k.dropUpTo(b, keyspace, since)
+}
+
+// dropUpTo makes a batch delete the changes up to a position. Each range deletion begins where the previous
+// deletion ended, because Pebble keeps n nested deletions of a memtable as n*n/2 fragments on the heap.
+func (k *watchedKeyspace) dropUpTo(b *layout.Batch, keyspace string, upTo uint64) {
+	if upTo > k.since {
+		b.Keep(b.DeleteRange(changeKey(keyspace, k.since+1), changeKey(keyspace, upTo+1), nil))
+		k.since = upTo
+	}
+}
+
+// Clear forgets everything, because the disk was cleared.
+func (l *Log) Clear() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, k := range l.keyspaces {
+		k.notify()
+	}
+	clear(l.keyspaces)
+	l.watching.Store(0)
+}
+
+// Watch begins to remember the changes of a keyspace. Only the committer calls it.
+func (l *Log) Watch(keyspace string, commit func(*layout.Batch) error) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.keyspaces[keyspace] != nil {
+		return nil
+	}
+	l.last++
+	b := layout.NewBatch(l.db)
+	defer b.Close()
+	b.Put(watchKey(keyspace), binary.BigEndian.AppendUint64(nil, l.last))
+	if err := commit(b); err != nil {
+		return err
+	}
+	l.keyspaces[keyspace] = &watchedKeyspace{since: l.last, written: l.last, durable: l.last, asked: time.Now()}
+	l.watching.Store(int32(len(l.keyspaces)))
+	return nil
+}
+
+// Ask returns the log of a keyspace: where it begins and ends, and a channel that is closed
+// at its next change. It reports false if the keyspace is not watched.
+func (l *Log) Ask(keyspace string) (since, end uint64, changed <-chan struct{}, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	k := l.keyspaces[keyspace]
+	if k == nil {
+		return 0, 0, nil, false
+	}
+	k.asked = time.Now()
+	if k.changed == nil {
+		k.changed = make(chan struct{})
+	}
+	return k.since, k.durable, k.changed, true
+}
+
+// Read reads a page. The position that it begins after must be that of a change that is
+// still there, or the beginning.
+func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.ChangesPage, err error) {
+	forgotten := fmt.Errorf("%w: position %d of keyspace %q", coord.ErrChangesForgotten, req.After, req.Keyspace)
+	if req.After > end {
+		return page, forgotten
+	}
+	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: changeKey(req.Keyspace, req.After), UpperBound: changeKey(req.Keyspace, end+1)})
+	if err != nil {
+		return page, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
+	}
+	defer it.Close()
+	// What is removed from now on is still there for the iterator.
+	since, _, _, ok := l.Ask(req.Keyspace)
+	if !ok || req.After < since {
+		return page, forgotten
+	}
+	more := it.First()
+	if known := more && positionOf(it.Key()) == req.After; known {
+		more = it.Next()
+	} else if req.After != since {
+		return page, forgotten
+	}
+	page.Next, page.Epoch = end, epoch
+	for ; more; more = it.Next() {
+		if len(page.Changes) == req.Limit {
+			page.Next, page.More = page.Changes[req.Limit-1].At, true
+			break
+		}
+		change, err := decodeChange(it.Value())
+		if err != nil {
+			return coord.ChangesPage{}, err
+		}
+		change.At = positionOf(it.Key())
+		page.Changes = append(page.Changes, change)
+	}
+	if err := it.Error(); err != nil {
+		return coord.ChangesPage{}, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
+	}
+	return page, nil
+}

@@ -1,0 +1,138 @@
+package diskstate
+
+import (
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/google/uuid"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+)
+
+// identity is stored as JSON, and ties a data directory to a node.
+type identity struct {
+	Format int    `json:"format"`
+	NodeID string `json:"id"`
+	UUID   string `json:"uuid"`
+}
+
+// dataFormat is the format of keys and records since 0.1.0. Lower formats were never released.
+const dataFormat = 4
+
+// Identify returns the UUID of a directory. Identify fails if the directory has another format or belongs to
+// another node. For an empty database, Identify adds a new identity to the batch.
+func Identify(db *pebble.DB, nodeID string, b *layout.Batch) (string, error) {
+	var found identity
+	text, err := layout.Get(db, []byte(layout.IdentityKey))
+	if text != nil {
+		err = json.Unmarshal(text, &found)
+	}
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("read identity: %w", err)
+	case text == nil:
+		created := identity{dataFormat, nodeID, uuid.NewString()}
+		b.PutJSON([]byte(layout.IdentityKey), created)
+		return created.UUID, checkEmpty(db)
+	case found.Format > dataFormat:
+		return "", fmt.Errorf("its format is %d, and this release knows formats up to %d: only a newer release can open it", found.Format, dataFormat)
+	case found.Format < dataFormat:
+		return "", layout.ErrUnreleased
+	case found.NodeID != nodeID:
+		return "", fmt.Errorf("it belongs to node %q, not to %q", found.NodeID, nodeID)
+	}
+	return found.UUID, nil
+}
+
+func checkEmpty(db *pebble.DB) error {
+	it, err := db.NewIter(nil)
+	if err != nil {
+		return layout.Explain(err)
+	}
+	used := it.First()
+	if err := it.Close(); err != nil || !used {
+		return layout.Explain(err)
+	}
+	return errors.New("it holds a Pebble database without the identity of a storage node: it is damaged, or belongs to another program")
+}
+
+// Disk holds the current State. Only the node's committer may call Set, Stage and Committed.
+// The other methods may be called from any goroutine.
+type Disk struct {
+	nodeID string
+	mu     sync.Mutex            // mu serialises the replacements of state.
+	state  atomic.Pointer[State] // state is current except for the field Synced.
+	synced atomic.Uint64         // synced is kept apart, so that a commit needs no lock and no allocation.
+	buffer []byte                // buffer holds layout.SyncedKey, followed by room for the value.
+}
+
+// Load reads the state of an identified directory for a new incarnation.
+func Load(r pebble.Reader, nodeID, uuid string, incarnation uint64) (*Disk, error) {
+	generation, err1 := layout.Number(r, layout.GenerationKey)
+	lost, err2 := layout.Number(r, layout.LostGenerationKey)
+	synced, err3 := layout.Number(r, layout.SyncedKey)
+	d := &Disk{nodeID: nodeID, buffer: slices.Grow([]byte(layout.SyncedKey), 8)}
+	d.state.Store(&State{UUID: uuid, Generation: generation, LostGeneration: lost, resumed: synced, first: max(synced+1, layout.FirstPosition(incarnation))})
+	d.synced.Store(synced)
+	return d, cmp.Or(err1, err2, err3)
+}
+
+// State returns the current state.
+func (d *Disk) State() State {
+	s := *d.state.Load()
+	s.Synced = d.synced.Load()
+	return s
+}
+
+// Check returns an *coord.OlderDiskError if the generation is below the expected generation or the lost generation.
+func (d *Disk) Check(expected uint64) error {
+	s := d.state.Load()
+	return coord.CheckGeneration(s.Generation, max(expected, s.LostGeneration))
+}
+
+// Write adds a state to a batch, and makes the commit wait for the disk.
+func (d *Disk) Write(b *layout.Batch, s State) {
+	b.Sync = true
+	b.PutJSON([]byte(layout.IdentityKey), identity{dataFormat, d.nodeID, s.UUID})
+	b.PutNumber(layout.GenerationKey, s.Generation)
+	b.PutNumber(layout.LostGenerationKey, s.LostGeneration)
+	b.PutNumber(layout.SyncedKey, s.Synced)
+}
+
+// Set makes a state current.
+func (d *Disk) Set(s State) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	s.missed = max(s.missed, d.state.Load().missed) // Suspend may have run since the caller read the state.
+	d.synced.Store(s.Synced)
+	d.state.Store(&s)
+}
+
+// Suspend sets the generation to 0 in memory because the commit at a position is lost, and returns the former generation.
+// The committer must then store the result of State.Lose.
+func (d *Disk) Suspend(position uint64) (former uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	s := *d.state.Load()
+	former, s.Generation, s.missed = s.Generation, 0, max(s.missed, position)
+	d.state.Store(&s)
+	return former
+}
+
+// Stage adds the next synced position to a batch. After the commit, the caller passes the position to Committed.
+func (d *Disk) Stage(b *layout.Batch) (position uint64) {
+	position = max(d.synced.Load()+1, d.state.Load().first)
+	b.Put(d.buffer, binary.BigEndian.AppendUint64(d.buffer[len(d.buffer):], position))
+	return position
+}
+
+// Committed makes a staged position current.
+func (d *Disk) Committed(position uint64) { d.synced.Store(position) }

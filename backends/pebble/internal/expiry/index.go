@@ -1,0 +1,185 @@
+// Package expiry indexes the values of a storage node by expiry time, so that the work for expired values is
+// proportional to their number.
+//
+// The index has an entry for each value that expires and has not been dropped yet:
+//
+//	namespace | expiry (8 bytes, big-endian) | token (8 bytes, big-endian) | keyspace | NUL | key
+//
+// The value of an entry is the LiveBytes of the record, as a varint. A record and the entry change in one commit.
+//
+// Two positions move through the index. The horizon follows the node's wall clock, also backwards, and values
+// before the horizon do not count in the sizes of keyspaces. A wrong clock therefore loses nothing.
+// Dropping a value cannot be undone, so Drain follows later, and only as far as a coordinator says.
+package expiry
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+)
+
+// One call of Move or Drain handles a limited number of entries, so that waiting writes can run in between.
+const (
+	MovedAtOnce   = 4096
+	DrainedAtOnce = 1024
+)
+
+// Position is a place in the index.
+type Position struct {
+	At  int64 // At is the expiry time in Unix nanoseconds, and is not negative.
+	Key coord.Position
+}
+
+// After returns the first position after all values that have expired at a time.
+func After(wall time.Time) Position { return Position{At: max(wall.UnixNano()+1, 0)} }
+
+// Compare orders positions like their stored keys.
+func (p Position) Compare(q Position) int {
+	if p.At != q.At {
+		return cmp.Compare(p.At, q.At)
+	}
+	return p.Key.Compare(q.Key)
+}
+
+// Append appends the stored key of the position.
+func (p Position) Append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(append(dst, layout.Expiry), uint64(p.At))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Key.Token))
+	return append(append(append(dst, p.Key.Keyspace...), 0), p.Key.Key...)
+}
+
+func decode(stored []byte) (Position, error) {
+	if len(stored) < 9 {
+		return Position{}, fmt.Errorf("decode expiry: %w: %d bytes", coord.ErrCorrupt, len(stored))
+	}
+	token, keyspace, key, err := layout.SplitKey(stored[8:]) // SplitKey ignores the first byte.
+	return Position{int64(binary.BigEndian.Uint64(stored[1:])), coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}}, err
+}
+
+// Indexed reports whether a version has an entry in the index.
+func Indexed(h *coord.Head) bool { return h.Expires != 0 && !h.Stripped }
+
+// LiveBytes returns what an unexpired version with a value of the given size adds to the size of the keyspace.
+func LiveBytes(key string, h *coord.Head, value int) int64 {
+	if h.Tombstone || h.Stripped || !h.Exists() || coord.IsInternalKey(key) {
+		return 0
+	}
+	return int64(len(key) + value)
+}
+
+// Index is the expiry index of one node. Last may be called from any goroutine.
+// Only the node's committer may call the other methods.
+type Index struct {
+	db     *pebble.DB
+	first  Position // first is where Drain continues, so that no iterator passes deleted entries again.
+	last   atomic.Int64
+	buffer []byte
+}
+
+// Open returns the index in a database.
+func Open(db *pebble.DB) (*Index, error) {
+	it, err := db.NewIter(layout.Bounds(layout.Expiry))
+	if err != nil {
+		return nil, fmt.Errorf("read the index of expiries: %w", layout.Explain(err))
+	}
+	defer it.Close()
+	x := &Index{db: db}
+	x.last.Store(-1)
+	if it.Last() || it.Error() != nil { // A damaged block is reported later, by Move or Drain.
+		x.last.Store(math.MaxInt64)
+	}
+	return x, nil
+}
+
+// Last returns an upper bound for the expiry times of all entries, or -1 if the index has been empty since Open.
+func (x *Index) Last() int64 { return x.last.Load() }
+
+// Update makes a batch replace the entry of a key whose head changes. Size is the size of the new value.
+// The index may keep the strings of the key.
+func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coord.Head, size int) {
+	if Indexed(before) && !(Indexed(after) && after.Expires == before.Expires) {
+		x.buffer = Position{before.Expires, *key}.Append(x.buffer[:0])
+		b.Remove(x.buffer)
+	}
+	if !Indexed(after) {
+		return
+	}
+	p := Position{after.Expires, *key}
+	x.buffer = p.Append(x.buffer[:0])
+	keyEnd := len(x.buffer)
+	x.buffer = binary.AppendVarint(x.buffer, LiveBytes(key.Key, after, size))
+	b.Put(x.buffer[:keyEnd], x.buffer[keyEnd:])
+	x.last.Store(max(x.last.Load(), p.At))
+	if p.Compare(x.first) < 0 {
+		x.first = p
+	}
+}
+
+// Move computes one step of the horizon towards a position. Move returns the position that the step reaches,
+// and by how many bytes the step changes the size of each keyspace.
+func (x *Index) Move(from, to Position) (reached Position, growth map[string]int64, err error) {
+	lower, upper, sign := from, to, int64(-1)
+	first, next := (*pebble.Iterator).First, (*pebble.Iterator).Next
+	if to.Compare(from) < 0 { // The clock was set back, so the values count again.
+		lower, upper, sign = to, from, 1
+		first, next = (*pebble.Iterator).Last, (*pebble.Iterator).Prev
+	}
+	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: lower.Append(nil), UpperBound: upper.Append(nil)})
+	if err != nil {
+		return from, nil, layout.Explain(err)
+	}
+	defer it.Close()
+	growth = map[string]int64{}
+	for valid, passed := first(it), 1; valid; valid, passed = next(it), passed+1 {
+		p, err := decode(it.Key())
+		if err != nil {
+			return from, nil, err
+		}
+		// The entry at the horizon counts as live. So a step forward excludes the last entry, and a step back includes that entry.
+		if passed <= MovedAtOnce || sign > 0 {
+			size, _ := binary.Varint(it.Value())
+			growth[p.Key.Keyspace] += sign * size
+		}
+		if passed > MovedAtOnce {
+			return p, growth, nil
+		}
+	}
+	return to, growth, layout.Explain(it.Error())
+}
+
+// Drain calls drop with the next entries before end, and reports whether more entries are left. Drain returns the
+// first error, but continues: an entry for which drop fails is skipped until the next Open.
+func (x *Index) Drain(end Position, drop func(Position) error) (more bool, failure error) {
+	if x.first.Compare(end) >= 0 {
+		return false, nil
+	}
+	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: x.first.Append(nil), UpperBound: end.Append(nil)})
+	if err != nil {
+		return false, layout.Explain(err)
+	}
+	defer it.Close()
+	for valid, passed := it.First(), 0; valid; valid, passed = it.Next(), passed+1 {
+		p, err := decode(it.Key())
+		if more = err == nil && passed >= DrainedAtOnce; more {
+			end = p
+			break
+		}
+		if err == nil {
+			err = drop(p)
+		}
+		failure = cmp.Or(failure, err)
+	}
+	if err := it.Error(); err != nil {
+		return more, layout.Explain(err)
+	}
+	x.first = end
+	return more, failure
+}

@@ -1,0 +1,400 @@
+// Package hashtree keeps the checksums and sizes of a storage node's keys in memory, for anti-entropy and quotas.
+//
+// A leaf covers the tokens that share a prefix. For each keyspace, a leaf stores the number of keys and the
+// exclusive or of their coord.VersionChecksum. Both can be added up in any order. So a commit updates a leaf
+// without reading other keys, and a snapshot can be counted in the background while commits continue.
+//
+// A tree with too many entries merges the leaves in pairs. More of a narrow span must then be read from the database.
+package hashtree
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Tree is the hash tree of one node. Tree is safe for concurrent use.
+type Tree struct {
+	maxEntries int
+
+	mu        sync.Mutex
+	bits      uint8 // bits is the length of the prefix that the tokens of a leaf share.
+	leaves    [][]leafEntry
+	spare     []leafEntry // spare is the allocation from which firstEntry takes room.
+	entries   int
+	keyspaces map[string]*treeKeyspace
+	bytes     int64             // bytes is the sum of KeyBytes over all keys.
+	sizes     map[string]*int64 // sizes holds the sum of expiry.LiveBytes for each keyspace, unless the sum is 0.
+	horizon   expiry.Position   // Values that expire before the horizon do not count in sizes.
+
+	since    time.Duration // since is the node's clock at the last commit that the snapshot contains.
+	snapshot *Tree         // snapshot receives the records of the snapshot that is being counted.
+	counted  bool          // counted is set once the tree is complete.
+}
+
+// treeKeyspace is a keyspace with at least one entry.
+type treeKeyspace struct {
+	name    string
+	entries int
+}
+
+type leafEntry struct {
+	keyspace *treeKeyspace
+	keys     int64
+	sum      uint64
+}
+
+// EntryBytes is the memory that one keyspace takes in one leaf.
+const EntryBytes = 24
+
+// New returns an incomplete tree with 2^bits leaves.
+func New(bits uint8, maxEntries int) *Tree {
+	t := &Tree{maxEntries: maxEntries, bits: bits}
+	t.clear()
+	return t
+}
+
+// clear removes everything. The lock is held.
+func (t *Tree) clear() {
+	t.leaves = make([][]leafEntry, 1<<t.bits)
+	t.keyspaces = make(map[string]*treeKeyspace)
+	t.sizes = make(map[string]*int64)
+	t.spare, t.entries, t.bytes, t.counted = nil, 0, 0, false
+}
+
+// keyOverhead is about what a key takes besides its name and value, in bytes.
+const keyOverhead = 64
+
+// KeyBytes estimates the disk space of a key whose value has the given size.
+func KeyBytes(key *coord.Position, value int) int64 {
+	return int64(keyOverhead + len(key.Keyspace) + len(key.Key) + value)
+}
+
+// countedBytes is what a version counts in the size of its keyspace. The lock is held.
+func (t *Tree) countedBytes(key *coord.Position, h *coord.Head, value int) int64 {
+	if h.Expires != 0 && (expiry.Position{At: h.Expires, Key: *key}).Compare(t.horizon) < 0 {
+		return 0
+	}
+	return expiry.LiveBytes(key.Key, h, value)
+}
+
+// MoveHorizon sets the horizon, and applies what that changes in the sizes of keyspaces.
+func (t *Tree) MoveHorizon(to expiry.Position, by map[string]int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.horizon = to
+	for name, bytes := range by {
+		t.resize(name, bytes)
+	}
+}
+
+// Horizon returns the horizon.
+func (t *Tree) Horizon() expiry.Position {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.horizon
+}
+
+// resize changes the size of a keyspace. The lock is held.
+func (t *Tree) resize(name string, by int64) {
+	if by == 0 {
+		return
+	}
+	size := t.sizes[name]
+	if size == nil {
+		size = new(int64)
+		t.sizes[strings.Clone(name)] = size
+	}
+	if *size += by; *size == 0 {
+		delete(t.sizes, name)
+	}
+}
+
+// add changes the entry of a keyspace at a token. The lock is held.
+func (t *Tree) add(token ring.Token, name string, keys int64, sum uint64) {
+	at := t.leaf(token)
+	leaf := t.leaves[at]
+	i, found := find(leaf, name)
+	if !found {
+		if keys == 0 && sum == 0 {
+			return
+		}
+		k := t.keyspaces[name]
+		if k == nil {
+			k = &treeKeyspace{name: strings.Clone(name)}
+			t.keyspaces[k.name] = k
+		}
+		k.entries++
+		t.entries++
+		if cap(leaf) == 0 {
+			leaf = t.firstEntry()
+		}
+		t.leaves[at] = slices.Insert(leaf, i, leafEntry{keyspace: k, keys: keys, sum: sum})
+		for t.entries > t.maxEntries && t.bits > 0 {
+			t.widen()
+		}
+		return
+	}
+	e := &leaf[i]
+	e.keys += keys
+	e.sum ^= sum
+	if e.keys == 0 && e.sum == 0 {
+		t.drop(e.keyspace)
+		t.leaves[at] = slices.Delete(leaf, i, i+1)
+	}
+}
+
+// firstEntry returns room for one entry. Most leaves never need more, and one allocation
+// serves many of them.
+func (t *Tree) firstEntry() []leafEntry {
+	if len(t.spare) == 0 {
+		t.spare = make([]leafEntry, 256)
+	}
+	room := t.spare[:0:1]
+	t.spare = t.spare[1:]
+	return room
+}
+
+// drop counts an entry of a keyspace that was removed.
+func (t *Tree) drop(k *treeKeyspace) {
+	t.entries--
+	if k.entries--; k.entries == 0 {
+		delete(t.keyspaces, k.name)
+	}
+}
+
+func (t *Tree) leaf(token ring.Token) int { return int(uint64(token) >> (64 - t.bits)) }
+
+// span returns the tokens of a leaf.
+func (t *Tree) span(leaf int) ring.Span {
+	shift := 64 - t.bits
+	first := uint64(leaf) << shift
+	return ring.Span{First: ring.Token(first), Last: ring.Token(first + (1<<shift - 1))}
+}
+
+// widen merges the leaves in pairs.
+func (t *Tree) widen() {
+	narrow := t.leaves
+	t.bits--
+	t.leaves = make([][]leafEntry, 1<<t.bits)
+	for i := range t.leaves {
+		t.leaves[i] = t.merge(narrow[2*i], narrow[2*i+1])
+	}
+}
+
+// merge adds up the entries of two leaves, which are sorted.
+func (t *Tree) merge(a, b []leafEntry) []leafEntry {
+	if len(a) == 0 {
+		return b
+	}
+	for _, e := range b {
+		i, found := find(a, e.keyspace.name)
+		if !found {
+			a = slices.Insert(a, i, e)
+			continue
+		}
+		a[i].keys += e.keys
+		a[i].sum ^= e.sum
+		t.drop(e.keyspace)
+		if a[i].keys == 0 && a[i].sum == 0 {
+			t.drop(a[i].keyspace)
+			a = slices.Delete(a, i, i+1)
+		}
+	}
+	return a
+}
+
+// Change is what a commit does to one key. The zero head stands for an absent key. The sizes are those of the values.
+type Change struct {
+	Key                   *coord.Position
+	Before, After         *coord.Head
+	SizeBefore, SizeAfter int
+}
+
+// Apply applies the changes of the commit at a reading of the node's clock, unless the snapshot contains that commit.
+func (t *Tree) Apply(changes []Change, at time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if at <= t.since {
+		return
+	}
+	for i := range changes {
+		t.apply(&changes[i])
+	}
+}
+
+// Count adds a record to a tree that Begin has returned. Count is not safe for concurrent use.
+func (t *Tree) Count(key *coord.Position, head *coord.Head, size int) {
+	t.apply(&Change{Key: key, Before: &coord.Head{}, After: head, SizeAfter: size})
+}
+
+func (t *Tree) apply(c *Change) {
+	var keys int64
+	var sum uint64
+	if c.Before.Exists() {
+		keys--
+		sum ^= coord.VersionChecksum(c.Key.Key, c.Before)
+		t.bytes -= KeyBytes(c.Key, c.SizeBefore)
+	}
+	if c.After.Exists() {
+		keys++
+		sum ^= coord.VersionChecksum(c.Key.Key, c.After)
+		t.bytes += KeyBytes(c.Key, c.SizeAfter)
+	}
+	t.add(c.Key.Token, c.Key.Keyspace, keys, sum)
+	t.resize(c.Key.Keyspace, t.countedBytes(c.Key, c.After, c.SizeAfter)-t.countedBytes(c.Key, c.Before, c.SizeBefore))
+}
+
+// Begin starts to collect the commits after a snapshot. The content of the snapshot is to be
+// added to the returned tree, which is then passed to complete.
+func (t *Tree) Begin(since time.Duration) *Tree {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.clear()
+	t.since = since
+	t.snapshot = New(t.bits, t.maxEntries)
+	t.snapshot.horizon = t.horizon
+	return t.snapshot
+}
+
+// Empty resets the tree to an empty database.
+func (t *Tree) Empty() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.clear()
+	t.snapshot, t.counted = nil, true
+}
+
+// Complete adds the content of the snapshot, unless the database was emptied since.
+func (t *Tree) Complete(counted *Tree) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if counted != t.snapshot {
+		return
+	}
+	t.snapshot = nil
+	for t.bits > counted.bits {
+		t.widen()
+	}
+	for at, leaf := range counted.leaves {
+		first := counted.span(at).First
+		for _, e := range leaf {
+			t.add(first, e.keyspace.name, e.keys, e.sum)
+		}
+	}
+	for name, size := range counted.sizes {
+		t.resize(name, *size)
+	}
+	t.bytes += counted.bytes
+	t.counted = true
+}
+
+// Size returns the bytes of all keys and values, if the tree is complete.
+func (t *Tree) Size() (bytes int64, known bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.bytes, t.counted
+}
+
+// LiveKeyspaces returns the keyspaces that have live keys, as far as they have been counted.
+func (t *Tree) LiveKeyspaces() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.sizes))
+}
+
+// Sizes returns the sizes of keyspaces, if the tree is complete.
+func (t *Tree) Sizes(keyspaces []string) (sizes []int64, known bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	sizes = make([]int64, len(keyspaces))
+	for i, name := range keyspaces {
+		if size := t.sizes[name]; size != nil {
+			sizes[i] = *size
+		}
+	}
+	return sizes, t.counted
+}
+
+// Checksums adds up the leaves that lie within a span, and returns the rest of the span at its
+// ends. That is all of it until the tree is complete.
+func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
+	for from, more := span.First, true; more; {
+		from, rest, more = t.addLeaves(from, span.Last, into, rest)
+	}
+	return rest
+}
+
+// leavesAtOnce is how many leaves are added up before a commit may change the tree.
+const leavesAtOnce = 1024
+
+// addLeaves continues checksums at from, and returns where to continue next.
+func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (ring.Token, []ring.Span, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.counted {
+		return 0, append(rest, ring.Span{First: from, Last: last}), false
+	}
+	for range leavesAtOnce {
+		at := t.leaf(from)
+		leaf := t.span(at)
+		if leaf.First < from || leaf.Last > last {
+			rest = append(rest, ring.Span{First: from, Last: min(leaf.Last, last)})
+		} else {
+			for _, e := range t.leaves[at] {
+				into.Add(e.keyspace.name, e.keys, e.sum)
+			}
+		}
+		if leaf.Last >= last {
+			return 0, rest, false
+		}
+		from = leaf.Last + 1
+	}
+	return from, rest, true
+}
+
+// find returns the index of a keyspace in a leaf, or where it would be inserted.
+func find(leaf []leafEntry, name string) (int, bool) {
+	if len(leaf) == 1 && leaf[0].keyspace.name == name {
+		return 0, true // most leaves
+	}
+	return slices.BinarySearchFunc(leaf, name, func(e leafEntry, name string) int { return strings.Compare(e.keyspace.name, name) })
+}
+
+// Table adds up the keys of a span by keyspace.
+type Table struct {
+	only      string
+	checksums map[string]coord.KeyspaceChecksum
+}
+
+// NewTable returns an empty table that ignores all other keyspaces than only, unless only is empty.
+func NewTable(only string) *Table {
+	return &Table{only, map[string]coord.KeyspaceChecksum{}}
+}
+
+// Add adds a number of keys and the exclusive or of their checksums.
+func (t *Table) Add(keyspace string, keys int64, sum uint64) {
+	if t.only == "" || keyspace == t.only {
+		s := t.checksums[keyspace]
+		t.checksums[keyspace] = coord.KeyspaceChecksum{Keyspace: keyspace, Keys: s.Keys + keys, Checksum: s.Checksum ^ sum}
+	}
+}
+
+// Take returns the checksums, sorted, and empties the table.
+func (t *Table) Take() coord.SpanChecksums {
+	checksums := make(coord.SpanChecksums, 0, len(t.checksums))
+	for _, s := range t.checksums {
+		if s.Keys != 0 {
+			checksums = append(checksums, s)
+		}
+	}
+	clear(t.checksums)
+	slices.SortFunc(checksums, func(a, b coord.KeyspaceChecksum) int { return strings.Compare(a.Keyspace, b.Keyspace) })
+	return checksums
+}

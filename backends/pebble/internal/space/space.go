@@ -1,0 +1,182 @@
+// Package space keeps a storage node from filling the disk.
+//
+// A Monitor rejects writes while a reserve is still free, because flushes and compactions need room before they can
+// free any. A Ballast saves the commit in progress if another program fills the disk.
+package space
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Monitor tracks the free space of a data directory. Monitor is safe for concurrent use.
+type Monitor struct {
+	Deleted atomic.Int64 // Deleted counts the bytes that were deleted and may still take up space.
+
+	fs      vfs.FS
+	dir     string
+	minFree uint64
+
+	free, used atomic.Uint64
+	written    atomic.Int64 // written counts the bytes since the last call of Measure.
+	recent     atomic.Int64 // recent counts the bytes written since the last call of Reclaimable.
+}
+
+// NewMonitor returns a monitor that keeps a reserve of minFree bytes. The caller must call Measure first.
+func NewMonitor(fs vfs.FS, dir string, minFree uint64) *Monitor {
+	return &Monitor{fs: fs, dir: dir, minFree: minFree}
+}
+
+// Free returns the free bytes at the last measurement.
+func (m *Monitor) Free() uint64 { return m.free.Load() }
+
+// Measure looks up the free space. If that fails, the last result stays.
+func (m *Monitor) Measure() error {
+	usage, err := m.fs.GetDiskUsage(m.dir)
+	if errors.Is(err, vfs.ErrUnsupported) {
+		usage, err = vfs.DiskUsage{AvailBytes: math.MaxUint64}, nil
+	}
+	if err != nil {
+		return fmt.Errorf("measure free disk space: %w", err)
+	}
+	m.written.Store(0)
+	m.free.Store(usage.AvailBytes)
+	m.used.Store(usage.UsedBytes)
+	return nil
+}
+
+// Write counts bytes that are about to be written, and measures again if they are a
+// notable part of the reserve.
+func (m *Monitor) Write(bytes int64) {
+	m.recent.Add(bytes)
+	if m.written.Add(bytes) > int64(m.minFree/8) {
+		_ = m.Measure() // the periodic measurement reports errors
+	}
+}
+
+// Check returns the error of a write if the disk is full, else nil. A full disk is
+// measured each time, so that writes are accepted as soon as there is room again.
+func (m *Monitor) Check() error { return m.shortage(m.minFree) }
+
+// Admit is like rejection for a call. Deletions and drops are the way to free space, so they
+// may use the reserve, and so may the prepares that precede conditional deletions.
+func (m *Monitor) Admit(call *coord.Call) error {
+	if NeedsSpace(call) {
+		return m.Check()
+	}
+	return m.shortage(min(m.minFree, ballastBytes/4))
+}
+
+// NeedsSpace reports whether a call stores a value.
+func NeedsSpace(call *coord.Call) bool {
+	return call.Kind == coord.CallApply && !call.Version.Tombstone
+}
+
+// CheckSmall is like Check for a small write that may use the reserve.
+func (m *Monitor) CheckSmall() error { return m.shortage(ballastBytes / 4) }
+
+// shortage is like rejection, for an operation that needs less free space.
+func (m *Monitor) shortage(minFree uint64) error {
+	if m.free.Load() < minFree {
+		_ = m.Measure() // the periodic measurement reports errors
+	}
+	if free := m.free.Load(); free < minFree {
+		return fmt.Errorf("%w: %d MiB are free, %d MiB are kept free", coord.ErrDiskFull, free>>20, minFree>>20)
+	}
+	return nil
+}
+
+// HasRoomForBallast reports whether the node can take bytes and still accept writes.
+func (m *Monitor) HasRoomForBallast() bool { return m.free.Load() >= m.minFree+ballastBytes }
+
+// UsedFraction counts only what the node could use: file systems reserve some space.
+func (m *Monitor) UsedFraction() float64 {
+	free, used := float64(m.free.Load()), float64(m.used.Load())
+	if used == 0 {
+		return 0
+	}
+	return used / (used + free)
+}
+
+// ballastBytes is enough for a commit with the largest value, and for what the node stores
+// about itself.
+const ballastBytes = 16 << 20
+
+// Ballast is a file that only takes up space. When others have filled the disk, the node
+// removes it and has room for the commit in progress, which it cannot take back.
+type Ballast struct {
+	fs   vfs.FS
+	path string
+
+	mu   sync.Mutex
+	held bool
+}
+
+// NewBallast returns the ballast of a directory. The file is not created before Renew.
+func NewBallast(fs vfs.FS, dir string) *Ballast {
+	b := &Ballast{fs: fs, path: fs.PathJoin(dir, "BALLAST")}
+	_, err := fs.Stat(b.path)
+	b.held = err == nil
+	return b
+}
+
+// Release frees the space, and reports whether there was any to free.
+func (b *Ballast) Release() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	released := b.held && b.fs.Remove(b.path) == nil
+	b.held = false
+	return released
+}
+
+// Renew takes the space, unless it is taken already or the disk is full.
+func (b *Ballast) Renew() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.held {
+		return nil
+	}
+	f, err := b.fs.Create(b.path, vfs.WriteCategoryUnspecified)
+	if err == nil {
+		err = f.Preallocate(0, ballastBytes)
+		if closed := f.Close(); err == nil {
+			err = closed
+		}
+	}
+	if IsFull(err) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("reserve disk space: %w", err)
+	}
+	b.held = true
+	return nil
+}
+
+// IsFull reports whether an error means that the disk is full.
+func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+
+// reclaimLeast is the least number of deleted bytes that is worth a compaction.
+// A node counts as idle if fewer bytes were written between two calls of Reclaimable.
+const reclaimLeast = 4 << 20
+
+// Wiped records that all data was deleted, so that a compaction follows even if the files are small.
+func (m *Monitor) Wiped(fileBytes uint64) { m.Deleted.Add(max(int64(fileBytes), reclaimLeast)) }
+
+// Reclaimable returns Deleted if a compaction of all files is worthwhile, and otherwise 0. A compaction is worthwhile
+// if the node was idle since the previous call and the deleted bytes amount to a quarter of the files.
+func (m *Monitor) Reclaimable(fileBytes func() uint64) int64 {
+	idle, deleted := m.recent.Swap(0) < reclaimLeast, m.Deleted.Load()
+	if !idle || deleted < reclaimLeast || deleted < int64(fileBytes()/4) {
+		return 0
+	}
+	return deleted
+}
