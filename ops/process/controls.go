@@ -14,7 +14,7 @@ import (
 // controls implements faults.Cluster for a coordinator in dev mode.
 type controls struct{ c *coordinator }
 
-// with calls f for the core in use, which is not replaced meanwhile.
+// with calls f with the current core, and prevents a reset from replacing the core meanwhile.
 func (d controls) with(f func(*core) error) error {
 	d.c.replacing.Lock()
 	defer d.c.replacing.Unlock()
@@ -76,8 +76,8 @@ func (d controls) Reset() error {
 	})
 }
 
-// checkDisposable fails if anything outlives the process, and so would keep timestamps from
-// the future, or data that a reset cannot reach.
+// checkDisposable fails if any store or storage node outlives the process. Such a store would keep timestamps from
+// the future after Advance, and would keep data after Reset.
 func (d controls) checkDisposable(k *core) error {
 	if !disposable(d.c.configured) {
 		return fmt.Errorf("%w: it keeps its data; start it without -data, and without stores or storage nodes in a configuration file", faults.ErrUnsupported)
@@ -100,5 +100,5 @@ func (d controls) logged(err error, what string, fields ...any) error {
 	return err
 }
 
-// stopped returns for each embedded storage node whether it is stopped.
+// stopped reports which embedded storage nodes are stopped, by id.
 func (d controls) stopped() map[string]bool { return d.c.core.Load().faults.Stopped() }

@@ -24,26 +24,26 @@ import (
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
-// coordinator is a coordinator's process. Its fields are set in this order.
+// coordinator is a coordinator's process. The fields are initialised from top to bottom.
 type coordinator struct {
 	*process
-	configured         *config.Config // as it was loaded
-	cfg                *config.Config // with the temporary data directory, if there is one
+	configured         *config.Config // configured is the configuration as loaded.
+	cfg                *config.Config // cfg is configured, plus the temporary data directory of dev mode.
 	dev, inMemory      bool
-	clients, operators net.Addr // where it listens
+	clients, operators net.Addr // The gRPC server listens at clients, and the ops server at operators.
 	addresses          Addresses
 	guard              *guard
 	metrics            *metrics.Set
 	requests           *requestLog
-	traces             *tracing.Tracing // nil: nothing is traced
-	gate               *entry.Gate      // it rejects requests until the engine is ready
+	traces             *tracing.Tracing // Nothing is traced if traces is nil.
+	gate               *entry.Gate      // gate rejects requests until the engine is ready.
 	console            *console.Console
 	server             *api.Server
 	stopOthers         func(context.Context) error
 	messages           storage.Messages
 
 	core      atomic.Pointer[core]
-	replacing sync.Mutex // held to replace or close the core
+	replacing sync.Mutex // replacing is held while the core is replaced or closed.
 }
 
 func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) {
@@ -62,8 +62,8 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 	return c, nil
 }
 
-// RunCoordinator runs a coordinator until ctx ends, and then lets its requests end. In dev
-// mode it prints its addresses to stdout. With source.Test, it also ends when stdin does.
+// RunCoordinator runs a coordinator until ctx ends, and then waits for the requests in flight. In dev mode, the
+// addresses are printed to stdout. With source.Test, the end of stdin also ends the coordinator.
 func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, stdout, stderr io.Writer) error {
 	c, err := newCoordinator(source, stderr)
 	if err != nil {
@@ -75,7 +75,7 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	}
 	starting := ctx
 	if c.inMemory {
-		starting = context.WithoutCancel(ctx) // it waits for nothing
+		starting = context.WithoutCancel(ctx) // A start in memory never blocks, and needs no interruption.
 	}
 	switch err := c.start(starting); {
 	case errors.Is(err, errInterrupted):
@@ -99,7 +99,7 @@ func (c *coordinator) serveUntil(ctx context.Context) error {
 	}))
 }
 
-// start opens everything in the order in which it is needed. It returns when the coordinator is ready.
+// start opens all components in the order of dependency, and returns when the coordinator is ready.
 func (c *coordinator) start(ctx context.Context) error {
 	if err := c.makeDataDir(); err != nil {
 		return err
@@ -199,8 +199,8 @@ func (c *coordinator) makeDataDir() error {
 	return nil
 }
 
-// authorizeOperator returns the check of requests for the console and for profiles.
-// Without authentication, only processes on this machine may use them.
+// authorizeOperator returns the middleware that protects the console and the profiles, or nil if everyone has access.
+// Without authentication, access needs a loopback address or the setting insecure.
 func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
 	switch {
 	case c.gate.NeedsTokens():
@@ -235,8 +235,8 @@ func (c *coordinator) opsOptions() opsOptions {
 	return o
 }
 
-// serveClients starts the gRPC server. The gate rejects requests until the engine
-// is ready, so that clients learn at once why they have to wait.
+// serveClients starts the gRPC server before the engine. The gate rejects requests until the engine
+// is ready, so that clients learn at once why the coordinator cannot serve yet.
 func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
 	o := api.Options{Gate: c.gate, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: connections}
@@ -249,11 +249,11 @@ func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server
 	}
 	measureServer(c.metrics, server)
 	c.serve(func() error { return server.Serve(l) })
-	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // for a start that fails
+	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // A failed start skips the normal shutdown.
 	return server, nil
 }
 
-// requestOptions apply to client requests of all protocols.
+// requestOptions returns the options of the gate, through which the requests of all protocols pass.
 func (c *coordinator) requestOptions() entry.Options {
 	o := c.cfg.Gate
 	o.DefaultLevel, o.MaxTenants = c.cfg.Engine.DefaultLevel, c.cfg.Engine.TenantCacheSize

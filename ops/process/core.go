@@ -12,19 +12,19 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// core is everything of a coordinator that has state: the stores, the embedded storage nodes
-// and the engine. In dev mode, a reset replaces it while the servers keep their connections.
+// core holds the stateful components of a coordinator: the stores, the embedded storage nodes and the engine.
+// In dev mode, a reset replaces the core while the clients stay connected.
 type core struct {
 	*scope
 	cfg    *config.Config
-	faults *faults.Injector // nil outside dev mode
+	faults *faults.Injector // faults is nil outside dev mode.
 	wall   func() time.Time
 	stores backends.Stores
 	nodes  embedded
 	engine *engine.Coordinator
 }
 
-// newCore returns a core without open parts. Its files belong into the data directory of cfg.
+// newCore returns a core in which nothing is open yet. The core will keep files in the data directory of cfg.
 func (c *coordinator) newCore(cfg *config.Config) *core {
 	k := &core{scope: newScope(c.log, c.fail), cfg: cfg, wall: time.Now}
 	if c.dev {
@@ -34,19 +34,19 @@ func (c *coordinator) newCore(cfg *config.Config) *core {
 	return k
 }
 
-// openStores opens the metadata and idempotency stores, and waits for those that do not
-// respond. Opening receives the health check of each.
+// openStores opens the metadata and idempotency stores, and waits while a store does not respond.
+// The callback opening receives the health check of each store.
 func (c *coordinator) openStores(ctx context.Context, k *core, opening func(store string, ping func(context.Context) error)) error {
 	k.onClose("stores", k.stores.Close)
 	options := storeOptions(k.cfg, c.guard, c.health, c.log)
 	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory
 	if options.Badger != nil {
-		options.Badger.AcceptOlder = c.dev // the data directory may be a copy
+		options.Badger.AcceptOlder = c.dev // In dev mode, the data directory may be a copy.
 	}
 	return k.stores.Open(ctx, options)
 }
 
-// use lets requests, the console and the metrics use a core whose engine has started.
+// use directs requests, the console and the metrics to the core k, whose engine must have started.
 func (c *coordinator) use(k *core) {
 	c.core.Store(k)
 	c.console.Attach(k.engine)
@@ -58,14 +58,14 @@ func (c *coordinator) use(k *core) {
 	c.gate.Open(served)
 }
 
-// closeCore closes the core in use, after a reset in progress.
+// closeCore waits for a reset in progress, and closes the current core.
 func (c *coordinator) closeCore() error {
 	c.replacing.Lock()
 	defer c.replacing.Unlock()
 	return c.core.Load().close(nil)
 }
 
-// replaceCore opens an empty core, and then closes the previous one. The caller holds c.replacing.
+// replaceCore opens an empty core, and then closes the previous core. The caller holds c.replacing.
 func (c *coordinator) replaceCore(cfg *config.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), cfg.ShutdownTimeout)
 	defer cancel()

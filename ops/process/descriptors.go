@@ -10,29 +10,28 @@ import (
 )
 
 const (
-	// maxTables is how many tables a storage node keeps open if it may.
+	// maxTables is how many table files a storage node keeps open, if the process has enough file descriptors.
 	maxTables = 1000
-	// unlimited stands for any greater number of descriptors.
+	// unlimited is the number of file descriptors that is assumed if the system's limit is higher or unknown.
 	unlimited = 1 << 20
 	// logEvery is the least time between two log lines about failed accepts.
 	logEvery = 10 * time.Second
 )
 
-// descriptors divide up the files and connections that a process may have open, so
-// that clients cannot take those of its stores and of health checks. The rest is for
-// connections to other processes, and for logs.
+// descriptors divides the file descriptors of a process among the uses, so that clients cannot starve the stores
+// and the health checks. The remainder is for outgoing connections and logs.
 type descriptors struct {
 	limit     int
-	clients   int // connections of clients; of a storage node: of coordinators
-	operators int // connections to the ops server
-	tables    int // open tables of all storage nodes in the process
+	clients   int // clients counts incoming connections. A storage node's clients are coordinators.
+	operators int // operators counts connections to the ops server.
+	tables    int // tables counts the open table files of all storage nodes in the process.
 }
 
 func divide(limit int) descriptors {
 	return descriptors{limit: limit, clients: limit / 2, operators: limit / 8, tables: limit / 4}
 }
 
-// maxConnections returns how many of the wanted client connections are possible for each of some protocols.
+// maxConnections returns the connection limit for each of several protocols: wanted, or less if file descriptors are scarce.
 func (p *process) maxConnections(wanted, protocols int) int {
 	possible := p.descriptors.clients / protocols
 	if wanted <= possible {
@@ -43,7 +42,7 @@ func (p *process) maxConnections(wanted, protocols int) int {
 	return possible
 }
 
-// listener logs failures to accept a connection, which servers only repeat. It must
+// listener logs failures to accept a connection, because the servers retry silently. The listener must
 // not wrap the connections: gRPC sets options of a *net.TCPConn.
 type listener struct {
 	net.Listener

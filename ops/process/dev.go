@@ -17,17 +17,17 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/faults"
 )
 
-// In dev mode this tenant is created. It is the tenant of clients that name none.
+// Dev mode creates this tenant, which serves the clients that name no tenant.
 const (
 	devTenant            = "default"
 	devReplicationFactor = 3
 )
 
-// joinPoll is how often dev mode without embedded storage nodes looks whether enough have joined.
+// joinPoll is how often dev mode tries to create the default tenant while too few storage nodes have joined.
 const joinPoll = 50 * time.Millisecond
 
-// createDevTenant creates the tenant default, or leaves that to the background until enough
-// storage nodes have joined.
+// createDevTenant creates the tenant "default". If too few external storage nodes have joined, the creation is
+// retried in the background.
 func (k *core) createDevTenant(ctx context.Context) error {
 	rf := min(cmp.Or(len(k.nodes), devReplicationFactor), devReplicationFactor)
 	create := func(ctx context.Context) error {
@@ -54,13 +54,13 @@ func (k *core) createDevTenant(ctx context.Context) error {
 	return nil
 }
 
-// disposable reports whether a configuration of dev mode names nothing that outlives the process.
+// disposable reports whether a dev-mode configuration names no directory, store or storage node that outlives the process.
 func disposable(cfg *config.Config) bool {
 	metadata, records := cfg.Metadata.SQLite, cfg.Idempotency.Badger
 	return cfg.DataDir == "" && len(cfg.StorageNodes) == 0 && metadata != nil && metadata.Path == "" && records != nil && records.Dir == ""
 }
 
-// Addresses are where a coordinator listens, as HOST:PORT. They are empty where it does not.
+// Addresses are where a coordinator listens, as HOST:PORT. The address of a protocol that is not served is empty.
 type Addresses struct {
 	GRPC  string `json:"grpc"`
 	HTTP  string `json:"http"`
@@ -97,27 +97,27 @@ Try:
 `, at.GRPC, at.Ops, dir, os.Args[0], target, at.Redis, host, port, at.HTTP)
 }
 
-// untilClosed returns a context that ends with a stream. The operating system closes
-// a pipe even if the process at its other end is killed.
+// untilClosed returns a context that ends when r ends. A pipe from a parent process is a reliable signal, because
+// the operating system closes the pipe even if the parent is killed.
 func untilClosed(ctx context.Context, r io.Reader) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
-		_, _ = io.Copy(io.Discard, r) // an error is an end, too
+		_, _ = io.Copy(io.Discard, r) // A read error also counts as the end.
 	}()
 	return ctx
 }
 
-// TestCluster is the coordinator of -dev -test inside another program. It leaves the
-// program's signals, environment and garbage collector alone.
+// TestCluster is the coordinator of -dev -test inside another program. A TestCluster does not touch the
+// program's signals, environment or garbage collector.
 type TestCluster struct {
 	faults.Cluster
 	Addresses Addresses
-	// Close returns when everything has ended, with the failure that has ended it early, if any.
+	// Close shuts the cluster down and waits for the end. If a failure has ended the cluster early, Close returns the failure.
 	Close func() error
 }
 
-// StartTestCluster returns a cluster that can serve. It writes its log to logs until it is closed.
+// StartTestCluster returns a cluster that is ready. The cluster writes log lines to logs until Close returns.
 func StartTestCluster(logs io.Writer) (*TestCluster, error) {
 	c, err := newCoordinator(config.Source{Dev: true, Test: true, Flags: config.Flags{LogLevel: "info"}}, logs)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 // embedded are the storage nodes that run in this process, by id.
 type embedded map[string]coord.Replica
 
-// embeddedHost stands for the address in the registration of an embedded node.
+// embeddedHost is the placeholder that an embedded storage node registers as host name.
 const embeddedHost = "embedded"
 
 func embeddedIDs(cfg *config.Config) (ids []string) {
@@ -55,8 +55,8 @@ func (c *coordinator) openEmbedded(k *core) error {
 	return nil
 }
 
-// connect opens the connection to a registered storage node. The options are
-// for nodes in other processes.
+// connect returns the replica for a registered storage node: the embedded node, or else a client that is dialled
+// with the options remote.
 func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Replica, error) {
 	if node := e[n.ID]; node != nil {
 		return node, nil
@@ -65,8 +65,8 @@ func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Re
 	return storage.Dial(remote)
 }
 
-// borrowed is an embedded node as the engine gets it. The engine closes its
-// replicas, but an embedded node is closed after the engine.
+// borrowed wraps an embedded node so that Close does nothing. The engine closes all replicas, but the core owns
+// the embedded nodes, and closes the nodes after the engine.
 type borrowed struct{ coord.Replica }
 
 func (borrowed) Close() error { return nil }

@@ -41,7 +41,7 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options.Connect = func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
 	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
 	options.Wall, options.Events = k.wall, c.engineEvents(c.server)
-	// The metadata store may be gone again since it was opened.
+	// The start is retried, because the metadata store may have become unreachable after openStores.
 	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), "load the topology", func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 	return nil
 }
 
-// engineEvents counts the engine's events, and logs those that an operator needs.
+// engineEvents returns callbacks that count the engine's events, and log the events that an operator needs.
 func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 	e := c.metrics.Events()
 	count := e.Conflict
@@ -113,8 +113,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 	return e
 }
 
-// runningMigrations returns the topology change in progress, if there is one.
-// It must not be called before the engine is started.
+// runningMigrations returns the topology change in progress, if any. The engine must have started.
 func (c *coordinator) runningMigrations() []metrics.Migration {
 	m, ok := c.core.Load().engine.RunningMigration()
 	if !ok {
@@ -123,8 +122,8 @@ func (c *coordinator) runningMigrations() []metrics.Migration {
 	return []metrics.Migration{{ID: m.ID, Type: m.Kind.Type(), Moved: m.Keys, Keys: m.Total}}
 }
 
-// register adds the embedded storage nodes and those of the configuration to
-// the cluster. In dev mode it creates the tenant default.
+// register adds the embedded and the configured storage nodes to the cluster. In dev mode, register also creates
+// the tenant "default".
 func (c *coordinator) register(ctx context.Context, k *core) error {
 	var embedded []coord.StorageNode
 	for _, id := range embeddedIDs(k.cfg) {
@@ -132,7 +131,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 	}
 	for _, n := range embedded {
 		_, err := k.engine.AddNode(ctx, n)
-		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // no operator can name these nodes
+		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // An operator cannot run "recover" for embedded nodes.
 			if _, failed := k.engine.Recover(ctx, embedded, false); failed == nil {
 				_, err = k.engine.AddNode(ctx, n)
 			}
@@ -141,14 +140,14 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 			return fmt.Errorf("register embedded storage node %s: %w", n.ID, err)
 		}
 	}
-	if c.dev && !c.inMemory && len(k.nodes) > 0 { // the data directory may be a copy
+	if c.dev && !c.inMemory && len(k.nodes) > 0 { // In dev mode, the data directory may be a copy.
 		if _, err := k.engine.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
 		}
 	}
 	for _, n := range c.cfg.StorageNodes {
 		member, err := k.engine.RegisterNode(ctx, n)
-		if errors.Is(err, coord.ErrDiverged) { // the way out needs a coordinator that has started
+		if errors.Is(err, coord.ErrDiverged) { // The start continues, because "recover" needs a running coordinator.
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 			break
 		}

@@ -15,24 +15,24 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// guard holds the certificates and keys that protect a process, and reloads them
-// when their files change. Fields that are not configured are nil.
+// guard holds the certificates and keys that protect a process, and reloads a file when the file changes.
+// Fields that are not configured are nil.
 type guard struct {
-	Clients credentials.TransportCredentials // for connections from clients
-	Storage credentials.TransportCredentials // for connections to storage nodes
-	Redis   func(net.Conn) net.Conn          // secures connections from Redis clients
-	HTTP    func(net.Conn) net.Conn          // likewise for the HTTP API
-	Traces  credentials.TransportCredentials // for connections to the trace collector
-	// DialRedis connects to Redis.
+	Clients credentials.TransportCredentials // Clients secures incoming gRPC connections.
+	Storage credentials.TransportCredentials // Storage secures connections to storage nodes.
+	Redis   func(net.Conn) net.Conn          // Redis secures connections from Redis clients.
+	HTTP    func(net.Conn) net.Conn          // HTTP secures connections to the HTTP API.
+	Traces  credentials.TransportCredentials // Traces secures connections to the trace collector.
+	// DialRedis connects with TLS to the Redis server that stores idempotency records.
 	DialRedis func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Tokens verifies bearer tokens.
 	Tokens *auth.Verifier
-	// Audit is the audit log, if it has its own file.
+	// Audit is the audit log, if the configuration names a file for the log.
 	Audit *logging.AuditLog
 
 	watcher certs.Watcher
-	// certificates are all that the process uses, also those that others read.
+	// certificates are all certificates that the process uses, including files that the guard does not load, as for Postgres.
 	certificates []interface {
 		Expiries(time.Time) []certs.Expiry
 	}
@@ -108,7 +108,7 @@ func (g *guard) terms() map[string]auth.Term {
 	terms := map[string]auth.Term{}
 	for _, source := range g.certificates {
 		for _, e := range source.Expiries(time.Now()) {
-			// The users of a file differ if only some of them could reload it.
+			// Two users of a file disagree if only one has reloaded the file. The earlier expiry counts.
 			if other, ok := terms[e.File]; !ok || e.Expires.Before(other.Expires) {
 				terms[e.File] = e.Term
 			}
@@ -125,8 +125,7 @@ func (g *guard) Close() error {
 	return g.Audit.Close()
 }
 
-// openStorageGuard reads the files of a storage node. Traces is nil without
-// tracing.
+// openStorageGuard reads the certificates of a storage node. The parameter traces is nil without tracing.
 func openStorageGuard(files certs.Files, traces *config.Tracing, events reloadEvents) (*guard, error) {
 	g := newGuard(events)
 	if traces != nil && !traces.Insecure {
@@ -147,10 +146,10 @@ func openStorageGuard(files certs.Files, traces *config.Tracing, events reloadEv
 	return g, nil
 }
 
-// reloadEvents are called after files were reloaded. They may be nil.
+// reloadEvents are callbacks for the outcome of each reload of files. Each callback may be nil.
 type reloadEvents struct {
 	Loaded func(what string)
-	Failed func(what string, err error) // the previous contents stay in use
+	Failed func(what string, err error) // The previous contents stay in use after a failure.
 }
 
 func newGuard(e reloadEvents) *guard {
@@ -173,7 +172,7 @@ func (g *guard) credentials(what string, open func(certs.Files) (*certs.Credenti
 	return c, err
 }
 
-// watched opens something, and reloads it when its files change.
+// watched calls open, and registers the result to be reloaded when the underlying files change.
 func watched[O any, R certs.Reloader](g *guard, what string, open func(O) (R, error), options O) (R, error) {
 	r, err := open(options)
 	if err != nil {
@@ -183,8 +182,8 @@ func watched[O any, R certs.Reloader](g *guard, what string, open func(O) (R, er
 	return r, nil
 }
 
-// Watch reloads files when they change, and all files for each value from now,
-// until ctx ends. The returned function waits for that.
+// Watch reloads changed files in the background until ctx ends. Each signal on now reloads all files.
+// The returned function waits until the background work has ended.
 func (g *guard) Watch(ctx context.Context, now <-chan os.Signal) (wait func()) {
 	done := make(chan struct{})
 	go func() {

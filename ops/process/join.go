@@ -16,9 +16,8 @@ import (
 
 const joinTimeout = 10 * time.Second
 
-// join registers node id at the address advertise, and returns
-// when the coordinator has accepted it or ctx has ended. It calls failed when an
-// attempt fails for another reason than the one before.
+// join registers the storage node id with the address advertise, and retries until the coordinator accepts the node
+// or ctx ends. The callback failed receives each error that differs from the previous error.
 func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise string, failed func(error)) error {
 	host, portText, err := net.SplitHostPort(advertise)
 	if err != nil {
@@ -46,7 +45,7 @@ func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise 
 			last = err.Error()
 			failed(fmt.Errorf("join %s: %v", j.Coordinator, endpoint.Describe(err)))
 		}
-		_ = client.Backoff(ctx, attempt, err) // the next attempt reports the end of ctx
+		_ = client.Backoff(ctx, attempt, err) // The next attempt notices if ctx has ended.
 	}
 }
 

@@ -12,8 +12,7 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 )
 
-// listen opens an address until the process ends. Its errors name the flag that
-// changes the address.
+// listen opens a listener that is closed when the process ends. An error names the flag that changes the address.
 func (p *process) listen(address, flag string) (net.Listener, error) {
 	l, err := net.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -23,7 +22,7 @@ func (p *process) listen(address, flag string) (net.Listener, error) {
 		return nil, fmt.Errorf("listen on %s (%s): %w", address, flag, err)
 	}
 	p.onClose("listener", func() error {
-		_ = l.Close() // a server that was started has closed it already
+		_ = l.Close() // A server that was started has closed the listener already.
 		return nil
 	})
 	return &listener{Listener: l, log: p.log, some: rate.Sometimes{Interval: logEvery}}, nil
@@ -38,9 +37,8 @@ func (e *addressInUse) Error() string {
 
 func (e *addressInUse) Unwrap() error { return syscall.EADDRINUSE }
 
-// checkExposure rejects a storage node on a non-loopback address that does not
-// require client certificates. Storage nodes know no tokens, so their profiles must
-// not be reachable at all.
+// checkExposure rejects a storage node that listens on a non-loopback address without requiring client certificates.
+// Profiles on a non-loopback address are rejected too, because storage nodes cannot check tokens.
 func checkExposure(o config.StorageProcess) error {
 	if o.Insecure {
 		return nil
@@ -54,8 +52,8 @@ func checkExposure(o config.StorageProcess) error {
 	return nil
 }
 
-// reachable returns the address at which other machines reach a listener. If it
-// listens on all interfaces, that is the name of this machine.
+// reachable returns the address at which other machines reach a listener. For a listener on all interfaces,
+// the host is the name of this machine.
 func reachable(addr net.Addr) (string, error) {
 	host, port, err := net.SplitHostPort(addr.String())
 	if err != nil {

@@ -1,5 +1,4 @@
-// Package process starts, runs and ends the processes that serve: the
-// coordinator and the storage node.
+// Package process starts, runs and shuts down the two servers: the coordinator and the storage node.
 package process
 
 import (
@@ -14,8 +13,8 @@ import (
 )
 
 const (
-	// gcPercent is how much garbage may accumulate before it is collected, in
-	// percent of the live heap. The environment variable GOGC overrides it.
+	// gcPercent is how much garbage may accumulate before a collection, in percent of the live heap.
+	// The environment variable GOGC has precedence.
 	gcPercent = 200
 
 	// memoryShare is the part of the available memory at which the runtime
@@ -27,17 +26,15 @@ const (
 	maxStoreMemory = 512 << 20
 )
 
-// storeMemory returns the memory limit of each embedded storage node: an equal part of
-// a quarter of the memory limit, at most of maxStoreMemory.
+// storeMemory returns the memory limit of each embedded storage node. The nodes share a quarter of the runtime's
+// memory limit equally, but at most maxStoreMemory.
 func storeMemory(nodes int) int64 {
 	total := min(maxStoreMemory, debug.SetMemoryLimit(-1)/4)
 	return max(total/int64(nodes), pebble.MinMemoryBytes)
 }
 
-// limitMemory sets the garbage collector's percentage, and limits the memory of
-// this process to a share of its cgroup's limit, or of the machine's memory if
-// there is no cgroup limit. The environment variables GOGC and GOMEMLIMIT have
-// precedence.
+// limitMemory sets the garbage collector's percentage and the runtime's memory limit. The limit is memoryShare of
+// the cgroup's limit, or of the machine's memory without a cgroup limit. GOGC and GOMEMLIMIT have precedence.
 func limitMemory(log hclog.Logger) {
 	setGCPercent()
 	_, err := memlimit.Set(memlimit.WithRatio(memoryShare),
@@ -56,8 +53,8 @@ func setGCPercent() {
 // programBytes is reserved for the program's code and constants, which the runtime's limit does not count.
 const programBytes = 32 << 20
 
-// budgetMemory keeps a storage node's process within a budget, and returns how much of it the store
-// gets. The rest is for requests and garbage. A budget of 0 selects the default. GOMEMLIMIT can lower it.
+// budgetMemory keeps a storage node's process within a budget of bytes. A budget of 0 selects the default, and
+// GOMEMLIMIT can lower the budget. The results are the budget in force and the store's share. The rest is for requests and garbage.
 func budgetMemory(log hclog.Logger, budget int64) (total, store int64) {
 	setGCPercent()
 	if budget == 0 {
@@ -71,8 +68,8 @@ func budgetMemory(log hclog.Logger, budget int64) (total, store int64) {
 	return heap + programBytes, max(heap/4*3, pebble.MinMemoryBytes)
 }
 
-// defaultBudget leaves a part of a cgroup to the kernel's buffers, and most of a machine to the
-// file cache and other programs.
+// defaultBudget returns four fifths of a cgroup's limit, which leaves room for the kernel's buffers. Without a cgroup
+// limit, the budget is a quarter of the machine's memory, which leaves room for the file cache and other programs.
 func defaultBudget(log hclog.Logger) int64 {
 	machine, err := memlimit.FromSystem()
 	if limit, missing := memlimit.FromCgroup(); missing == nil && (err != nil || limit < machine) {

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// opsShutdownTimeout limits how long the ops server waits for its last requests.
+	// opsShutdownTimeout limits how long a shutdown waits for requests to the ops server.
 	opsShutdownTimeout = time.Second
 	// maxOperators limits the connections of health probes, scrapers and browsers.
 	maxOperators = 256
 )
 
-// serveOps starts the HTTP server for operators: health, and what o adds.
+// serveOps starts the HTTP server for operators, with the health endpoints and the routes in o.
 func (p *process) serveOps(l net.Listener, o opsOptions) {
 	o.Live, o.Ready = p.health.ServeLive, p.health.ServeReady
 	o.ErrorLog = p.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
@@ -44,7 +44,7 @@ func (p *process) protect(g *guard) {
 	})
 }
 
-// reloads logs the outcome of reading changed files again.
+// reloads returns callbacks that log the outcome of each reload of certificates, keys or the audit file.
 func (p *process) reloads() reloadEvents {
 	return reloadEvents{
 		Loaded: func(what string) { p.log.Info("configuration reloaded", "what", what) },
@@ -62,7 +62,7 @@ func (p *process) measureHealth(page *metrics.Page, prefix string) {
 	})
 }
 
-// dependencyLog logs when a dependency stops to work, and when it works again.
+// dependencyLog returns a callback that logs when a dependency fails, and when the dependency works again.
 func dependencyLog(log hclog.Logger) func(name string, err error) {
 	return func(name string, err error) {
 		if err != nil {

@@ -24,22 +24,22 @@ const maxHeaderBytes = 16 << 10
 
 // opsOptions configure an opsServer.
 type opsOptions struct {
-	Title       string           // title of the page at /
-	Live, Ready http.HandlerFunc // at /health/live and /health/ready
-	Metrics     http.Handler     // nil: none
-	MetricsPath string           // such as "/metrics"
-	PProf       bool             // serve /debug/pprof/
-	// Browsers says which requests are served. The zero value is the strictest.
+	Title       string           // Title is the heading of the page at /.
+	Live, Ready http.HandlerFunc // Live and Ready serve /health/live and /health/ready.
+	Metrics     http.Handler     // Metrics serves MetricsPath, and may be nil.
+	MetricsPath string
+	PProf       bool // PProf enables /debug/pprof/.
+	// Browsers says which origins and host names are served. The zero value is the strictest policy.
 	Browsers   web.Policy
-	Rejections *rejections.Counter // may be nil
-	// AuthorizePProf wraps the handlers of profiles. If it is nil, everyone gets them.
+	Rejections *rejections.Counter // Rejections may be nil.
+	// AuthorizePProf wraps the handlers of profiles. If AuthorizePProf is nil, everyone gets profiles.
 	AuthorizePProf func(http.Handler) http.Handler
-	Console        http.Handler // at / and under /console/; nil: a page with links at /
-	Dev            http.Handler // under /dev/; nil: none
-	OnShutdown     func()       // called at the beginning of Shutdown, to end streams; may be nil
-	ErrorLog       *log.Logger  // nil: errors of the server are not logged
-	// Connections is the pool of the server. Only connections with a request in flight have a place.
-	// Nil means one with maxOperators places.
+	Console        http.Handler // Console serves / and /console/. Without Console, / is a page of links.
+	Dev            http.Handler // Dev serves /dev/, and may be nil.
+	OnShutdown     func()       // OnShutdown ends streams when Shutdown begins, and may be nil.
+	ErrorLog       *log.Logger  // The server's errors are not logged if ErrorLog is nil.
+	// Connections limits the server's connections. Only a connection with a request in flight occupies a place.
+	// The default is a pool with maxOperators places.
 	Connections *admission.Pool
 }
 
@@ -62,7 +62,7 @@ func newOpsServer(o opsOptions) *opsServer {
 		Handler:           admitOperators(o, newOpsMux(o)),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
-		WriteTimeout:      10 * time.Second, // profiles extend it by their duration
+		WriteTimeout:      10 * time.Second, // The handlers of profiles extend this timeout.
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          o.ErrorLog,
@@ -74,8 +74,8 @@ func newOpsServer(o opsOptions) *opsServer {
 	return &opsServer{server, o.Connections}
 }
 
-// admitOperators keeps a connection open while its request is in flight. Health checks and metrics
-// are served even if there is no place for that.
+// admitOperators gives a connection a place in the pool for the duration of a request. If the pool is full,
+// only health checks and metrics are served.
 func admitOperators(o opsOptions, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := admission.From(r.Context())
@@ -89,8 +89,8 @@ func admitOperators(o opsOptions, next http.Handler) http.Handler {
 	})
 }
 
-// opsPolicy returns whom the ops port serves. If other machines can connect, probes and scrapers
-// may use any name for it.
+// opsPolicy returns the host names that the ops port accepts. On a non-loopback address, health probes and
+// metrics scrapers may use any host name.
 func opsPolicy(listen, metricsPath string, hosts []string) web.Policy {
 	policy := web.Policy{Hosts: hosts, Page: "/"}
 	if !config.IsLoopback(listen) {
@@ -168,8 +168,7 @@ func (s *opsServer) Serve(l net.Listener) error {
 	return nil
 }
 
-// Shutdown stops listening and waits for requests in flight until ctx ends.
-// Then it closes their connections.
+// Shutdown stops listening and waits for requests in flight until ctx ends. The remaining connections are then closed.
 func (s *opsServer) Shutdown(ctx context.Context) error {
 	if err := s.http.Shutdown(ctx); err != nil {
 		return fmt.Errorf("shut down HTTP: %w", errors.Join(err, s.http.Close()))

@@ -11,8 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis"
 )
 
-// others are the listeners for clients of other protocols than gRPC. They are nil if nobody
-// can connect.
+// others holds the listeners for Redis and HTTP clients. The listener of a protocol that is not served is nil.
 type others struct{ redis, http net.Listener }
 
 func (o others) count() (n int) {
@@ -31,8 +30,8 @@ func (c *coordinator) listenOthers() (o others, err error) {
 	return o, err
 }
 
-// listenOther opens an address. If that is the one of dev mode, another coordinator may use
-// it, and a free port will do.
+// listenOther opens a listener, unless the address is empty. If another process uses dev, the default address of
+// dev mode, a free port is opened instead.
 func (c *coordinator) listenOther(address, dev, flag string) (net.Listener, error) {
 	if address == "" {
 		return nil, nil
@@ -44,8 +43,8 @@ func (c *coordinator) listenOther(address, dev, flag string) (net.Listener, erro
 	return l, err
 }
 
-// serveOthers starts the servers of other protocols than gRPC. Their requests pass the same
-// gate. The returned function stops them after the gate has drained.
+// serveOthers starts the Redis and HTTP servers, which share the gate with gRPC. The returned function stops
+// both servers, and is to be called after the gate has drained.
 func (c *coordinator) serveOthers(o others, connections int) (stop func(context.Context) error, err error) {
 	var stops []func(context.Context) error
 	if o.redis != nil {

@@ -11,16 +11,16 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
-// process is what every kind of process has in common. It learns of failures that end it.
+// process is the state that a coordinator and a storage node have in common.
 type process struct {
 	*scope
 	health      *health.Health
-	rejections  rejections.Counter // of all listeners
+	rejections  rejections.Counter // rejections counts for all listeners.
 	descriptors descriptors
-	test        bool // it serves the tests of an application
+	test        bool // test is set if the process serves the tests of an application.
 
-	failed chan error     // holds the first failure
-	reload chan os.Signal // holds a request to reload files
+	failed chan error     // failed holds the first failure, which ends the process.
+	reload chan os.Signal // reload holds a pending request to reload files.
 }
 
 func newProcess(log hclog.Logger) *process {
@@ -32,11 +32,11 @@ func newProcess(log hclog.Logger) *process {
 	return p
 }
 
-// testGrace is how long the connections that a test has left open delay the end.
+// testGrace is how long a shutdown in test mode waits for connections that the test has left open.
 const testGrace = 100 * time.Millisecond
 
-// graceful returns the function that stops a server. After a test, nobody waits for responses,
-// so requests are cut off soon, and that is no failure.
+// graceful adapts the function that stops a server to test mode. After a test, nobody waits for responses,
+// so requests are cut off after testGrace, without an error. Outside test mode, stop is returned unchanged.
 func (p *process) graceful(stop func(context.Context) error) func(context.Context) error {
 	if !p.test {
 		return stop
@@ -51,7 +51,7 @@ func (p *process) graceful(stop func(context.Context) error) func(context.Contex
 	}
 }
 
-// serve runs a server in the background. If it fails, the process ends.
+// serve runs a server in the background. A failure of the server ends the process.
 func (p *process) serve(run func() error) {
 	go func() { p.fail(run()) }()
 }
@@ -67,8 +67,8 @@ func (p *process) fail(err error) {
 	}
 }
 
-// run waits until ctx ends or something fails. Then readiness becomes false,
-// and stop gets the timeout to let the requests in flight end.
+// run waits until ctx ends or a component fails. Then run reports the process as not ready,
+// and calls stop, which may wait up to timeout for the requests in flight.
 func (p *process) run(ctx context.Context, timeout time.Duration, stop func(context.Context) error) error {
 	var err error
 	select {

@@ -13,8 +13,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// requestLog records finished client requests: all of them in the metrics, slow
-// and failed ones also in the log and for the console.
+// requestLog records finished client requests. Every request is counted in the metrics. Slow and failed requests
+// also go to the log and the console.
 type requestLog struct {
 	metrics *metrics.Set
 	recent  *console.Requests
@@ -29,7 +29,7 @@ func (l *requestLog) observe(c *entry.Call) {
 	} else {
 		l.metrics.TenantRequest(c.Tenant, operation != entry.OperationRead, code, c.Took)
 	}
-	// Clients send what a coordinator rejects during its shutdown to another one.
+	// A rejection during a shutdown is no fault, because the client retries at another coordinator.
 	fault := isFault(c.Code) && !errors.Is(c.Err, coord.ErrShuttingDown)
 	if fault || c.Took >= console.SlowRequest {
 		l.recent.Add(console.Request{At: time.Now(), Operation: c.Method.Operation, Tenant: c.Tenant, Key: c.Key, Code: c.Code.String(), Took: c.Took, Err: c.Err})
@@ -42,7 +42,7 @@ func (l *requestLog) observe(c *entry.Call) {
 	}
 }
 
-// isFault reports whether the service caused a failure, not the request.
+// isFault reports whether a code blames the service rather than the request.
 func isFault(c entry.Code) bool {
 	switch c {
 	case entry.Unavailable, entry.Internal, entry.Unknown, entry.DeadlineExceeded, entry.ResourceExhausted, entry.DataLoss:
@@ -51,8 +51,8 @@ func isFault(c entry.Code) bool {
 	return false
 }
 
-// audit records an administrator's operation in the audit file. Without one, or
-// if it cannot be written, the entry goes to the log.
+// audit records an administrator's operation in the audit file. The entry goes to the process's log if there is no
+// audit file, or if the write fails.
 func (c *coordinator) audit(a *entry.Admin) {
 	e := logging.AuditEntry{
 		Time: time.Now().UTC(), Subject: a.Subject, KeyID: a.KeyID, Peer: a.Peer,

@@ -9,31 +9,30 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// scope is resources that are closed together. It is not safe for concurrent use.
+// scope is a set of resources that are closed together. A scope is not safe for concurrent use.
 type scope struct {
 	log       hclog.Logger
 	onFailure func(error)
-	open      []resource    // in the order of opening
-	ended     chan struct{} // closed by close
+	open      []resource    // open lists the resources in the order of opening.
+	ended     chan struct{} // ended is closed when all resources are closed.
 }
 
 func newScope(log hclog.Logger, onFailure func(error)) *scope {
 	return &scope{log: log, onFailure: onFailure, ended: make(chan struct{})}
 }
 
-// resource is something that is open until its scope ends.
+// resource is something that stays open until the scope is closed.
 type resource struct {
 	name  string
 	close func() error
 }
 
-// onClose registers what closes a resource that was just opened.
+// onClose registers the function that closes a newly opened resource.
 func (s *scope) onClose(name string, close func() error) {
 	s.open = append(s.open, resource{name, close})
 }
 
-// onCloseWithin is onClose for a resource that needs a context to close, which
-// ends after the timeout.
+// onCloseWithin is like onClose, and passes the closing function a context with the timeout.
 func (s *scope) onCloseWithin(timeout time.Duration, name string, close func(context.Context) error) {
 	s.onClose(name, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -42,8 +41,7 @@ func (s *scope) onCloseWithin(timeout time.Duration, name string, close func(con
 	})
 }
 
-// watch ends the process when a component reports a failure that it cannot
-// recover from.
+// watch ends the process if a component sends a fatal error on the channel before the scope is closed.
 func (s *scope) watch(failed <-chan error) {
 	go func() {
 		select {
@@ -54,8 +52,8 @@ func (s *scope) watch(failed <-chan error) {
 	}()
 }
 
-// close closes all resources, the last opened one first. It returns err, which
-// is how the scope ended, or else the first failure to close something.
+// close closes all resources in the reverse order of opening. The parameter err is the failure that has ended the
+// scope, or nil. The result is err, or else the first failure to close a resource.
 func (s *scope) close(err error) error {
 	for i := len(s.open) - 1; i >= 0; i-- {
 		r := s.open[i]
@@ -67,8 +65,8 @@ func (s *scope) close(err error) error {
 	return err
 }
 
-// first returns the first of two errors and logs the second one, which is often
-// a consequence. So a process that fails prints one error.
+// first returns the first of two errors that is not nil. A second error is only logged, because a second error is
+// often a consequence. So a process that fails prints one error.
 func (s *scope) first(err, next error) error {
 	if err == nil {
 		return next

@@ -7,15 +7,13 @@ import (
 	"syscall"
 )
 
-// handleSignals handles the signals that mean something else to a server than to
-// a command. It returns a context that ends when the server's terminal is closed.
+// handleSignals handles SIGPIPE and SIGHUP for a server. The returned context ends when the server's terminal is closed.
 //
-// SIGPIPE is ignored, so a server outlives the reader of its log. SIGHUP reloads
-// files, unless it was sent because the terminal was closed. With -dev there are
-// no files to reload, and SIGHUP always ends the process.
+// SIGPIPE is ignored, so a server outlives the reader of the log. SIGHUP reloads files, unless the closing of the
+// terminal has caused the signal. With -dev there are no files to reload, and SIGHUP always ends the process.
 func (p *process) handleSignals(ctx context.Context, dev bool) context.Context {
 	signal.Ignore(syscall.SIGPIPE)
-	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal()) // nohup ignores SIGHUP
+	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal()) // Under nohup, SIGHUP is ignored.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	ctx, end := context.WithCancel(ctx)
@@ -27,12 +25,12 @@ func (p *process) handleSignals(ctx context.Context, dev bool) context.Context {
 				return
 			case s := <-hangups:
 				if endsWithTerminal && (dev || !hasTerminal()) {
-					end() // the kernel and the shell may both send a SIGHUP
+					end() // The loop continues, because the kernel and the shell may both send a SIGHUP.
 					continue
 				}
 				select {
 				case p.reload <- s:
-				default: // a reload is pending
+				default: // A reload is already pending.
 				}
 			}
 		}

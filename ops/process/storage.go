@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// storageShutdownTimeout limits how long a storage node waits for operations in
-	// flight before it ends.
+	// storageShutdownTimeout limits how long the shutdown of a storage node waits for operations in flight.
 	storageShutdownTimeout = 10 * time.Second
 	// maxCoordinators limits the connections of coordinators to a storage node.
 	maxCoordinators = 256
@@ -29,11 +28,10 @@ const (
 type storageNode struct {
 	*process
 	opts       config.StorageProcess
-	storeBytes int64 // of memory
+	storeBytes int64 // storeBytes is the store's share of the memory budget.
 }
 
-// RunStorage runs a storage node until ctx ends, or until its store fails in a
-// way that only a restart repairs.
+// RunStorage runs a storage node until ctx ends, or until the store fails in a way that only a restart repairs.
 func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Writer) error {
 	opts.Logging.Output = stderr
 	log, err := logging.New(opts.Logging)
@@ -45,7 +43,7 @@ func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Write
 	return s.close(s.start(s.handleSignals(ctx, false), stderr))
 }
 
-// start opens everything in the order in which it is needed, and serves.
+// start opens all components in the order of dependency, and serves until the node shuts down.
 func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	if err := checkExposure(s.opts); err != nil {
 		return err
@@ -78,7 +76,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	s.measureHealth(page, "storage")
 	page.Certificates("storage", protection.terms)
 	if j := s.opts.Join; j.Coordinator != "" {
-		// The node needs these only at its next start, so nothing else shows that they have expired.
+		// The node needs the credentials of -join only at the next start, so only the metrics reveal an expiry in time.
 		protection.certificates = append(protection.certificates, certs.Files{Cert: j.Cert, CA: j.CA})
 		page.JoinToken(func() (auth.Term, error) { return certs.TokenTerm(j.TokenFile) })
 	}
@@ -128,14 +126,13 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	})
 }
 
-// openNode opens the node's store.
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	node, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.tables), MaxChangeBytes: s.opts.WatchLog << 20,
 		Warn: func(message string) { s.log.Warn(message) },
 	})
 	if err != nil {
-		return nil, err // it names the directory
+		return nil, err // The error already names the directory.
 	}
 	s.onClose("storage node", node.Close)
 	s.watch(node.Failed())
@@ -145,8 +142,9 @@ func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	return node, nil
 }
 
-// checkVote returns why a node has no vote, by its own copy of the topology. Orchestrators must
-// not stop another node meanwhile. A node that joins and has no topology yet may replace a lost disk.
+// checkVote fails if the node cannot take part in quorums, according to the node's copy of the topology. The failure
+// makes the node unready, so that an orchestrator does not stop a second node meanwhile. A node with -join and without
+// a topology fails too, because the node may be the replacement of a lost disk.
 func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	held, err := node.Catalog(ctx, coord.CatalogRequest{})
 	switch {
@@ -161,7 +159,7 @@ func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	if err != nil {
 		return err
 	}
-	// The generation is raised before it is recorded, so it is read after the topology.
+	// The disk's generation is read after the topology, because the disk is raised before the topology records the rise.
 	who, err := node.Describe(ctx)
 	switch member := t.Node(who.ID); {
 	case err != nil || member == nil:
@@ -173,7 +171,7 @@ func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	}
 }
 
-// join registers the node with a coordinator in the background, if it was told to.
+// join registers the node with a coordinator in the background, if -join is given.
 func (s *storageNode) join(ctx context.Context, stderr io.Writer, advertise string) {
 	if s.opts.Join.Coordinator == "" {
 		if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// storeOptions are the stores that the configuration names.
+// storeOptions returns the options for opening the stores that the configuration names.
 func storeOptions(cfg *config.Config, protection *guard, state *health.Health, log hclog.Logger) backends.Options {
 	warn := func(message string) { log.Warn(message, "store", "idempotency") }
 	ttl := cfg.Engine.IdempotencyTTL
@@ -74,8 +74,8 @@ func waitingFor(state *health.Health, log hclog.Logger) func(what string, err er
 	}
 }
 
-// measureStores adds the use of the stores' connections to the metrics.
-// Current returns those in use; their kinds never change.
+// measureStores adds the traffic and the connection pools of the stores to the metrics.
+// The function current returns the stores in use. A reset replaces the stores, but never changes the kind of a store.
 func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	s := current()
 	page.Counter("coordinator_metadata_transactions_total", "Transactions in the metadata store.", func() uint64 {

@@ -11,11 +11,10 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 )
 
-// maxFlush limits how long the last spans may take to be sent at the end.
+// maxFlush limits how long a shutdown waits for the last spans to be sent.
 const maxFlush = 5 * time.Second
 
-// trace starts tracing as t configures it. The kind is coordinator or storage.
-// The result is nil if t is nil.
+// trace starts tracing with the settings t, or returns nil if t is nil. The kind is "coordinator" or "storage".
 func (p *process) trace(t *config.Tracing, kind, id string, tls credentials.TransportCredentials, page *metrics.Page, closeTimeout time.Duration) (*tracing.Tracing, error) {
 	if t == nil {
 		return nil, nil
