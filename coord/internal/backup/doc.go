@@ -8,4 +8,6 @@
 // (salvage.go).
 //
 // Only the client knows whether a backup has been stored safely, so the client reports success (last.go).
+//
+// The command "go test ./coord/engine ./ops/test/cluster" tests this package.
 package backup

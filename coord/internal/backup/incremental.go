@@ -116,7 +116,7 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		return x.salvage.list(ctx, v, tenant, req)
 	}
 	req.ValueBytes = exportBytes
-	var since map[string]coord.Moment // since stays nil for a full export.
+	var since map[string]coord.Moment // The map stays nil for a full export.
 	if x.Since != nil && sameDisks(v, x.Since) && unmoved(v, x.Since) {
 		since = x.Since.Nodes
 	}

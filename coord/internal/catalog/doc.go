@@ -20,4 +20,6 @@
 // If an epoch was issued twice, the ring that a majority holds is issued again with a higher
 // epoch. Without such a majority the catalog has diverged: changes fail until more nodes
 // respond, or an operator chooses with Recover.
+//
+// The command "go test ./ops/test/cluster ./ops/test/upgrade" tests this package.
 package catalog

@@ -13,7 +13,7 @@ type Offer struct {
 	coord.Position
 	Version coord.Version
 	Intent  coord.Intent
-	To      []*Peer // To lists the receivers. An offer without receivers is not sent.
+	To      []*Peer // The offer goes to these peers. An offer without receivers is not sent.
 
 	Accepted bool // Send sets Accepted if all receivers hold exactly this version now.
 	Stored   bool // Send sets Stored if some receiver has newly stored the version.

@@ -22,7 +22,7 @@ type Peer struct {
 	samples     atomic.Int64 // samples counts the response times in Mean, except the first.
 	Mean        atomic.Int64 // Mean is the mean of recent response times, in nanoseconds.
 	P95         atomic.Int64 // P95 estimates the 95th percentile of response times, in nanoseconds.
-	Behind      atomic.Bool  // Behind is set while hints wait for the node, which may therefore lack writes.
+	Behind      atomic.Bool  // A node is Behind, and may lack writes, while its hints await replay.
 
 	// A node with a stalled disk may serve scans but no writes, or the reverse, so queries and repairs lag separately.
 	queries Lag // queries remembers timeouts of AskEnough.

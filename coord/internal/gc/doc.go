@@ -21,4 +21,6 @@
 //
 // A locked version is never dropped or stripped, because the lock's transaction may have committed a
 // change. The Sweeper receives locked versions, and the transaction records that have long been idle.
+//
+// The command "go test ./ops/test/cluster ./ops/test/transactions" tests this package.
 package gc

@@ -41,7 +41,7 @@ func (k *Collector) purgeOnce(ctx context.Context) error {
 
 // purged is the stored progress of the removal of one deleted tenant's keys.
 type purged struct {
-	Since time.Time `json:"since"`          // Since is when the purge began.
+	Since time.Time `json:"since"`          // The purge began at this time.
 	Empty time.Time `json:"empty,omitzero"` // Empty is when all nodes were last found empty.
 }
 

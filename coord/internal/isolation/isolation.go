@@ -8,6 +8,8 @@
 // The invariant: a coordinator is isolated only if it has failed to reach a majority both before a report was
 // written and after reading the report. So if the nodes or the store fail for all coordinators, none is
 // isolated, and a load balancer does not remove every coordinator.
+//
+// The command "go test ./ops/test/cluster" tests this package.
 package isolation
 
 import (

@@ -16,8 +16,8 @@ func TestOnlyTheClustersOwnDisksMayHaveANewerVersion(t *testing.T) {
 	}{
 		"a registered disk without tenants":     {"a", "uuid-a", "", nil},
 		"a member that the store has forgotten": {"d", "uuid-d", ring.Cluster, nil},
-		"a stranger":                            {"d", "other", "", coord.ErrNodeInUse},
-		"a stranger that replaces a disk":       {"a", "other", "", coord.ErrNodeInUse},
+		"a foreign node":                        {"d", "other", "", coord.ErrNodeInUse},
+		"a foreign node that replaces a disk":   {"a", "other", "", coord.ErrNodeInUse},
 	} {
 		who := coord.NodeDescription{
 			ID: c.id, UUID: c.uuid, Cluster: c.cluster, Epoch: next.FirstEpoch(), Supports: coord.ClusterVersions{Oldest: next - 1, Newest: next},

@@ -40,7 +40,7 @@ type pendingKey struct {
 }
 
 type followedLog struct {
-	at uint64 // at is the position up to which the log was read.
+	at uint64 // The log was read up to this position.
 	// leaving is set while a migration removes the node. done is set once the log of a leaving node has been read up
 	// to the migration's epoch. Later versions are also on nodes that stay.
 	leaving, done bool

@@ -47,7 +47,7 @@ type watch struct {
 	unread     int // unread counts the logs whose last read failed.
 
 	listing  bool            // listing is set while the existing keys are being sent.
-	after    *coord.Position // after is the position after which the listing continues.
+	after    *coord.Position // The listing continues after this position.
 	listed   bool            // listed is set once the listing has returned the last key.
 	inResync bool            // inResync is set until the client has been told that the listing has ended.
 	due      bool            // due is set if an empty update must be sent once the watch has caught up.
