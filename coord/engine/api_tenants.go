@@ -21,6 +21,11 @@ func (c *Coordinator) KnownTenant(id string) (t coord.Tenant, known bool) {
 	return c.cluster.Tenants.KnownTenant(id)
 }
 
+// Cached loads a tenant into the cache, unless the cached copy is fresh.
+func (c *Coordinator) Cached(ctx context.Context, id string, minEpoch uint64) (*coord.Tenant, error) {
+	return c.cluster.Tenants.Cached(ctx, id, minEpoch)
+}
+
 // CreateTenant creates a tenant. It fails with ErrTenantExists, or with
 // ErrInvalidReplicationFactor if there are too few nodes.
 func (c *Coordinator) CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error) {

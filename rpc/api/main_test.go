@@ -193,6 +193,9 @@ func (s *script) Repair(ctx context.Context, r coord.RepairRequest, callback fun
 func (s *script) SetTenantLimits(_ context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
 	return s.setLimits(id, change)
 }
+func (s *script) Cached(context.Context, string, uint64) (*coord.Tenant, error) {
+	return nil, nil
+}
 func (s *script) KnownTenant(id string) (coord.Tenant, bool) {
 	if s.limits == nil {
 		return coord.Tenant{}, false

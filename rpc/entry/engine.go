@@ -48,6 +48,8 @@ type Engine interface {
 	SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error)
 	// StoredSizes asks the storage nodes how much tenants store.
 	StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error)
+	// Cached loads a tenant into the cache, unless the cached copy is fresh.
+	Cached(ctx context.Context, id string, minEpoch uint64) (*coord.Tenant, error)
 	// KnownTenant returns a tenant if it is cached. It never waits.
 	KnownTenant(id string) (t coord.Tenant, known bool)
 

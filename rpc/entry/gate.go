@@ -2,6 +2,7 @@ package entry
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -123,6 +124,10 @@ func New(opts Options) (*Gate, error) {
 		Of: func(id string) (coord.TenantLimits, bool) {
 			t, known := g.engine().KnownTenant(id)
 			return t.Limits, known
+		},
+		Reload: func(ctx context.Context, id string) error {
+			_, err := g.engine().Cached(ctx, id, 0)
+			return err
 		},
 		Stored: g.storedSizes,
 	})

@@ -131,6 +131,7 @@ func (g *Gate) Import(ctx context.Context, tenant string, versions []coord.KeyVe
 			stores += len(v.Key) + len(v.Version.Value)
 		}
 	}
+	g.limiter.Refresh(tenant)
 	if err := g.limiter.Store(tenant, stores); err != nil {
 		return coord.ImportResult{}, err
 	}

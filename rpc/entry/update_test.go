@@ -183,6 +183,10 @@ type fullTenant struct {
 
 func (e *fullTenant) KnownTenant(id string) (coord.Tenant, bool) { return coord.Tenant{ID: id}, true }
 
+func (e *fullTenant) Cached(context.Context, string, uint64) (*coord.Tenant, error) {
+	return nil, nil
+}
+
 func (e *fullTenant) StoredSizes(context.Context, []coord.Tenant) (coord.StoredSizes, error) {
 	return coord.StoredSizes{Bytes: []int64{100}}, nil
 }

@@ -40,7 +40,7 @@ var ErrTooLong = fmt.Errorf("%w", ErrRate)
 // The tenant's other requests are rejected until then. A Grant must be released.
 func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, error) {
 	now := time.Now()
-	if err := l.checkDuration(id, d.Operations, timeout); err != nil {
+	if err := l.confirmed(l.tenant(id, l.now()), id, func() error { return l.checkDuration(id, d.Operations, timeout) }); err != nil {
 		l.limited.Add(1)
 		return nil, err
 	}

@@ -57,6 +57,9 @@ type Options struct {
 	// Of returns a tenant's own limits if they are cached. It must not wait. If it
 	// is nil, no tenant has any.
 	Of func(tenant string) (coord.TenantLimits, bool)
+	// Reload refreshes the cache behind Of if the cached tenant is missing or outdated. The limiter calls
+	// Reload before a tenant's limit rejects a request. Reload may be nil.
+	Reload func(ctx context.Context, tenant string) error
 	// Stored measures how much tenants store. A size of -1 is unknown. If Stored is
 	// nil, quotas are not enforced.
 	Stored func(ctx context.Context, tenants []string) (coord.StoredSizes, error)
@@ -70,6 +73,12 @@ type Options struct {
 const (
 	refresh     = 250 * time.Millisecond
 	refreshSoon = 10 * time.Millisecond
+)
+
+// The limiter calls Options.Reload for a tenant at most once per reloadInterval, and waits for at most reloadWait.
+const (
+	reloadInterval = 500 * time.Millisecond
+	reloadWait     = 100 * time.Millisecond
 )
 
 // Limiter accepts operations. It is safe for concurrent use.
@@ -128,6 +137,7 @@ type tenant struct {
 	used     atomic.Int64 // the time of the last operation
 	rated    atomic.Bool  // BytesPerSecond limits the tenant
 	free     atomic.Int64 // until this time the tenant is known to have no limits
+	reloadAt atomic.Int64 // reloadAt is the earliest time of the next reload.
 
 	mu         sync.Mutex // protects the fields below
 	own        coord.TenantLimits
@@ -179,7 +189,7 @@ func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass,
 	}
 	if now < t.free.Load() {
 		l.begin(t)
-	} else if err := l.checkLimits(t, id, bytes, int64(stores), now); err != nil {
+	} else if err := l.confirmed(t, id, func() error { return l.checkLimits(t, id, bytes, int64(stores), now) }); err != nil {
 		l.limited.Add(1)
 		return Pass{}, err
 	}
@@ -325,6 +335,34 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64
 	}
 	l.begin(t)
 	return nil
+}
+
+// confirmed runs a check of a tenant's limits, and repeats a failed check with reloaded limits. A rejected
+// request never reaches the engine, so nothing else would refresh the limits that caused the rejection.
+func (l *Limiter) confirmed(t *tenant, id string, check func() error) error {
+	err := check()
+	if err != nil && l.reload(t, id) {
+		return check()
+	}
+	return err
+}
+
+// reload refreshes a tenant's limits, unless the last reload is recent. The result is false if reload did nothing.
+func (l *Limiter) reload(t *tenant, id string) bool {
+	now, due := l.now(), t.reloadAt.Load()
+	if now < due || t == l.others || l.opts.Reload == nil || !t.reloadAt.CompareAndSwap(due, now+int64(reloadInterval)) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), reloadWait)
+	defer cancel()
+	err := l.opts.Reload(ctx, id)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if errors.Is(err, coord.ErrTenantNotFound) {
+		t.own, t.quota.stored = coord.TenantLimits{}, 0
+	}
+	l.lookUp(t, id, now)
+	return true
 }
 
 // lookUp updates the limits in force for a tenant.

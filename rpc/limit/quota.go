@@ -66,6 +66,9 @@ func (l *Limiter) Store(id string, bytes int) error {
 	return nil
 }
 
+// Refresh reloads a tenant's limits, and may wait briefly. A request that calls Store without Enter calls Refresh first.
+func (l *Limiter) Refresh(id string) { l.reload(l.tenant(id, l.now()), id) }
+
 // measured takes the result of a measurement. Before is what had been written when it began.
 func (q *quota) measured(stored, before int64, above bool) {
 	if above && q.known {

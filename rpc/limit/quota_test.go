@@ -138,3 +138,21 @@ func TestNoQuota(t *testing.T) {
 		}
 	})
 }
+
+func TestRejectionsReloadATenantRarely(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		reloads := 0
+		l := New(Options{
+			Tenant: coord.TenantLimits{OperationsPerSecond: 1},
+			Reload: func(context.Context, string) error { reloads++; return nil },
+		})
+		for range 1000 {
+			pass, err := l.Enter("t", 0, 0, time.Now().Add(time.Second))
+			l.Leave(pass, 0, err)
+			time.Sleep(time.Millisecond)
+		}
+		if reloads != 2 {
+			t.Errorf("%d reloads in a second of rejections, want 2", reloads)
+		}
+	})
+}
