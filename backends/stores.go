@@ -18,32 +18,31 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// Options choose a store for metadata and one for idempotency records.
+// Options choose a store for metadata and a store for idempotency records.
 type Options struct {
-	// One of these is for metadata and hints.
+	// Either SQLite or Postgres keeps the metadata and the hints.
 	SQLite   *sqlite.Options
 	Postgres *postgres.Options
 
-	// One of these is for idempotency records.
+	// Badger, Redis or PostgresIdempotency keeps the idempotency records.
 	Badger              *badger.IdempotencyOptions
 	Redis               *redis.Options
 	PostgresIdempotency *postgres.IdempotencyOptions
 	// IdempotencyDatabase is the database for PostgresIdempotency; nil means the metadata database.
 	IdempotencyDatabase *postgres.Options
-	// IdempotencyTTL is the TTL of that store. Lost is called with a message when it has lost
-	// records before their end.
+	// IdempotencyTTL is the TTL of the idempotency store. Lost receives a message when the store has lost records.
 	IdempotencyTTL time.Duration
 	Lost           func(message string)
 
 	// InMemory keeps SQLite and Badger in memory, without files.
 	InMemory bool
-	// Wall is the clock by which Badger's records expire; default time.Now.
+	// Wall is the clock by which Badger's records expire. The default is time.Now.
 	Wall func() time.Time
 
-	// NodeID is the node id to take; coord.AutoNodeID takes a free one.
+	// NodeID is the node id to take. With coord.AutoNodeID, Open takes a free id.
 	NodeID string
-	// Opening is called when a store is about to be opened. Ping fails unless the store
-	// is open and responds. It may be called at any time and concurrently.
+	// Opening is called when a store is about to be opened. The function ping fails unless the store is open and
+	// responds, and may be called at any time and concurrently.
 	Opening func(store string, ping func(context.Context) error)
 	// Waiting is called with the failure before each backoff.
 	Waiting func(doing string, err error)
@@ -58,20 +57,19 @@ type Metadata interface {
 	Traffic() (transactions, topologyBytes int64)
 }
 
-// Stores are the open stores. Open sets the fields; they must not be read before it
-// returns.
+// Stores are the open stores of a coordinator. The fields must not be read before Open has returned.
 type Stores struct {
 	Metadata    Metadata
 	Idempotency coord.Idempotency
-	// Watched wraps Idempotency. Requests must use it, so that a loss of records is noticed.
+	// Watched wraps Idempotency. Requests must use Watched, so that a loss of records is noticed.
 	Watched  *rollback.Detector
 	Identity coord.Identity
 
-	mu   sync.Mutex // guards open
+	mu   sync.Mutex // mu guards open.
 	open struct {
 		metadata    coord.Metadata
 		idempotency coord.Idempotency
-		failure     error // of the latest attempt to open a store
+		failure     error // failure is the error of the latest attempt to open a store.
 	}
 }
 
@@ -84,9 +82,8 @@ const (
 	retryMax = 5 * time.Second
 )
 
-// Open opens the stores and takes the node id. It waits for stores that do not respond,
-// until ctx ends, and fails if waiting would not help. After a failure Close must be
-// called too.
+// Open opens the stores and takes the node id. Open waits for unresponsive stores until ctx ends, and fails at once
+// if waiting would not help. Close must be called even after a failure.
 func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	waiting := o.Waiting
 	o.Waiting = func(doing string, err error) {
@@ -138,8 +135,8 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	return nil
 }
 
-// Migrate adapts the idempotency store to a cluster version. The metadata store does that
-// itself, in the transaction that raises the version.
+// Migrate adapts the idempotency store to a cluster version. The metadata store needs no such call, because the
+// transaction that raises the version also migrates the metadata tables.
 func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) error {
 	if store, ok := s.Idempotency.(*postgres.Idempotency); ok {
 		return store.Migrate(ctx, version)
@@ -147,8 +144,7 @@ func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) erro
 	return nil
 }
 
-// Retry calls a function until it does not fail because a store is unavailable, or until ctx
-// ends. Waiting receives each such failure.
+// Retry repeats try while a store is unavailable, until ctx ends. Waiting receives each such failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
@@ -165,7 +161,7 @@ func Retry[T any](ctx context.Context, waiting func(doing string, err error), do
 // ErrNoStore means that the options do not choose a store.
 var ErrNoStore = errors.New("no store is configured")
 
-// openMetadata returns the nil interface with an error, never one with a nil pointer.
+// openMetadata opens the chosen metadata store. After an error the interface is nil, and never holds a nil pointer.
 func (o *Options) openMetadata(ctx context.Context) (Metadata, error) {
 	var err error
 	switch {
@@ -247,8 +243,7 @@ func (s *Stores) pingIdempotency(ctx context.Context) error {
 	return store.Ping(ctx)
 }
 
-// Close closes the stores that were opened and releases the node id, unless the engine
-// has released it already.
+// Close closes the stores that were opened, and releases the node id if the engine has not done so.
 func (s *Stores) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

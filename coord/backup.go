@@ -26,7 +26,8 @@ type ExportRequest struct {
 // BackupMark is the state of the storage nodes when a backup began. An incremental backup contains the changes
 // since the mark of the previous backup.
 type BackupMark struct {
-	At    time.Time // At is a reading of the cluster's clock.
+	// At is a reading of the cluster's clock.
+	At    time.Time
 	Epoch uint64
 	// Nodes maps each member's disk UUID to the member's last write. Members that did not respond are missing.
 	Nodes map[string]Moment

@@ -18,7 +18,7 @@ type TenantRecord struct {
 	Generation        uint64       `json:"generation,omitempty"`
 	Deleted           bool         `json:"deleted,omitempty"`
 	ReplicationFactor int          `json:"replication_factor,omitempty"`
-	Since             uint64       `json:"since,omitempty"`      // Since is Tenant.Since.
+	Since             uint64       `json:"since,omitempty"`      // Tenant.Since explains this epoch.
 	CreatedAt         int64        `json:"created_at,omitempty"` // CreatedAt is in Unix seconds.
 	UpdatedAt         int64        `json:"updated_at,omitempty"` // UpdatedAt is in Unix seconds.
 	Limits            TenantLimits `json:"limits,omitzero"`
@@ -100,7 +100,7 @@ func (s TopologyStamp) Conflicts(o TopologyStamp) bool {
 	return !s.Foreign(o) && s.Epoch == o.Epoch && s.Ring != o.Ring && s.Version != 0 && o.Version != 0
 }
 
-// After reports whether s is a later topology of the same cluster. It is false if they conflict.
+// After reports whether s is a later topology of the same cluster than o, and does not conflict with o.
 func (s TopologyStamp) After(o TopologyStamp) bool {
 	return !s.Foreign(o) && !s.Conflicts(o) && cmp.Or(cmp.Compare(s.Epoch, o.Epoch), cmp.Compare(s.Version, o.Version)) > 0
 }

@@ -9,8 +9,8 @@
 // # Terms
 //
 //   - The topology version counts every change of the Topology document, and guards the compare-and-set.
-//   - The epoch rises only when the replicas of some key change, an older disk is accepted, or the cluster version
-//     rises. Every Call carries an epoch, and a storage node rejects an epoch below the highest epoch seen.
+//   - The epoch rises with each change that makes earlier topologies unsafe to use, such as new replicas for a key.
+//     Every Call carries an epoch, and a storage node rejects an epoch below the highest epoch seen.
 //   - The cluster version selects the formats of messages, disks and tables. ClusterVersionOf derives the cluster
 //     version from the epoch.
 //   - An incarnation identifies one run of a process, and rises with every start of a coordinator or storage node.

@@ -16,7 +16,8 @@ type Hint struct {
 	Version  Version
 	// Committed is set if a quorum has accepted the version. Otherwise a later change may preempt the version.
 	Committed bool
-	Since     time.Time // Since is when the write began, which starts the hint's lifetime.
+	// Since is when the write began, which starts the hint's lifetime.
+	Since time.Time
 }
 
 // Size returns the number of bytes that the hint counts towards the limits of a store.

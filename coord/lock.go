@@ -16,7 +16,7 @@ func (id TransactionID) String() string { return hex.EncodeToString(id[:]) }
 type Lock struct {
 	ID     TransactionID
 	Record string // Record names the transaction record, which decides whether the transaction has committed.
-	Since  Since  // Since is when the transaction began.
+	Since  Since  // The transaction's age decides which request goes first.
 }
 
 // MaxRecordNameBytes limits Lock.Record.

@@ -55,7 +55,7 @@ type Migration struct {
 	Node     string          `json:"node,omitempty"`     // Node is the id of the node that is added, replaced or removed.
 	Tenant   string          `json:"tenant,omitempty"`   // Tenant is the id of the tenant that is resized.
 	Keyspace string          `json:"keyspace,omitempty"` // Keyspace tells Tenant from a later tenant with the same id.
-	From     int             `json:"from,omitempty"`     // From and To are the replication factors of a resize.
+	From     int             `json:"from,omitempty"`     // A resize changes the replication factor From into To.
 	To       int             `json:"to,omitempty"`
 	// Zones maps node ids to the new zones while a MigrationZones is in progress.
 	Zones map[string]string `json:"zones,omitempty"`

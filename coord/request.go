@@ -109,10 +109,11 @@ type KeysRequest struct {
 	Tenant string
 	// Database selects the keys of one Redis database (see package keyname), or is AllDatabases.
 	Database int
-	Prefix   string    // Prefix is a prefix of stored keys, or of lease names if Leases is set.
-	After    *Position // After is KeysPage.Next of the previous page, or nil for the first page.
-	Limit    int       // Limit is the maximum number of keys, from 1 to MaxScanPage.
-	Leases   bool      // Leases lists the held leases instead of keys.
+	Prefix   string // Prefix is a prefix of stored keys, or of lease names if Leases is set.
+	// After is KeysPage.Next of the previous page, or nil for the first page.
+	After  *Position
+	Limit  int  // Limit is the maximum number of keys, from 1 to MaxScanPage.
+	Leases bool // Leases lists the held leases instead of keys.
 	// Undecided also lists a deleted or expired key that is locked, or whose last version may not be committed.
 	Undecided bool
 	Values    bool // Values asks for KeysPage.Values.

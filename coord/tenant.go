@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -24,17 +25,11 @@ const NoLimit = -1
 
 // Or returns l, with each field that is 0 taken from fallback.
 func (l TenantLimits) Or(fallback TenantLimits) TenantLimits {
-	or := func(a, b int64) int64 {
-		if a == 0 {
-			return b
-		}
-		return a
-	}
 	return TenantLimits{
-		OperationsPerSecond: or(l.OperationsPerSecond, fallback.OperationsPerSecond),
-		BytesPerSecond:      or(l.BytesPerSecond, fallback.BytesPerSecond),
-		Concurrency:         or(l.Concurrency, fallback.Concurrency),
-		StoredBytes:         or(l.StoredBytes, fallback.StoredBytes),
+		OperationsPerSecond: cmp.Or(l.OperationsPerSecond, fallback.OperationsPerSecond),
+		BytesPerSecond:      cmp.Or(l.BytesPerSecond, fallback.BytesPerSecond),
+		Concurrency:         cmp.Or(l.Concurrency, fallback.Concurrency),
+		StoredBytes:         cmp.Or(l.StoredBytes, fallback.StoredBytes),
 	}
 }
 

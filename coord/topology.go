@@ -51,7 +51,7 @@ func (t Topology) Encode() ([]byte, error) {
 // An error wraps ErrClusterVersion or ErrCorrupt.
 func DecodeTopology(b []byte) (Topology, error) {
 	var e encodedTopology
-	err := json.Unmarshal(b, &e) // After a type mismatch, Unmarshal still decodes the other fields.
+	err := json.Unmarshal(b, &e) // Unmarshal decodes the other fields despite a type mismatch.
 	switch stated := e.Format == e.ClusterVersion(); {
 	case err != nil && stated && e.Format > NewestClusterVersion:
 		return Topology{}, fmt.Errorf("decode topology: %w", SupportedVersions().CheckEpoch(e.Epoch))

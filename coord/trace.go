@@ -68,7 +68,7 @@ func (k TraceKind) String() string {
 
 // TraceStep is one step of an operation.
 type TraceStep struct {
-	At   time.Duration // At is the time since the operation began.
+	At   time.Duration // The time counts from the start of the operation.
 	Kind TraceKind
 	Node string // Node is set for a skip, send, reply or hint.
 	// What names the phase. A replica call has clocks, send, read, fetch or repair. An idempotency record has

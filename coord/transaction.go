@@ -89,7 +89,7 @@ func NewDraft(get func(string) (State, bool), now time.Time) *Draft {
 func (d *Draft) key(name string) *draftKey {
 	k := d.keys[name]
 	if k == nil {
-		found, _ := d.get(name) // For an undeclared key, the engine runs the TransactionFunc again.
+		found, _ := d.get(name) // An undeclared key makes the engine run the TransactionFunc again.
 		k = &draftKey{state: found}
 		d.keys[name] = k
 	}

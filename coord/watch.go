@@ -17,10 +17,11 @@ const ChangeMemory = time.Hour
 // ChangesRequest asks a replica which keys of a keyspace have changed after a position in the change log.
 type ChangesRequest struct {
 	Keyspace   string
-	Generation uint64        // Generation is checked like Call.Generation.
-	After      uint64        // After is a position in the log. 0 asks only for the position of the log's end.
-	Limit      int           // Limit is the maximum number of changes, from 1 to MaxScanPage.
-	Wait       time.Duration // Wait is how long the replica waits for the first change.
+	Generation uint64 // Generation is checked like Call.Generation.
+	// After is a position in the log. 0 asks only for the position of the log's end.
+	After uint64
+	Limit int           // Limit is the maximum number of changes, from 1 to MaxScanPage.
+	Wait  time.Duration // Wait is how long the replica waits for the first change.
 }
 
 // ChangesPage is a part of a change log, in the order in which the replica stored the versions.
@@ -38,7 +39,8 @@ type ChangesPage struct {
 type KeyChange struct {
 	Key     string
 	Version Ballot
-	At      uint64 // At is the position of the change in the log.
+	// At is the position of the change in the log.
+	At uint64
 }
 
 // Reported tells whether a version that is stored with this intent enters the replica's change log. Repairs are not

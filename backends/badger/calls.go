@@ -14,8 +14,7 @@ import (
 
 const (
 	maxWaitingCalls = 4096
-	// maxCallBatch bounds the calls in a transaction, so that it is never too big for
-	// Badger, which permits a fraction of the memtable.
+	// maxCallBatch bounds the calls in a transaction. Badger limits a transaction to a fraction of the memtable.
 	maxCallBatch   = 256
 	diskCheckEvery = time.Second
 )
@@ -25,17 +24,17 @@ var (
 	errTooManyCalls      = errors.New("too many calls are waiting")
 )
 
-// recordCall is a call that waits for the goroutine.
+// recordCall is a call that waits for the store's goroutine.
 type recordCall struct {
 	ctx    context.Context
 	key    recordKey
-	change func(r *storedRecord, now time.Time) // changes nothing if it is too late
+	change func(r *storedRecord, now time.Time) // change edits the record, which is zero if missing or expired.
 	result coord.IdempotencyRecord
 	err    error
-	done   chan struct{} // closed when the call is committed or has failed
+	done   chan struct{} // done is closed when the call is committed or has failed.
 }
 
-// do has the goroutine change a record, and returns the record after that.
+// do lets the store's goroutine change a record, and returns the changed record.
 func (c *Idempotency) do(ctx context.Context, doing string, key *coord.IdempotentRequest, change func(*storedRecord, time.Time)) (coord.IdempotencyRecord, error) {
 	call := &recordCall{ctx: ctx, key: idempotency.Hash(key), change: change, done: make(chan struct{})}
 	err := ctx.Err()
@@ -103,7 +102,7 @@ func (c *Idempotency) warn(err error) {
 	}
 }
 
-// handle applies calls in order and commits them together.
+// handle applies a batch of calls in order, in one transaction.
 func (c *Idempotency) handle(batch []*recordCall) {
 	err := c.open()
 	if err == nil {
@@ -140,8 +139,7 @@ func (c *Idempotency) commit(txn *badger.Txn) error {
 	return txn.Commit()
 }
 
-// apply applies a call in a transaction, and reports whether it has changed the
-// record.
+// apply applies a call, and reports whether the call has written to the transaction.
 func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, err error) {
 	now := c.opts.Wall()
 	if err := c.older(now); err != nil {

@@ -5,24 +5,23 @@ import (
 	"sync/atomic"
 )
 
-// DiskSpace is the space of a file system in bytes: what a process without privileges may
-// still use, and the total.
+// DiskSpace is the space of a file system in bytes. Free is what a process without privileges may still use.
 type DiskSpace struct {
 	Free, Total uint64
 }
 
-// diskGuard watches the free space under a directory. Badger writes through memory maps. On a
-// full disk, such a write ends the process with a signal. Changes must therefore stop before.
+// diskGuard watches the free space under a directory, so that writes stop before the disk is full. Badger writes
+// through memory maps, and on a full disk such a write ends the process with a signal.
 type diskGuard struct {
 	dir     string
 	probe   func(dir string) (DiskSpace, error)
 	minFree uint64
 
 	free  atomic.Uint64
-	spent atomic.Int64 // bytes written since the last look
+	spent atomic.Int64 // spent counts the bytes written since the last poll.
 }
 
-// poll asks for the free space. If that fails, nothing changes.
+// poll measures the free space. After an error, the previous measurement stays.
 func (g *diskGuard) poll() error {
 	space, err := g.probe(g.dir)
 	if err != nil {
@@ -33,7 +32,7 @@ func (g *diskGuard) poll() error {
 	return nil
 }
 
-// want fails if fewer bytes were free at the last look.
+// want fails if the last poll found less than the given free space.
 func (g *diskGuard) want(bytes uint64) error {
 	if free := g.free.Load(); free < bytes {
 		return fmt.Errorf("disk full: %d MiB are free, and %d MiB are needed", free>>20, bytes>>20)
@@ -41,10 +40,9 @@ func (g *diskGuard) want(bytes uint64) error {
 	return nil
 }
 
-// spend counts bytes that are about to be written, and looks again when they are a notable
-// part of the reserve.
+// spend counts bytes that are about to be written, and polls again once the count exceeds an eighth of minFree.
 func (g *diskGuard) spend(bytes int) {
 	if g.spent.Add(int64(bytes)) > int64(g.minFree/8) {
-		_ = g.poll() // the periodic look reports errors
+		_ = g.poll() // The periodic poll reports errors.
 	}
 }

@@ -4,5 +4,5 @@ package badger
 
 import "math"
 
-// diskSpace knows nothing of the file system here, and never finds it full.
+// diskSpace reports unlimited free space on systems without statfs.
 func diskSpace(string) (DiskSpace, error) { return DiskSpace{Free: math.MaxUint64}, nil }

@@ -15,31 +15,29 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// An older copy of the directory lacks records, so retries would take effect twice. It
-// is recognised by a generation, which the directory contains and Checkpoints knows. The
-// generation is raised at every opening, every minute in which records have changed, and
-// at the end. Requests with an idempotency key are rejected until the missing records
-// would have expired.
+// An older copy of the directory lacks records, so retries would take effect twice. The directory generation reveals
+// such a copy: the generation is stored both in the directory and in a checkpoint of the metadata store, and rises
+// at every opening, in every minute with changes, and at Close. An older copy rejects requests with an idempotency
+// key until the missing records would have expired.
 
 const (
 	raiseEvery        = time.Minute
 	checkpointTimeout = 5 * time.Second
 )
 
-// directory describes the data directory. It is stored in it, under directoryKey.
+// directory describes the data directory, and is stored in the database under directoryKey.
 type directory struct {
 	UUID       string    `json:"uuid"`
 	Generation uint64    `json:"generation"`
-	Older      time.Time `json:"older,omitzero"` // when it was found to be an older copy
+	Older      time.Time `json:"older,omitzero"` // Older is when the directory was found to be an older copy.
 }
 
-// directoryKey is shorter than the key of every record.
+// directoryKey cannot collide with the key of a record, because record keys are longer.
 var directoryKey = []byte("directory")
 
 func (d *directory) checkpoint() string { return "idempotency/" + d.UUID }
 
-// recognise reads the description of the directory and compares its generation with the
-// highest known one.
+// recognise detects an older copy by comparing the directory's generation with the checkpoint, and then raises both.
 func (c *Idempotency) recognise() error {
 	if c.opts.Checkpoints == nil {
 		return nil
@@ -83,8 +81,8 @@ func (c *Idempotency) recognise() error {
 	return c.save(ctx, d.Generation)
 }
 
-// raise raises the generation in the directory. It must be saved afterwards. Only one
-// goroutine may use the database.
+// raise increments the generation in the directory. The caller must save the new generation in the checkpoint
+// afterwards, and must be the only user of the database.
 func (c *Idempotency) raise() error {
 	c.directory.Generation++
 	value, err := json.Marshal(&c.directory)
@@ -102,8 +100,7 @@ func (c *Idempotency) save(ctx context.Context, generation uint64) error {
 	return c.opts.Checkpoints.SaveCheckpoint(ctx, c.directory.checkpoint(), strconv.AppendUint(nil, generation, 10))
 }
 
-// raiseIfChanged raises the generation if records have changed since it was raised, and
-// saves it in the background.
+// raiseIfChanged raises the generation if records have changed, and saves the checkpoint in the background.
 func (c *Idempotency) raiseIfChanged() {
 	if c.opts.Checkpoints == nil || !c.changed || c.broken || c.disk.want(closingBytes) != nil {
 		return
@@ -120,8 +117,7 @@ func (c *Idempotency) raiseIfChanged() {
 	})
 }
 
-// older returns an error while records may be missing because the directory is an older
-// copy.
+// older returns an error while records may be missing because the directory is an older copy.
 func (c *Idempotency) older(now time.Time) error {
 	until := c.directory.Older.Add(c.opts.TTL)
 	if c.directory.Older.IsZero() || !now.Before(until) {

@@ -13,31 +13,29 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Idempotency stores idempotency records in a Badger database. It implements
-// coord.Idempotency for the one coordinator that has the directory open, and is safe
-// for concurrent use.
+// Idempotency implements coord.Idempotency in a Badger database, for the one coordinator that has the directory
+// open. Idempotency is safe for concurrent use.
 //
-// One goroutine uses the database. It commits all waiting calls in one transaction,
-// with one sync, so each call is atomic without locks. Only the assignment of a version and its
-// retraction wait for a commit (see deferred).
+// One goroutine owns the database, so each call is atomic without locks. The goroutine commits all waiting calls
+// in one transaction with one sync. Only AssignVersion and Retract wait for a commit (see deferred).
 type Idempotency struct {
 	opts   IdempotencyOptions
 	db     *badger.DB
-	broken bool // a commit has failed; the database must be opened again
+	broken bool // broken is set after a failed commit, until the database is opened again.
 	disk   *diskGuard
-	failed func() error // replaces commits in tests
+	failed func() error // failed lets tests make commits fail.
 
 	deferred deferred
-	maxBatch int // calls in a transaction
+	maxBatch int // maxBatch bounds the calls in a transaction.
 
 	directory directory
-	changed   bool           // a record has changed since the generation was raised
-	saving    sync.WaitGroup // of the generation
+	changed   bool           // changed is set if a record has changed since the generation was raised.
+	saving    sync.WaitGroup // saving tracks the background saves of the generation.
 
-	mu     sync.RWMutex // held shared to send to calls, exclusively to close it
+	mu     sync.RWMutex // Senders on calls hold mu shared, and Close holds mu exclusively.
 	closed bool
 	calls  chan *recordCall
-	ended  chan error // of capacity 1: the result of closing the database
+	ended  chan error // ended receives the result of closing the database.
 
 	closeOnce sync.Once
 	closeErr  error
@@ -99,8 +97,7 @@ func (c *Idempotency) Retract(ctx context.Context, key coord.IdempotentRequest, 
 	return err
 }
 
-// Ping implements coord.Idempotency. It reads from the database, and fails if the
-// disk is full.
+// Ping implements coord.Idempotency. Ping reads from the database, and also fails if the disk is full.
 func (c *Idempotency) Ping(ctx context.Context) error {
 	_, err := c.do(ctx, "ping", &coord.IdempotentRequest{}, func(*storedRecord, time.Time) {})
 	if err == nil {

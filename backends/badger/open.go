@@ -14,22 +14,21 @@ import (
 
 // IdempotencyOptions are the options of OpenIdempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
-	Dir string        // the data directory, created if needed
-	TTL time.Duration // of records from RecordAssigned on; default coord.DefaultIdempotencyTTL
+	Dir string // Dir is the data directory, which is created if needed.
+	// TTL is how long a record with an assigned version is kept. The default is coord.DefaultIdempotencyTTL.
+	TTL time.Duration
 	// InMemory keeps the records in up to 1 GiB of memory instead of Dir, until Close.
 	InMemory bool
-	// Sync makes each change wait for the disk. Without it, a change survives a crash of the
-	// process, but not of the machine.
+	// Sync makes each commit wait for the disk. Without Sync, a commit survives only a crash of the process.
 	Sync bool
-	// Wall is the clock by which leases and the TTL end; default time.Now.
+	// Wall is the clock by which leases and the TTL end. The default is time.Now.
 	Wall func() time.Time
-	// MinFreeBytes is the space on the file system below which changes and the opening
-	// fail; default 128 MiB. Space returns the current space; default is that of Dir.
+	// MinFreeBytes (default 128 MiB) is the free space below which changes and OpenIdempotency fail.
+	// Space measures the file system, by default with statfs.
 	MinFreeBytes uint64
 	Space        func(dir string) (DiskSpace, error)
-	// Checkpoints remembers the generation of the directory, so that an older copy of it
-	// is recognised. Nil: that is not checked. With AcceptOlder, an older copy is used
-	// like the newest one.
+	// Checkpoints remembers the directory generation, so that an older copy of the directory is recognised.
+	// Nil disables the check. With AcceptOlder, an older copy is used as if nothing were missing.
 	Checkpoints coord.Checkpoints
 	AcceptOlder bool
 	// Warn is called with each failure in the background, from any goroutine.
@@ -38,18 +37,17 @@ type IdempotencyOptions struct {
 
 const (
 	idempotencyMemTable = 16 << 20
-	// inMemoryDivisor makes both smaller for IdempotencyOptions.InMemory, which runs many times in a process.
+	// inMemoryDivisor shrinks the memtable and the batches of in-memory stores, of which a process may have many.
 	inMemoryDivisor = 8
 	inMemoryBytes   = 1 << 30
-	// closingBytes is the space for what Badger writes when it is closed: the memtable.
+	// closingBytes is the free space that Badger needs to flush the memtable when closing.
 	closingBytes = 2 * idempotencyMemTable
 
-	// idempotencyFormat is the version of what the directory contains. Badger does not open a
-	// directory with another one.
+	// idempotencyFormat is the version of the stored format. Badger refuses a directory with another format.
 	idempotencyFormat = 2
 )
 
-// newIdempotency returns a store without a database, and creates its directory.
+// newIdempotency creates the data directory and returns a store whose database is not open yet.
 func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 	if opts.TTL == 0 {
 		opts.TTL = coord.DefaultIdempotencyTTL
@@ -103,8 +101,7 @@ func CheckSpace(opts IdempotencyOptions) error {
 	return nil
 }
 
-// OpenIdempotency opens the idempotency records in a directory. It fails if another
-// process, or this one, has the directory open.
+// OpenIdempotency opens the idempotency records in a directory, and fails if any process has the directory open.
 func OpenIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 	c, err := newIdempotency(opts)
 	if err == nil {
@@ -114,7 +111,7 @@ func OpenIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 		err = c.recognise()
 	}
 	if err != nil {
-		_ = c.closeDB() // err is the reason
+		_ = c.closeDB() // The earlier error is the more useful.
 		return nil, fmt.Errorf("open idempotency records in %s: %w", opts.Dir, err)
 	}
 	go c.run()
@@ -128,8 +125,8 @@ func (c *Idempotency) checkSpace() error {
 	return c.disk.want(c.disk.minFree)
 }
 
-// open opens the database unless it is open. After a failed commit, the end of Badger's
-// log may be damaged. Opening the database again repairs it.
+// open opens the database if necessary. After a failed commit, the end of Badger's log may be damaged, and
+// open reopens the database to repair the log.
 func (c *Idempotency) open() error {
 	if c.db != nil && !c.broken {
 		return nil
@@ -140,9 +137,9 @@ func (c *Idempotency) open() error {
 	_ = c.closeDB()
 	o := badger.DefaultOptions(c.opts.Dir).
 		WithSyncWrites(c.opts.Sync).
-		WithDetectConflicts(false). // there is one writer
+		WithDetectConflicts(false). // Only one goroutine writes.
 		WithMemTableSize(idempotencyMemTable).
-		WithValueLogFileSize(1 << 20). // unused: records are stored with their keys
+		WithValueLogFileSize(1 << 20). // The value log is unused, because records fit into the LSM tree.
 		WithCompression(options.None).
 		WithBlockCacheSize(0).
 		WithMetricsEnabled(false).
@@ -160,9 +157,8 @@ func (c *Idempotency) open() error {
 	return nil
 }
 
-// end raises the generation and closes the database. If there is no space for what Badger
-// writes then, the database is left as if the process had been killed, and the next opening
-// recovers it.
+// end raises the generation and closes the database. Without the disk space for closing, end leaves the database
+// as if the process had been killed, and the next opening recovers the log.
 func (c *Idempotency) end() error {
 	c.warn(errors.Join(c.flush(c.deferred.completed), c.flush(c.deferred.reserved)))
 	c.saving.Wait()
@@ -190,8 +186,7 @@ func (c *Idempotency) closeDB() error {
 	return err
 }
 
-// Close implements coord.Idempotency. It finishes waiting calls and rejects new ones.
-// Further calls of Close do nothing.
+// Close implements coord.Idempotency. Close finishes waiting calls and rejects new calls, and may be repeated.
 func (c *Idempotency) Close() error {
 	c.closeOnce.Do(func() {
 		c.mu.Lock()

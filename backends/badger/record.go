@@ -16,8 +16,7 @@ import (
 // has a resolution of seconds and ignores IdempotencyOptions.Wall.
 const expirySlack = time.Minute
 
-// storedRecord is an idempotency record and its end. The zero storedRecord stands for
-// none.
+// storedRecord is an idempotency record with an expiry time. The zero value means that no record exists.
 type storedRecord struct {
 	coord.IdempotencyRecord
 	ends time.Time
@@ -30,8 +29,8 @@ func (c *Idempotency) setRecord(txn *badger.Txn, key recordKey, r *storedRecord,
 	return txn.SetEntry(badger.NewEntry(key[:], value).WithTTL(max(r.ends.Sub(now), 0) + expirySlack))
 }
 
-// getRecord reads a record. Its value is the end in Unix nanoseconds (8 bytes,
-// big-endian) and the record in binary form.
+// getRecord reads a record. The stored value is the expiry in Unix nanoseconds (8 bytes, big-endian), followed by
+// the record as encoded by idempotency.Append.
 func getRecord(txn *badger.Txn, key []byte) (storedRecord, error) {
 	item, err := txn.Get(key)
 	if errors.Is(err, badger.ErrKeyNotFound) {

@@ -15,12 +15,11 @@ import (
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 )
 
-// errAddress quotes nothing of the URL: if it cannot be parsed, any part of it may
-// be the password.
+// errAddress quotes nothing of the URL, because any part of a malformed URL may be the password.
 var errAddress = errors.New("the url is not a Postgres url: want postgres://USER:PASSWORD@HOST:PORT/DATABASE," +
 	" with the characters / ? # @ % and space in a password percent-encoded")
 
-// parseAddress parses a connection URL. Its errors never contain the password.
+// parseAddress parses a connection URL. The error never contains the password.
 func parseAddress(address string) (*pgxpool.Config, error) {
 	if _, rest, isURL := strings.Cut(address, "://"); isURL {
 		authority, end := rest, strings.IndexAny(rest, "/?#")
@@ -28,8 +27,8 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 			authority = rest[:end]
 		}
 		if strings.Count(authority, "@") > 1 || strings.Contains(rest[len(authority):], "@") {
-			// The password has a character that is not encoded. Part of it would be
-			// parsed as another part of the URL and appear in errors.
+			// The password has a character that is not percent-encoded. The driver would parse a part of the
+			// password as another part of the URL, which may appear in errors.
 			return nil, errAddress
 		}
 	}
@@ -40,20 +39,20 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 	return config, nil
 }
 
-// settings are the properties of connections apart from their address.
+// settings are the properties of a connection, except for the address.
 type settings struct {
-	name      string // application_name
+	name      string // name is the application_name.
 	connect   time.Duration
 	statement time.Duration
 	lock      time.Duration
-	idle      time.Duration // in a transaction
-	session   bool          // the connection stays open while idle, and the server must notice soon if it breaks
+	idle      time.Duration // idle is how long a connection may be idle inside a transaction.
+	session   bool          // session marks a long-lived, mostly idle connection whose failure the server must notice soon.
 
-	later []sqlstore.Migration // for tests
+	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
 
-// apply adds the settings to config. A pooler accepts only a few of them, and may
-// use another connection for each transaction.
+// apply adds the settings to config. A pooler accepts only a few settings, and may switch server connections
+// between transactions.
 func (s settings) apply(config *pgx.ConnConfig, pooled bool) {
 	config.ConnectTimeout = s.connect
 	if config.ValidateConnect == nil {
@@ -79,16 +78,14 @@ func (s settings) apply(config *pgx.ConnConfig, pooled bool) {
 	}
 	for name, value := range map[string]string{
 		"idle_session_timeout": "0",
-		// The server releases the locks of a machine that has disappeared within half
-		// a minute.
+		// The server releases the locks of a machine that has disappeared within half a minute.
 		"tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "3", "tcp_user_timeout": "20000",
 	} {
 		config.RuntimeParams[name] = value
 	}
 }
 
-// transaction returns the options of a transaction. Through a pooler, each one has
-// to set the timeouts itself.
+// transaction returns the options of a transaction. Behind a pooler, every transaction must set the timeouts.
 func (s settings) transaction(pooled bool) pgx.TxOptions {
 	if !pooled {
 		return pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
@@ -105,17 +102,16 @@ func milliseconds(d time.Duration) string {
 
 // server describes the other end of a connection.
 type server struct {
-	process   uint32    // id of the server process
-	started   time.Time // when that process started
-	direct    bool      // no pooler is in between
-	namespace uint32    // object id of the schema
+	process   uint32    // process is the id of the server process.
+	started   time.Time // started is when the server process started.
+	direct    bool      // direct is set if no pooler is in between.
+	namespace uint32    // namespace is the object id of the schema.
 }
 
 // minVersion is the oldest supported version of Postgres.
 const minVersion = 140000
 
-// inspect describes the server of a connection. It fails with errUnsuitable if the
-// server's configuration does not work.
+// inspect describes the server of a connection, or fails with errUnsuitable if the server is misconfigured.
 func inspect(ctx context.Context, conn *pgx.Conn) (server, error) {
 	var s server
 	var version int
@@ -135,7 +131,7 @@ func inspect(ctx context.Context, conn *pgx.Conn) (server, error) {
 	if started != nil {
 		s.started = *started
 	}
-	// A pooler gives its clients process ids of its own.
+	// A pooler reports a made-up process id when a client connects.
 	s.direct = conn.PgConn().PID() == s.process
 	switch {
 	case version < minVersion:
@@ -156,13 +152,13 @@ func inspect(ctx context.Context, conn *pgx.Conn) (server, error) {
 // errUnsuitable means that the server responds, but cannot be used as configured.
 var errUnsuitable = errors.New("unsuitable Postgres")
 
-// isPoolerRejection reports whether a pooler rejected a setting that it does not know.
+// isPoolerRejection reports whether a pooler rejected an unknown connection setting.
 func isPoolerRejection(err error) bool {
 	var e *pgconn.PgError
 	return errors.As(err, &e) && e.Code == codeProtocolViolation && strings.Contains(e.Message, "startup parameter")
 }
 
-// dial connects to a server, directly or through a pooler, and inspects it.
+// dial connects to a server, directly or through a pooler, and inspects the server.
 func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (conn *pgx.Conn, found server, err error) {
 	config = config.Copy()
 	if err := renewTLS(ctx, config); err != nil {
@@ -191,5 +187,5 @@ func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (conn *pgx.C
 func hangUp(conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = conn.Close(ctx) // it is closed even if this fails
+	_ = conn.Close(ctx) // The connection is closed even after an error.
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// database is a pool of connections. It implements sqlstore.DB.
+// database is a pool of connections that implements sqlstore.DB.
 type database struct {
 	pool    *pgxpool.Pool
 	begin   pgx.TxOptions
-	timeout time.Duration // of a call, unless its context ends before
+	timeout time.Duration // timeout bounds each call.
 }
 
-// openPool makes a pool, which connects when it is used.
+// openPool makes a pool, which connects on first use.
 func openPool(config *pgxpool.Config, opts *Options, pooled bool) (*database, error) {
 	config = config.Copy()
 	config.MaxConns = int32(opts.MaxConnections)
@@ -39,20 +39,18 @@ func openPool(config *pgxpool.Config, opts *Options, pooled bool) (*database, er
 	return &database{pool, settings.transaction(pooled), opts.ConnectTimeout + opts.StatementTimeout}, nil
 }
 
-// retryWindow is how long a call waits for a server that cannot be reached, for
-// example because it restarts.
+// retryWindow is how long a call waits for a server that cannot be reached, for example during a restart.
 const retryWindow = time.Second
 
-// retrying calls f, and calls it again while the server cannot be reached or the
-// connection breaks. Repeating f must change nothing.
+// retrying calls f again while the server cannot be reached or the connection breaks, so f must be idempotent.
 func (d *database) retrying(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
 	return retryWhileUnreachable(ctx, f)
 }
 
-// retryWhileUnreachable retries f within the deadline of ctx. It uses at most half of that time,
-// so that the caller still learns the reason.
+// retryWhileUnreachable retries f for at most retryWindow, and for at most half of the time that ctx has left,
+// so that the caller gets the real error instead of a timeout.
 func retryWhileUnreachable(ctx context.Context, f func(context.Context) error) error {
 	began, longest := time.Now(), retryWindow
 	if deadline, ok := ctx.Deadline(); ok {
@@ -85,9 +83,9 @@ func (d *database) Update(ctx context.Context, f func(sqlstore.Tx) error) error 
 		return err
 	}
 	if err := f(runner(ctx, tx)); err != nil {
-		_ = tx.Rollback(ctx) // if it fails, the connection is closed
+		_ = tx.Rollback(ctx) // A failed rollback closes the connection.
 		if code(err) == codeReadOnly {
-			d.pool.Reset() // the server has become a standby
+			d.pool.Reset() // The server has become a standby.
 		}
 		return err
 	}

@@ -15,7 +15,7 @@ func failed(ctx context.Context, doing string, err error) error {
 	return sqlstore.Failed(ctx, doing, err, isRejected)
 }
 
-// SQLSTATE classes and codes of Postgres.
+// Postgres classifies errors by the following SQLSTATE classes and codes.
 const (
 	classConnection       = "08"
 	classUnsupported      = "0A"
@@ -31,7 +31,7 @@ const (
 	codeLockTimeout       = "55P03"
 )
 
-// code returns the server's SQLSTATE, or "" if err is not the server's.
+// code returns the SQLSTATE of err, or "" if err does not come from the server.
 func code(err error) string {
 	var e *pgconn.PgError
 	if !errors.As(err, &e) {
@@ -50,8 +50,7 @@ func hasClass(err error, classes ...string) bool {
 	return false
 }
 
-// isRejected reports whether the server would reject every retry of the statement with the same
-// error.
+// isRejected reports whether the server would reject every retry of the statement with the same error.
 func isRejected(err error) bool {
 	return hasClass(err, classUnsupported, classData, classConstraint, classSyntaxOrAccess, classLimit)
 }
@@ -62,15 +61,13 @@ func isMisdirected(err error) bool {
 	return hasClass(err, classAuthorization, classCatalogName)
 }
 
-// isAbsent reports whether there was no connection, and another attempt to connect
-// may succeed.
+// isAbsent reports whether connecting has failed, and another attempt to connect may succeed.
 func isAbsent(err error) bool {
 	var connect *pgconn.ConnectError
 	return errors.As(err, &connect) && !isMisdirected(err)
 }
 
-// isBroken reports whether an established connection broke, so that another one
-// may work.
+// isBroken reports whether an established connection broke, so that a new connection may work.
 func isBroken(err error) bool {
 	if err == nil || sqlstore.IsResponse(err) || noRows(err) || errors.Is(err, puddle.ErrClosedPool) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {

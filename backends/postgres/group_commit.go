@@ -12,39 +12,39 @@ import (
 )
 
 const (
-	// maxCommits is how many transactions are in flight: one runs while the other waits for the disk.
+	// maxCommits bounds the transactions in flight: one transaction runs while a second waits for the disk.
 	maxCommits = 2
-	// slowCommit is the time after which a transaction no longer counts as one of these, so
-	// that a silent connection delays only the steps that share it.
+	// slowCommit is the time after which a transaction no longer counts towards maxCommits, so that a silent
+	// connection delays only the steps of one transaction.
 	slowCommit = 50 * time.Millisecond
-	// shareLockTimeout is how long a transaction of several steps waits for a row. Each then tries alone.
+	// shareLockTimeout is how long a transaction of several steps waits for a row lock. Each step then tries alone.
 	shareLockTimeout = "100ms"
 	// maxSteps bounds the steps of a transaction.
 	maxSteps = 256
 )
 
-// step changes one row. Repeating it must change nothing.
+// step changes one row. A step must be idempotent.
 type step struct {
-	row []byte // the primary key
-	// queue adds the statements. Their callbacks may run more than once, and after do has failed.
+	row []byte // row is the primary key.
+	// queue adds the statements. The statements' callbacks may run more than once, even after groupCommit.do has failed.
 	queue func(*pgx.Batch)
 
 	ctx  context.Context
 	done chan error
 }
 
-// groupCommit runs concurrent steps as one transaction, so that they share a round trip and
-// a flush of the log. A group forms while others are in flight; a single step is sent at once.
+// groupCommit runs concurrent steps as one transaction, which needs only one round trip and one flush of the log.
+// A group forms while earlier transactions are in flight; a single step is sent at once.
 type groupCommit struct {
 	db   *database
-	life context.Context // ends the transactions in flight
+	life context.Context // The end of life cancels the transactions in flight.
 
 	mu      sync.Mutex
 	waiting []*step
 	commits int
 }
 
-// do returns when the step is committed. After an error it may have taken effect.
+// do returns when the step is committed. A step that returns an error may still have taken effect.
 func (g *groupCommit) do(ctx context.Context, row []byte, queue func(*pgx.Batch)) error {
 	ctx, cancel := context.WithTimeout(ctx, g.db.timeout)
 	defer cancel()
@@ -58,13 +58,13 @@ func (g *groupCommit) do(ctx context.Context, row []byte, queue func(*pgx.Batch)
 	g.mu.Unlock()
 	select {
 	case err := <-s.done:
-		return cmp.Or(err, ctx.Err()) // a step is omitted once its context has ended
+		return cmp.Or(err, ctx.Err()) // commit silently omits a step whose context has ended.
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// run commits groups until no step waits, or until another goroutine has taken its place.
+// run commits groups until no step waits. If a commit is slow, another goroutine takes over and this goroutine ends.
 func (g *groupCommit) run() {
 	for group := g.take(); group != nil; group = g.take() {
 		successor := time.AfterFunc(slowCommit, g.run)
@@ -82,7 +82,7 @@ func (g *groupCommit) run() {
 	}
 }
 
-// take returns the oldest steps whose callers still wait. If there is none, it gives up the caller's place.
+// take returns the oldest steps whose callers still wait. Without such steps, take frees one of the maxCommits slots.
 func (g *groupCommit) take() []*step {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -98,7 +98,7 @@ func (g *groupCommit) take() []*step {
 }
 
 func (g *groupCommit) commit(group []*step) error {
-	// All transactions lock rows in the same order, so they cannot deadlock.
+	// All transactions lock rows in the same order, which prevents deadlocks.
 	slices.SortStableFunc(group, func(a, b *step) int { return bytes.Compare(a.row, b.row) })
 	var latest time.Time
 	for _, s := range group {

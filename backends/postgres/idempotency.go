@@ -18,28 +18,27 @@ import (
 )
 
 const (
-	// Each coordinator removes expired records about once per cleanupInterval, in
-	// statements of at most cleanupBatch.
+	// Each coordinator removes expired records about once per cleanupInterval, cleanupBatch records at a time.
 	cleanupInterval = time.Minute
 	cleanupBatch    = 1000
 )
 
 // IdempotencyOptions are the options of Idempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
-	TTL time.Duration // of records from RecordAssigned on; default coord.DefaultIdempotencyTTL
+	// TTL is how long a record with an assigned version is kept. The default is coord.DefaultIdempotencyTTL.
+	TTL time.Duration
 	// Warn is called with each failure in the background, from any goroutine.
 	Warn func(message string)
 }
 
-// Idempotency stores idempotency records in Postgres. A change is on the server's disk
-// when the call returns, and on the disks of its synchronous standbys, so that a
-// failover to one of them loses nothing. Leases and the TTL end by the database's
-// clock. Concurrent calls share a round trip and a transaction, which works through any
-// connection pooler. Idempotency is safe for concurrent use.
+// Idempotency stores idempotency records in Postgres. When a call returns, the change is on the disks of the server
+// and of all synchronous standbys, so a failover to such a standby loses nothing. Leases and the TTL end by the
+// database's clock. Concurrent calls share a round trip and a transaction, which works through any connection
+// pooler. Idempotency is safe for concurrent use.
 type Idempotency struct {
 	db     *database
 	schema sqlstore.Schema
-	own    bool // whether Close closes the pool
+	own    bool // own is set if Close closes the pool.
 	ttl    time.Duration
 	warn   func(string)
 	group  *groupCommit
@@ -51,14 +50,13 @@ type Idempotency struct {
 
 var _ coord.Idempotency = (*Idempotency)(nil)
 
-// Idempotency returns the idempotency records in the store's database. They use the
-// store's pool and must be closed before the store.
+// Idempotency returns an idempotency store that shares the database and the pool of s, and must be closed before s.
 func (s *Store) Idempotency(opts IdempotencyOptions) (*Idempotency, error) {
 	return newIdempotency(s.db, s.schema, false, opts)
 }
 
-// OpenIdempotency opens the idempotency records of a database with a pool of their own,
-// and creates tables as Open does. It ignores the options for hints and sessions.
+// OpenIdempotency opens an idempotency store with a separate pool, and creates tables as Open does.
+// The options for hints and sessions are ignored.
 // The error wraps coord.ErrIdempotencyUnavailable if another attempt may succeed.
 func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptions) (*Idempotency, error) {
 	const doing = "open idempotency store in Postgres"
@@ -145,16 +143,15 @@ func (r *recordRow) record() (c coord.IdempotencyRecord, err error) {
 	return c, err
 }
 
-// versionID returns the same bytes for two heads exactly if they are of the same
-// version.
+// versionID encodes the identity of a version: the timestamp and the writer.
 func versionID(h *coord.Head) []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(h.Timestamp))
 	b = binary.BigEndian.AppendUint64(b, h.Writer.Incarnation)
 	return append(b, h.Writer.ID...)
 }
 
-// Reserve implements coord.Idempotency. The statement locks the record even
-// if it does not change it, so that it still exists when it is read.
+// Reserve implements coord.Idempotency. The statement locks even an unchanged record, so that the record still
+// exists for the following read.
 func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
 	const reserve = `INSERT INTO idempotency_records AS record (id, state, level, fingerprint, attempt, ends)
 		VALUES ($1, 1, 0, $2, $3, clock_timestamp() + $4::interval)
@@ -203,8 +200,8 @@ func (c *Idempotency) change(ctx context.Context, what string, key *coord.Idempo
 	return failure(ctx, what, c.group.do(ctx, id[:], func(b *pgx.Batch) { b.Queue(statement, append([]any{id[:]}, args...)...) }))
 }
 
-// changeOrRead is change for a statement that returns the record if it changes it, as it does for
-// the first attempt at a request. Otherwise it is repeated in one transaction with the read.
+// changeOrRead runs a statement that returns the changed record, as is usual for a request's first attempt.
+// If the statement changes nothing, changeOrRead repeats the statement in one transaction with read.
 func (c *Idempotency) changeOrRead(ctx context.Context, what string, key *coord.IdempotentRequest, statement, read string, args ...any) (coord.IdempotencyRecord, error) {
 	id := idempotency.Hash(key)
 	args = append([]any{id[:]}, args...)
@@ -239,11 +236,10 @@ func (c *Idempotency) Ping(ctx context.Context) error {
 	return nil
 }
 
-// PoolStats says how the pool of connections is used, which may be the store's.
+// PoolStats describes the pool of connections, which may be shared with a Store.
 func (c *Idempotency) PoolStats() coord.PoolStats { return c.db.stats() }
 
-// cleanUp removes expired records until ctx ends. Coordinators that do so at the same
-// time skip each other's rows.
+// cleanUp removes expired records until ctx ends. Concurrent coordinators skip each other's rows.
 func (c *Idempotency) cleanUp(ctx context.Context) {
 	for {
 		again := time.NewTimer(cleanupInterval/2 + rand.N(cleanupInterval))

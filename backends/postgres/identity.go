@@ -16,29 +16,26 @@ import (
 const (
 	// identityPoll is how often an id that another process holds is tried again.
 	identityPoll = 50 * time.Millisecond
-	// terminateTimeout is how long the server may take to release the locks of a
-	// connection that it was told to terminate.
+	// terminateTimeout is how long the server may take to release the locks of a terminated connection.
 	terminateTimeout = 2 * time.Second
 )
 
-// holding is a node id that the session holds, or will lock again when it has
-// reconnected. Only the session's goroutine uses it, except for lost.
+// holding is a node id that the session holds, or will lock again after reconnecting. Only the session's goroutine
+// uses a holding, except for the channel lost.
 type holding struct {
 	nodeID      string
 	key         int64
 	incarnation uint64
-	locked      bool // by the session's current connection
+	locked      bool // locked is set while the current connection has the advisory lock.
 	lost        chan struct{}
 }
 
-// AcquireIdentity implements coord.Metadata. An advisory lock of the session holds
-// the id, so the server releases it when the process dies.
+// AcquireIdentity implements coord.Metadata. An advisory lock of the session holds the id, so the server releases
+// the id when the process dies.
 //
-// The identity stays valid while the server is unreachable, because no other process
-// can take the id then. The session locks the id again as soon as it has reconnected.
-// Lost is closed if another process has taken the id or had it in between, and when
-// the store is closed. The versions of two holders always differ, because each has
-// its own incarnation.
+// The identity stays valid while the server is unreachable, because no other process can take the id then. The
+// session locks the id again after reconnecting. Lost is closed if another process has taken the id in between, and
+// when the store is closed. Two holders never issue the same version, because the holders' incarnations differ.
 func (s *Store) AcquireIdentity(ctx context.Context, nodeID string) (coord.Identity, error) {
 	doing := fmt.Sprintf("acquire node id %q", nodeID)
 	again := time.NewTicker(identityPoll)
@@ -70,10 +67,9 @@ func errTaken(ctx context.Context, nodeID, holder string) error {
 	return fmt.Errorf("%w: %q is held by %s: %w", coord.ErrNodeIDTaken, nodeID, holder, ctx.Err())
 }
 
-// acquire tries once to take an id. If another process holds it, acquire returns a
-// description of that process.
+// acquire tries once to take an id. If another process holds the id, acquire returns a description of that process.
 func (s *session) acquire(ctx context.Context, nodeID string) (*holding, string, error) {
-	// These belong to the session's goroutine until do has returned nil.
+	// The session's goroutine owns h and holder until do has returned nil.
 	var h *holding
 	var holder string
 	abandoned := ctx.Err
@@ -100,8 +96,7 @@ func (s *session) acquire(ctx context.Context, nodeID string) (*holding, string,
 	return h, holder, nil
 }
 
-// takeFree takes the lowest free id. Processes that look at the same time get
-// different ids.
+// takeFree takes the lowest free id. Concurrent processes get different ids.
 func (s *session) takeFree(ctx context.Context, conn *pgx.Conn, abandoned func() error) (*holding, error) {
 	for n := 1; ; n++ {
 		h, err := s.take(ctx, conn, fmt.Sprintf("coordinator-%d", n), abandoned)
@@ -111,11 +106,11 @@ func (s *session) takeFree(ctx context.Context, conn *pgx.Conn, abandoned func()
 	}
 }
 
-// take locks an id and counts its incarnation up. It returns nil if the id is held.
+// take locks an id and increments the id's incarnation. The holding is nil if the id is already held.
 // Abandoned returns an error once the caller has given up.
 func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string, abandoned func() error) (*holding, error) {
 	if s.held[nodeID] != nil {
-		return nil, nil // the same connection could lock it twice
+		return nil, nil // Postgres would let the same connection take the lock twice.
 	}
 	h := &holding{nodeID: nodeID, key: lockKey("node id", s.store, nodeID), lost: make(chan struct{})}
 	if err := s.lock(ctx, conn, h); err != nil || !h.locked {
@@ -149,8 +144,8 @@ func (s *session) lock(ctx context.Context, conn *pgx.Conn, h *holding) error {
 	return nil
 }
 
-// giveBack unlocks an id. If that fails it closes the connection, which unlocks all
-// ids; the others are locked again after the session has reconnected.
+// giveBack unlocks an id. If unlocking fails, giveBack closes the connection, which unlocks all ids. The session
+// locks the remaining ids again after reconnecting.
 func (s *session) giveBack(ctx context.Context, conn *pgx.Conn, h *holding) {
 	if s.held[h.nodeID] == h {
 		delete(s.held, h.nodeID)
@@ -164,8 +159,8 @@ func (s *session) giveBack(ctx context.Context, conn *pgx.Conn, h *holding) {
 	}
 }
 
-// release gives an id back. Without a connection the id is unlocked already, and
-// release only makes sure that it is not locked again.
+// release gives an id back. Without a connection the id is unlocked already, and release only keeps the session
+// from locking the id again.
 func (s *session) release(h *holding) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.settings.connect+sessionTimeout)
 	defer cancel()
@@ -200,11 +195,11 @@ func describeHolder(ctx context.Context, conn *pgx.Conn, nodeID string) (string,
 	return fmt.Sprintf("process %d on %s since %s", process, host, since.UTC().Format(time.RFC3339)), nil
 }
 
-// takeBack locks the ids of the former connection again on a new one. An id is lost
-// if another process has taken it or had it in between.
+// takeBack locks the ids of the former connection again on a new connection. An id is lost if another process
+// has taken the id in between, even temporarily.
 func (s *session) takeBack(ctx context.Context, conn *pgx.Conn, former server) error {
 	// If only the network broke, the server may not have noticed yet, and the former
-	// connection still has its locks.
+	// connection still holds the locks.
 	var terminated bool
 	err := conn.QueryRow(ctx, `SELECT coalesce(bool_or(pg_terminate_backend(pid)), false)
 		FROM pg_stat_activity WHERE pid = $1 AND backend_start = $2`, int64(former.process), former.started).Scan(&terminated)

@@ -1,16 +1,13 @@
 // Package postgres keeps what coordinators share in a Postgres database: metadata
 // and hints (Store), and idempotency records (Idempotency).
 //
-// A Store has a pool of connections for its queries, and one more connection, its
-// session. Advisory locks of the session hold node ids, and the session listens for
-// changes. It must lead to the server itself: a pooler such as PgBouncer in
-// transaction mode drops locks and LISTEN at the end of each transaction, and a
-// client cannot find out which mode a pooler has. Open therefore rejects any pooler
-// for the session. If Options.SessionURL leads to the server, Options.URL may lead
-// through a pooler in any mode except PgBouncer's statement mode.
+// A Store has a pool of connections for queries, and one more connection, called the session. Advisory locks of the
+// session hold node ids, and the session listens for changes. The session must lead directly to the server: a pooler
+// such as PgBouncer in transaction mode drops locks and LISTEN at the end of each transaction, and a client cannot
+// find out a pooler's mode. Open therefore rejects any pooler for the session. If Options.SessionURL leads to the
+// server, Options.URL may lead through a pooler in any mode except PgBouncer's statement mode.
 //
-// Each coordinator uses Options.MaxConnections and one more of the server's
-// max_connections.
+// Each coordinator uses up to Options.MaxConnections + 1 of the server's max_connections.
 package postgres
 
 import (
@@ -27,43 +24,39 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Options say where the database is and how it is used. Zero values take the
-// defaults.
+// Options configure the connections to the database. Zero values take the defaults.
 type Options struct {
-	// URL is for queries: postgres://USER:PASSWORD@HOST:PORT/DATABASE. Of several
-	// servers, given as HOST:PORT,HOST:PORT, the one that accepts writes is used.
-	// Errors never contain the URL. Tables are created in the first schema of its
-	// search_path.
+	// URL is the address for queries: postgres://USER:PASSWORD@HOST:PORT/DATABASE. Of several servers, given as
+	// HOST:PORT,HOST:PORT, the server that accepts writes is used. Errors never contain the URL.
+	// Tables are created in the first schema of the search_path.
 	URL string
-	// SessionURL leads to the same database without a pooler. Default URL.
+	// SessionURL leads to the same database without a pooler. The default is URL.
 	SessionURL string
 
-	MaxConnections  int           // of the pool; default 10
-	MinConnections  int           // of the pool, including idle ones; default 0
-	ConnMaxLifetime time.Duration // of a connection of the pool; default 30 minutes
+	MaxConnections  int           // MaxConnections bounds the pool. The default is 10.
+	MinConnections  int           // MinConnections is how many connections the pool keeps open, even if idle.
+	ConnMaxLifetime time.Duration // ConnMaxLifetime is the age at which the pool replaces a connection.
 
-	ConnectTimeout time.Duration // default 5 seconds
-	// StatementTimeout and LockTimeout are the server's limits for each statement
-	// and for its wait for a lock. A call fails after ConnectTimeout and
-	// StatementTimeout together, unless its context ends before. Default 10 and 5
-	// seconds.
+	ConnectTimeout time.Duration // The default is 5 seconds.
+	// StatementTimeout (default 10 seconds) is the server's limit for each statement, and LockTimeout (default 5
+	// seconds) for each wait for a lock. A call fails after ConnectTimeout plus StatementTimeout at the latest.
 	StatementTimeout time.Duration
 	LockTimeout      time.Duration
-	ApplicationName  string // default pairdb-coordinator
+	ApplicationName  string // The default is pairdb-coordinator.
 
 	// MaxHints and MaxHintBytes bound the hints of all nodes together, in number
 	// and as counted by coord.Hint.Size. Coordinators that share the database
-	// should have the same bounds. Default 1,000,000 and 1 GiB.
+	// should have the same bounds. The defaults are 1,000,000 and 1 GiB.
 	MaxHints     int64
 	MaxHintBytes int64
 
-	later []sqlstore.Migration // for tests
+	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
 
 // DefaultConnMaxLifetime is the default of Options.ConnMaxLifetime.
 const DefaultConnMaxLifetime = 30 * time.Minute
 
-// complete fills in defaults and reports all faults.
+// complete fills in defaults and reports all invalid options.
 func (o *Options) complete() error {
 	o.MaxConnections = cmp.Or(o.MaxConnections, 10)
 	o.ConnMaxLifetime = cmp.Or(o.ConnMaxLifetime, DefaultConnMaxLifetime)
@@ -99,8 +92,7 @@ func (o *Options) settings() settings {
 	}
 }
 
-// Store is metadata and hints in Postgres. It reconnects automatically and is safe for
-// concurrent use.
+// Store keeps metadata and hints in Postgres. A Store reconnects automatically and is safe for concurrent use.
 type Store struct {
 	*sqlstore.Store
 	db      *database
@@ -114,11 +106,9 @@ var (
 	_ coord.Watcher  = (*Store)(nil)
 )
 
-// Open connects to the database and creates or migrates its tables. If
-// several coordinators do so at once, each waits for the others until its ctx ends.
-// The error wraps coord.ErrMetadataUnavailable if another attempt may succeed. It
-// does not if the address or the password is wrong, the server is configured in a
-// way that does not work, or the tables belong to a newer release.
+// Open connects to the database and creates or migrates the tables. Coordinators that open the database at the same
+// time wait for each other until ctx ends. The error wraps coord.ErrMetadataUnavailable if another attempt may
+// succeed. Wrong credentials, an unsuitable server and tables of a newer release are permanent errors.
 func Open(ctx context.Context, opts Options) (*Store, error) {
 	const doing = "open metadata in Postgres"
 	if err := opts.complete(); err != nil {
@@ -167,7 +157,7 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 	}, nil
 }
 
-// opening is failed for errors of Open.
+// opening wraps an error of Open like failed does, but treats a wrong configuration as a permanent error.
 func opening(ctx context.Context, doing string, err error) error {
 	if isMisdirected(err) || errors.Is(err, errUnsuitable) {
 		return fmt.Errorf("%s: %w", doing, err)
@@ -175,8 +165,7 @@ func opening(ctx context.Context, doing string, err error) error {
 	return failed(ctx, doing, err)
 }
 
-// probe reports whether the address of the pool leads through a pooler. It fails if
-// the address does not lead to the store with that name.
+// probe reports whether the pool's address leads through a pooler, and fails unless the address leads to store.
 func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string) (pooled bool, err error) {
 	conn, found, err := s.dial(ctx, config)
 	if err != nil {
@@ -194,12 +183,11 @@ func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string
 	return !found.direct, nil
 }
 
-// PoolStats says how the connections for queries are used. The session's is not
-// included.
+// PoolStats describes the pool of connections for queries, which excludes the session.
 func (s *Store) PoolStats() coord.PoolStats { return s.db.stats() }
 
-// Close rejects new calls, waits for those in flight, and releases all node ids that
-// are still held. Idempotency stores that share the pool must be closed before.
+// Close rejects new calls, waits for the calls in flight, and releases all node ids that are still held.
+// An Idempotency that shares the pool must be closed first.
 func (s *Store) Close() error {
 	s.session.close()
 	s.db.pool.Close()

@@ -22,8 +22,8 @@ func (s settings) schema(namespace uint32) sqlstore.Schema {
 		}, s.later...),
 		// Functions such as to_regclass use a cache that may be older than the wait for the lock.
 		Exists: fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = %d", namespace),
-		// Only the context limits the wait for another coordinator. A migration itself has the usual
-		// limits, because all other statements on a table wait behind it, also if its client is silent.
+		// Only the context limits the wait for another coordinator. The migration runs with the usual timeouts,
+		// because a migration blocks all other statements on a table, even if the migrating client hangs.
 		Lock: func(tx sqlstore.Tx) error {
 			if err := limitTransaction(tx, settings{idle: s.idle}); err != nil {
 				return err
@@ -33,7 +33,7 @@ func (s settings) schema(namespace uint32) sqlstore.Schema {
 			}
 			return limitTransaction(tx, s)
 		},
-		// A prepared statement cannot have several commands, but a block can execute them.
+		// A prepared statement cannot have several commands, but a DO block can execute several commands.
 		Run: func(tx sqlstore.Tx, script string) error {
 			return tx.Exec("DO $block$ BEGIN EXECUTE $script$" + script + "$script$; END $block$")
 		},
@@ -46,14 +46,14 @@ func limitTransaction(tx sqlstore.Tx, s settings) error {
 		set_config('idle_in_transaction_session_timeout', $3, true)`, milliseconds(s.statement), milliseconds(s.lock), milliseconds(s.idle))
 }
 
-// openSchema creates or migrates the tables in one transaction, so it works through a pooler.
+// openSchema creates or migrates the tables in a single transaction, which also works through a pooler.
 func (s settings) openSchema(ctx context.Context, conn *pgx.Conn, namespace uint32) error {
 	schema := s.schema(namespace)
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return schema.Open(runner(ctx, tx)) })
 }
 
 // Migrate applies the schema migrations that a cluster version allows. A database that has only
-// idempotency records needs this call, because no topology tells it the cluster version.
+// idempotency records needs this call, because such a database has no topology with the cluster version.
 func (c *Idempotency) Migrate(ctx context.Context, version coord.ClusterVersion) error {
 	if err := c.db.Update(ctx, func(tx sqlstore.Tx) error { return c.schema.Migrate(tx, version) }); err != nil {
 		return fmt.Errorf("migrate the idempotency store in Postgres: %w", err)

@@ -26,28 +26,28 @@ const (
 	// reconnectMin and reconnectMax bound the backoff between attempts to reconnect.
 	reconnectMin = 25 * time.Millisecond
 	reconnectMax = time.Second
-	maxRequests  = 256 // that wait for the connection
+	// maxRequests bounds the requests that wait for the connection.
+	maxRequests = 256
 )
 
-// session is one connection to the server itself, which holds the locks of node ids
-// and listens for changes. One goroutine uses the connection: it waits for
-// notifications, runs requests in between, and reconnects when the connection breaks.
+// session is one direct connection to the server, which holds the locks of node ids and listens for changes.
+// One goroutine owns the connection: the goroutine waits for notifications, runs requests in between, and reconnects.
 type session struct {
 	config   *pgx.ConnConfig
 	settings settings
-	store    string // the name of the store
-	found    server // of the current connection
-	broken   func() // called when the connection breaks
+	store    string // store is the name in pairdb_schema, which identifies the store.
+	found    server // found describes the server of the current connection.
+	broken   func() // broken is called when the connection breaks.
 
 	requests chan *request
-	held     map[string]*holding // by node id; only for the goroutine
+	held     map[string]*holding // held is keyed by node id. Only the session's goroutine uses held.
 
 	ctx  context.Context
 	stop context.CancelFunc
 	done chan struct{}
 
 	mu       sync.Mutex
-	wake     context.CancelFunc // ends the wait for a notification
+	wake     context.CancelFunc // wake ends the wait for a notification.
 	watchers map[*watcher]struct{}
 }
 
@@ -58,19 +58,18 @@ var errDisconnected = errors.New("not connected")
 
 // request is work for the session's connection.
 type request struct {
-	// The session's goroutine calls run with the connection, or down, unless that is
-	// nil, if there is no connection.
+	// The session's goroutine calls run with the connection. Without a connection, the goroutine calls a non-nil down.
 	run  func(ctx context.Context, conn *pgx.Conn) error
 	down func()
-	// undo, unless it is nil, reverts a successful run whose caller has given up.
+	// A non-nil undo reverts a successful run whose caller has given up.
 	undo func(ctx context.Context, conn *pgx.Conn)
 
-	ctx  context.Context // of the caller
-	done chan error      // unbuffered: a result is either received or undone
+	ctx  context.Context // ctx is the caller's context.
+	done chan error      // done is unbuffered, so that a result is either received or undone.
 }
 
-// response passes a result to the caller, and reports whether the caller has received it.
-func (r *request) response(err error) bool {
+// respond passes a result to the caller, and reports false if the caller has given up.
+func (r *request) respond(err error) bool {
 	select {
 	case r.done <- err:
 		return true
@@ -84,11 +83,10 @@ func (r *request) reject(err error) {
 	if r.down != nil {
 		r.down()
 	}
-	r.response(fmt.Errorf("%w: %w", errDisconnected, err))
+	r.respond(fmt.Errorf("%w: %w", errDisconnected, err))
 }
 
-// prepareSession connects and creates or migrates the tables. The connection is for
-// start.
+// prepareSession connects and creates or migrates the tables. The caller passes the connection to session.start.
 func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*session, *pgx.Conn, error) {
 	s.session = true
 	conn, found, err := s.dial(ctx, config)
@@ -119,7 +117,7 @@ func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*s
 	}, conn, nil
 }
 
-// wantDirect fails if there is a pooler in between.
+// wantDirect fails if the connection leads through a connection pooler.
 func (s *server) wantDirect() error {
 	if s.direct {
 		return nil
@@ -144,7 +142,7 @@ func (s *session) start(conn *pgx.Conn) {
 	go s.run(conn)
 }
 
-// close ends the session and releases the node ids that it holds.
+// close ends the session and releases the session's node ids.
 func (s *session) close() {
 	s.stop()
 	<-s.done
@@ -176,7 +174,7 @@ func (s *session) serve(conn *pgx.Conn) {
 	for s.ctx.Err() == nil && !conn.IsClosed() {
 		ctx, wake := context.WithTimeout(s.ctx, keepalive)
 		s.mu.Lock()
-		s.wake = wake // a request from now on ends the wait
+		s.wake = wake // Any later request ends the wait.
 		s.mu.Unlock()
 		s.runRequests(conn)
 		notification, err := conn.WaitForNotification(ctx)
@@ -208,7 +206,7 @@ func (s *session) runRequests(conn *pgx.Conn) {
 			}
 			ctx, cancel := context.WithTimeout(s.ctx, sessionTimeout)
 			err := r.run(ctx, conn)
-			if !r.response(err) && err == nil && r.undo != nil {
+			if !r.respond(err) && err == nil && r.undo != nil {
 				r.undo(ctx, conn)
 			}
 			cancel()
@@ -218,8 +216,7 @@ func (s *session) runRequests(conn *pgx.Conn) {
 	}
 }
 
-// do runs a request on the session's connection and waits until it has finished or
-// ctx ends.
+// do runs a request on the session's connection, and waits until the request has finished or ctx ends.
 func (s *session) do(ctx context.Context, r *request) error {
 	r.ctx, r.done = ctx, make(chan error)
 	if err := ctx.Err(); err != nil {
@@ -247,9 +244,8 @@ func (s *session) do(ctx context.Context, r *request) error {
 	}
 }
 
-// reconnect tries until there is a connection, and returns nil if the session ends
-// before. It locks the session's node ids again, and reports to watchers that they
-// may have missed changes.
+// reconnect retries until there is a connection, and returns nil if the session ends first. On success, the node
+// ids are locked again, and the watchers are told that changes may have been missed.
 func (s *session) reconnect() *pgx.Conn {
 	former := s.found
 	retry := backoff.Backoff{First: reconnectMin, Limit: reconnectMax}
@@ -277,8 +273,7 @@ func (s *session) reconnect() *pgx.Conn {
 	}
 }
 
-// resume connects once and locks the held node ids again. Former is the server of the
-// connection before.
+// resume connects once and locks the held node ids again. Former is the server of the previous connection.
 func (s *session) resume(former server) (*pgx.Conn, error) {
 	conn, found, err := s.settings.dial(s.ctx, s.config)
 	if err != nil {
@@ -324,7 +319,7 @@ func (s *session) announce(n *pgconn.Notification) {
 	} else if n.Payload == "topology" {
 		change.Topology = true
 	} else {
-		change.Lost = true // of a newer release
+		change.Lost = true // A newer release may send unknown payloads.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -333,7 +328,7 @@ func (s *session) announce(n *pgconn.Notification) {
 	}
 }
 
-// lost reports to all watchers that they may have missed changes.
+// lost tells all watchers that changes may have been missed.
 func (s *session) lost() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

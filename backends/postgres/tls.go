@@ -6,9 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// renewTLS loads the certificate files named in the URL again before a connection is
-// made, because they may have been replaced. If they are invalid, the certificates
-// loaded before stay in use.
+// renewTLS reloads the certificate files named in the URL before each new connection, because the files may have
+// been replaced. If the files are invalid, the previous certificates stay in use.
 func renewTLS(_ context.Context, config *pgx.ConnConfig) error {
 	if config.TLSConfig == nil && len(config.Fallbacks) == 0 {
 		return nil

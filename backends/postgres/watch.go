@@ -6,14 +6,13 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// maxPending bounds the changes that wait for a watcher. If there are more, the
-// watcher gets a Lost instead.
+// maxPending bounds the events that wait for a watcher. On overflow, the watcher gets MetadataEvent.Lost instead.
 const maxPending = 256
 
 // watcher is a call of Watch in progress.
 type watcher struct {
 	changes chan coord.MetadataEvent
-	lost    chan struct{} // of capacity 1
+	lost    chan struct{} // lost has capacity 1.
 }
 
 // report passes a change to the watcher without waiting.
@@ -27,12 +26,11 @@ func (w *watcher) report(c coord.MetadataEvent) {
 	}
 	select {
 	case w.lost <- struct{}{}:
-	default: // a Lost is pending already
+	default: // A Lost event is pending already.
 	}
 }
 
-// Watch implements coord.Watcher. The first change is a Lost, which stands for all
-// changes before the call.
+// Watch implements coord.Watcher. The first event is MetadataEvent.Lost, which covers all changes before the call.
 func (s *Store) Watch(ctx context.Context, changed func(coord.MetadataEvent)) {
 	w := &watcher{changes: make(chan coord.MetadataEvent, maxPending), lost: make(chan struct{}, 1)}
 	s.session.mu.Lock()
@@ -56,7 +54,7 @@ func (s *Store) Watch(ctx context.Context, changed func(coord.MetadataEvent)) {
 	}
 }
 
-// drain drops the pending changes, which a Lost includes.
+// drain drops the pending events, which a Lost event makes redundant.
 func (w *watcher) drain() {
 	for {
 		select {

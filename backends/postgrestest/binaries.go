@@ -89,7 +89,7 @@ func account() (*syscall.Credential, error) {
 	return nil, fmt.Errorf("postgres does not run as root, and there is no user postgres or nobody")
 }
 
-// run runs a program as the server's user and returns its output.
+// run runs a program as the server's user and returns the output.
 func run(credential *syscall.Credential, dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
 	var out bytes.Buffer

@@ -17,14 +17,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Pooler starts a PgBouncer in transaction mode for the server and returns the URL of
-// the same database through it. PgBouncer ends with the test. Settings are further lines
-// of its configuration.
+// Pooler starts a PgBouncer in transaction mode for the server, and returns the database's URL through PgBouncer.
+// PgBouncer ends with the test. Settings are further lines of PgBouncer's configuration.
 func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) string {
 	tb.Helper()
 	binary, err := exec.LookPath("pgbouncer")
 	if err != nil {
-		binary = "/usr/sbin/pgbouncer" // Debian installs it there, which may not be on the PATH
+		binary = "/usr/sbin/pgbouncer" // Debian's directory may not be on the PATH.
 		if !runnable(binary) {
 			absent(tb, fmt.Errorf("no pgbouncer (Debian: apt-get install pgbouncer): %w", err))
 		}
@@ -76,7 +75,7 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 	}
 	p := &process{pid: cmd.Process.Pid, exited: make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // its log has the reason
+		_ = cmd.Wait() // The log has the reason for the exit.
 		close(p.exited)
 	}()
 	tb.Cleanup(func() {
@@ -98,7 +97,7 @@ func (s *Server) Pooler(tb testing.TB, databaseURL string, settings ...string) s
 			return u.String()
 		}
 		if time.Now().After(deadline) {
-			text, _ := os.ReadFile(output) // may be missing
+			text, _ := os.ReadFile(output) // The log may be missing.
 			tb.Fatalf("pgbouncer does not start: %v\n%s", err, text)
 		}
 	}

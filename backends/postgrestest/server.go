@@ -23,8 +23,7 @@ import (
 const (
 	// User owns the databases and is not a superuser.
 	User = "coordinator"
-	// Password is the password of User. It needs encoding in a URL, and tests can easily
-	// find it in texts that must not contain it.
+	// Password is the password of User. The password needs encoding in a URL, and is easy to spot if leaked.
 	Password = "hush/hush@#?% 7c1"
 
 	admin = "postgres"
@@ -32,28 +31,27 @@ const (
 	timeout = 30 * time.Second
 )
 
-// Server is a Postgres server. If a method fails, it fails the test.
+// Server is a Postgres server. A method that fails also fails the test.
 type Server struct {
 	bin        string
 	dir        string
 	port       int
 	credential *syscall.Credential
-	tls        *TLS // nil without TLS
+	tls        *TLS // tls is nil without TLS.
 
 	mu        sync.Mutex
-	process   *process // nil while the server is stopped
-	databases int      // number of databases created
-	free      []string // empty databases that no test uses
+	process   *process // process is nil while the server is stopped.
+	databases int      // databases counts the created databases.
+	free      []string // free are the empty databases that no test uses.
 }
 
 var shared struct {
 	sync.Mutex
-	inUse  bool // Main has been called
+	inUse  bool // inUse is set once Main has been called.
 	server *Server
 }
 
-// Main runs the tests of a package, stops the server that they share, and returns the
-// exit code.
+// Main runs the tests of a package, stops the shared server, and returns the exit code.
 func Main(m *testing.M) int {
 	shared.Lock()
 	shared.inUse = true
@@ -84,7 +82,7 @@ func Shared(tb testing.TB) *Server {
 	return shared.server
 }
 
-// Start starts a server for one test and removes it when the test ends.
+// Start starts a server that is removed when the test ends.
 func Start(tb testing.TB) *Server {
 	tb.Helper()
 	s := create(tb)
@@ -136,7 +134,7 @@ func (s *Server) initialise() error {
 	}
 	args := []string{"-D", s.data(), "-U", admin, "-A", "scram-sha-256", "--pwfile", passwordFile, "-E", "UTF8", "--locale", "C", "--no-sync"}
 	if strings.Contains(help, "--icu-locale") {
-		// Like many servers, this one does not sort text by its bytes.
+		// Like many production servers, the test server does not sort text by bytes.
 		args = append(args, "--locale-provider", "icu", "--icu-locale", "en")
 	}
 	if _, err := run(s.credential, s.dir, initdb, args...); err != nil {
@@ -166,15 +164,15 @@ func freePort() (int, error) {
 	return l.Addr().(*net.TCPAddr).Port, l.Close()
 }
 
-// guard is a shell script that stops a process and removes its directory when standard
+// guard is a shell script that stops a process and removes the data directory when standard
 // input ends without a line, which means that the test's process was killed.
 const guard = `read line && exit
 kill -INT "$0"
 for again in 1 2 3 4 5 6 7 8 9 10; do kill -0 "$0" && sleep 0.2; done 2>/dev/null
 rm -rf "$1"`
 
-// start starts the server and waits until it responds. It may need several attempts after
-// a kill, until the last processes of the former server have ended.
+// start starts the server and waits for a response. After a kill, start retries until the last processes of the
+// former server have ended.
 func (s *Server) start() error {
 	deadline := time.Now().Add(timeout)
 	for {
@@ -212,7 +210,7 @@ func (s *Server) launch(deadline time.Time) error {
 	}
 	p := &process{pid: cmd.Process.Pid, exited: make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // its log has the reason
+		_ = cmd.Wait() // The log has the reason for the exit.
 		close(p.exited)
 	}()
 	s.process = p
@@ -240,9 +238,9 @@ func (s *Server) launch(deadline time.Time) error {
 // process is a running server with a watcher, which runs guard.
 type process struct {
 	pid     int
-	exited  chan struct{} // closed when the server has ended
+	exited  chan struct{} // exited is closed when the server has ended.
 	watcher *exec.Cmd
-	line    io.WriteCloser // standard input of the watcher
+	line    io.WriteCloser // line is the standard input of the watcher.
 }
 
 func (p *process) watch(credential *syscall.Credential, dir string) (err error) {
@@ -258,7 +256,7 @@ func (p *process) watch(credential *syscall.Credential, dir string) (err error) 
 	return nil
 }
 
-// end sends a signal and waits until the server and its watcher have ended.
+// end sends a signal and waits until the server and the watcher have ended.
 func (p *process) end(signal syscall.Signal) error {
 	err := syscall.Kill(p.pid, signal)
 	if errors.Is(err, syscall.ESRCH) {
@@ -289,7 +287,7 @@ func (s *Server) logged() string {
 	return string(text[max(0, len(text)-4000):])
 }
 
-// end stops the server if it is running.
+// end stops a running server.
 func (s *Server) end() error { return s.endBy(syscall.SIGINT) }
 
 func (s *Server) endBy(signal syscall.Signal) error {
@@ -307,7 +305,7 @@ func (s *Server) remove() error {
 	return errors.Join(s.end(), os.RemoveAll(s.dir))
 }
 
-// Stop shuts the server down as an operator does. It closes all connections.
+// Stop shuts the server down as an operator does, which closes all connections.
 func (s *Server) Stop(tb testing.TB) {
 	tb.Helper()
 	s.mu.Lock()
@@ -332,7 +330,7 @@ func (s *Server) Kill(tb testing.TB) {
 	if err := s.endBy(syscall.SIGKILL); err != nil {
 		tb.Fatalf("kill postgres: %v", err)
 	}
-	// They end by themselves, but may still respond until they notice.
+	// The child processes would end without a signal, but might still respond for a moment.
 	for _, pid := range others {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 			tb.Fatalf("kill a process of postgres: %v", err)
@@ -357,7 +355,7 @@ func (s *Server) processes() ([]int, error) {
 }
 
 // Start starts the server again after Stop or Kill, with the same address and data, and
-// waits until it responds.
+// waits for a response.
 func (s *Server) Start(tb testing.TB) {
 	tb.Helper()
 	s.mu.Lock()
@@ -389,8 +387,7 @@ func (s *Server) administer(database, statement string) error {
 	return errors.Join(err, conn.Close(ctx))
 }
 
-// Database returns the URL of an empty database, which no other test uses until this one
-// ends.
+// Database returns the URL of an empty database, which is reserved for the calling test.
 func (s *Server) Database(tb testing.TB) string {
 	tb.Helper()
 	s.mu.Lock()
@@ -423,7 +420,7 @@ func (s *Server) Database(tb testing.TB) string {
 	return s.url(User, name)
 }
 
-// empty removes everything from a database. That is faster than to create a new one.
+// empty removes everything from a database, which is faster than creating a new database.
 const empty = `
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid();
 DO $$

@@ -8,7 +8,7 @@ import (
 )
 
 // LaggingStandby makes a physical standby that receives nothing from now on. Promote kills
-// the server, and promotes the standby at its address.
+// the server, and promotes the standby at the server's address.
 func (s *Server) LaggingStandby(tb testing.TB) (promote func()) {
 	tb.Helper()
 	standby := filepath.Join(s.dir, "standby")

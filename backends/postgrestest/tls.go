@@ -9,11 +9,10 @@ import (
 	"testing"
 )
 
-// TLS is the certificate and key of a server, and the authority for the certificates of
-// its clients, all in PEM.
+// TLS is the certificate and key of a server, and the authority for client certificates, all in PEM.
 type TLS struct{ Cert, Key, CA []byte }
 
-// StartTLS starts a server for one test and removes it when the test ends. User can
+// StartTLS starts a server that is removed when the test ends. User can
 // connect only with TLS, the password, and a certificate whose common name is User.
 func StartTLS(tb testing.TB, tls TLS) *Server {
 	tb.Helper()

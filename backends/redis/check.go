@@ -16,12 +16,12 @@ import (
 
 const (
 	checkEvery   = time.Minute
-	checkAgain   = 5 * time.Second // after a failed check
+	checkAgain   = 5 * time.Second // checkAgain is the pause after a failed check.
 	checkTimeout = 5 * time.Second
 )
 
-// Check returns a sentence for each setting of the server that may lose records or cannot be
-// read, in a fixed order. In a cluster it checks all primaries, and fails if one does not respond.
+// Check returns a sentence for each server setting that may lose records or cannot be read, in a fixed order.
+// In a cluster, Check asks all primaries, and fails if any primary does not respond.
 func (s *Store) Check(ctx context.Context) ([]string, error) {
 	var mu sync.Mutex
 	var all []string
@@ -48,8 +48,7 @@ func (s *Store) Check(ctx context.Context) ([]string, error) {
 	return all, nil
 }
 
-// appendfsync returns that setting, or "" if the server rejects CONFIG, as hosted
-// servers often do.
+// appendfsync returns the server's appendfsync setting, or "" if the server rejects CONFIG, as hosted servers do.
 func appendfsync(ctx context.Context, server driver.Cmdable) string {
 	config, err := server.ConfigGet(ctx, "appendfsync").Result()
 	if err != nil {
@@ -58,7 +57,7 @@ func appendfsync(ctx context.Context, server driver.Cmdable) string {
 	return config["appendfsync"]
 }
 
-// risks describes the risks in a server's INFO.
+// risks describes how a server may lose records, given the server's INFO and appendfsync setting.
 func (s *Store) risks(info map[string]string, fsync string) []string {
 	var risks []string
 	add := func(format string, args ...any) { risks = append(risks, fmt.Sprintf(format, args...)) }

@@ -19,53 +19,50 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Options say where Redis is and how it is used. Zero values take the defaults.
+// Options configure a Store. Zero values take the defaults.
 type Options struct {
-	// Addresses are HOST:PORT. One is a single server. Several are nodes of a Redis
-	// Cluster, which name the others. With MasterName they are Sentinels.
+	// Addresses are HOST:PORT. One address names a single server, and several addresses name some nodes of a
+	// Redis Cluster. With MasterName, the addresses name Sentinels.
 	Addresses  []string
-	MasterName string // the name of the primary at the Sentinels
-	Cluster    bool   // the one address is a node of a Redis Cluster
+	MasterName string // MasterName is the name of the primary at the Sentinels.
+	Cluster    bool   // Cluster says that a single address is a node of a Redis Cluster.
 
-	Username, SentinelUsername string // default: Redis's default user
+	Username, SentinelUsername string // An empty name selects Redis's default user.
 	Password, SentinelPassword secret.Value
-	DB                         int         // number of the database; 0 with Cluster
-	TLS                        *tls.Config // also for Sentinels; nil means no TLS
-	// Dial, unless it is nil, connects to servers. It replaces TLS and DialTimeout.
+	DB                         int         // DB is the number of the database, and must be 0 with Cluster.
+	TLS                        *tls.Config // TLS also applies to Sentinels. Nil means no TLS.
+	// A non-nil Dial connects to servers, and overrides TLS and DialTimeout.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Timeout bounds a call, including waiting, connecting and retries. A call uses
-	// most of it to wait for a server that restarts. Default 1 s.
+	// Timeout bounds a call, including queueing, connecting and retries. A call waits for a restarting server for
+	// most of Timeout. The default is 1 s.
 	Timeout time.Duration
-	// DialTimeout, ReadTimeout and WriteTimeout bound one attempt. Default Timeout.
+	// DialTimeout, ReadTimeout and WriteTimeout bound one attempt. The default is Timeout.
 	DialTimeout, ReadTimeout, WriteTimeout time.Duration
-	// MaxRetries bounds the retries of a call that may have reached the server. Default
-	// DefaultMaxRetries; negative means none.
+	// MaxRetries bounds the retries of a call that may have reached the server. The default is DefaultMaxRetries,
+	// and a negative number disables retries.
 	MaxRetries int
-	// PoolSize bounds the connections to each node. Default DefaultPoolSize.
+	// PoolSize bounds the connections to each node. The default is DefaultPoolSize.
 	PoolSize int
-	// MinIdleConns is the number of idle connections to keep. Default 0.
+	// MinIdleConns is the number of idle connections to keep.
 	MinIdleConns int
-	// MaxQueued bounds the calls that wait to be sent. Further calls fail at once.
-	// Default 4,096.
+	// MaxQueued bounds the calls that wait to be sent. Further calls fail at once. The default is 4,096.
 	MaxQueued int
 
-	// TTL is how long records are kept from RecordAssigned on. Default
-	// coord.DefaultIdempotencyTTL.
+	// TTL is how long a record with an assigned version is kept. The default is coord.DefaultIdempotencyTTL.
 	TTL time.Duration
-	// KeyPrefix is the beginning of all Redis keys. Default "pairdb:idempotency:".
+	// KeyPrefix is the beginning of all Redis keys. The default is "pairdb:idempotency:".
 	KeyPrefix string
-	// WaitReplicas is the number of replicas that must have an assigned version before it
-	// is confirmed. Default 0. Not available with Cluster. See the package comment.
+	// WaitReplicas is the number of replicas that must have an assigned version before the call succeeds.
+	// WaitReplicas is not available with Cluster. The package comment explains the trade-off.
 	WaitReplicas int
 
-	// Warn, unless it is nil, is called with each setting of the server that may lose
-	// records, when the store first finds it, and when it cannot check them. The store checks
-	// at the start and then every minute. Calls do not overlap.
+	// A non-nil Warn is called once for each server setting that may lose records, and when the settings cannot be
+	// checked. The store checks at the start and then every minute. Calls of Warn do not overlap.
 	Warn func(message string)
 }
 
-// Defaults of Options.
+// DefaultMaxRetries and DefaultPoolSize are the defaults of Options.MaxRetries and Options.PoolSize.
 const DefaultMaxRetries, DefaultPoolSize = 3, 100
 
 const (
@@ -73,7 +70,7 @@ const (
 	maxReplicas    = 100
 )
 
-// cluster reports whether the addresses are those of a Redis Cluster.
+// cluster reports whether the addresses belong to a Redis Cluster.
 func (o *Options) cluster() bool { return o.MasterName == "" && (o.Cluster || len(o.Addresses) > 1) }
 
 func (o *Options) setDefaults() {
@@ -88,7 +85,7 @@ func (o *Options) setDefaults() {
 	o.KeyPrefix = cmp.Or(o.KeyPrefix, "pairdb:idempotency:")
 }
 
-// check reports all faults.
+// check reports all invalid options.
 func (o *Options) check() error {
 	var faults []error
 	fault := func(ok bool, format string, args ...any) {
@@ -114,15 +111,14 @@ func (o *Options) check() error {
 	return errors.Join(faults...)
 }
 
-// Store stores idempotency records in Redis. It implements coord.Idempotency and is
-// safe for concurrent use.
+// Store implements coord.Idempotency in Redis. A Store is safe for concurrent use.
 type Store struct {
 	opts   Options
-	where  string // the addresses, in errors
+	where  string // Error messages name the server by these addresses.
 	client driver.UniversalClient
 	count  counters
 
-	mu     sync.RWMutex // held shared to queue steps, exclusively to close the queues
+	mu     sync.RWMutex // Senders on queues hold mu shared, and Close holds mu exclusively.
 	closed bool
 	queues []chan *step
 
@@ -134,11 +130,10 @@ type Store struct {
 
 var _ coord.Idempotency = (*Store)(nil)
 
-// quiet disables the driver's log, which is one for the process and writes to standard
-// error. The errors that the driver returns say the same.
+// quiet disables the driver's process-wide log, which would repeat the returned errors on standard error.
 var quiet = sync.OnceFunc(logging.Disable)
 
-// Open returns a store. It does not wait for the server: calls fail until the server responds.
+// Open returns a store without waiting for the server. Calls fail until the server responds.
 func Open(opts Options) (*Store, error) {
 	opts.setDefaults()
 	if err := opts.check(); err != nil {
@@ -209,8 +204,7 @@ func (s *Store) Ping(ctx context.Context) error {
 	return nil
 }
 
-// eachPrimary calls ask for each primary, in a cluster concurrently and with the
-// primary's address.
+// eachPrimary calls ask for each primary. In a cluster, the calls are concurrent and get the primary's address.
 func (s *Store) eachPrimary(ctx context.Context, ask func(ctx context.Context, server driver.Cmdable, address string) error) error {
 	if cluster, ok := s.client.(*driver.ClusterClient); ok {
 		return cluster.ForEachMaster(ctx, func(ctx context.Context, server *driver.Client) error {
@@ -224,8 +218,8 @@ func (s *Store) unavailable(what string, err error) error {
 	return fmt.Errorf("%w: %s (Redis at %s): %w", coord.ErrIdempotencyUnavailable, what, s.where, err)
 }
 
-// Close implements coord.Idempotency. It finishes waiting calls, for at most Timeout,
-// and rejects new ones. Further calls of Close do nothing.
+// Close implements coord.Idempotency. Close finishes waiting calls, for at most Timeout, and rejects new calls.
+// Further calls of Close do nothing.
 func (s *Store) Close() error {
 	s.closeOnce.Do(func() {
 		s.mu.Lock()

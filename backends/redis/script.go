@@ -5,13 +5,12 @@ import (
 	"encoding/hex"
 )
 
-// script is a Lua script. It is sent by its digest, and in full if the server does not
-// know it, for example after a restart.
+// script is a Lua script. The store sends only the digest, unless the server lacks the script, as after a restart.
 type script struct {
-	name    string // what it does with a record, for errors
-	source  any    // a string
-	digest  any    // a string
-	decides bool   // the caller acts on an assigned version in the response
+	name    string // name is the script's action, for error messages.
+	source  any    // source and digest are strings, converted to interfaces only once.
+	digest  any
+	decides bool // decides is set if the caller acts on an assigned version in the response.
 }
 
 func newScript(name, source string, decides bool) *script {
@@ -19,16 +18,15 @@ func newScript(name, source string, decides bool) *script {
 	return &script{name: name, source: source, digest: hex.EncodeToString(sum[:]), decides: decides}
 }
 
-// Positions in a record count from 1 in Lua: 1 format, 2 stage, 3 to 18
-// fingerprint, 19 to 34 attempt, 35 the head's format, 36 its flags.
+// The scripts index the bytes of a record from 1, as Lua does: 1 is the format, 2 the stage, 3 to 18 the
+// fingerprint, 19 to 34 the attempt, 35 the head's format, and 36 the head's flags.
 //
-// ARGV[3] of reserveScript and assignScript is "1" if the store waits for replicas. The script then
-// writes an assigned record that it finds again, unchanged. The WAIT that follows on the
-// connection is certain to cover only writes of that connection, and the replicas may not have
-// the record yet.
+// ARGV[3] of reserveScript and assignScript is "1" if the store waits for replicas. The script then rewrites an
+// existing assigned record without a change. The replicas may not have the record yet, and the following WAIT is
+// certain to cover only writes of the same connection.
 var (
-	// reserveScript: ARGV record, lease in ms, wait. It returns 1 if it has set the
-	// record, otherwise the existing one.
+	// reserveScript takes the record, the lease in ms and the wait flag. The result is 1 if the script has stored
+	// the record, and the existing record otherwise.
 	reserveScript = newScript("reserve", `
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 1 end
 local v = redis.call('GET', KEYS[1])
@@ -37,8 +35,8 @@ redis.call('SETRANGE', KEYS[1], 1, string.sub(v, 2, 2))
 end
 return v`, true)
 
-	// assignScript: ARGV attempt, head and response, wait, TTL in ms. It returns the current
-	// record, or 0 if there is none.
+	// assignScript takes the attempt, the encoded head and response, the wait flag and the TTL in ms. The result is
+	// the current record, or 0 if no record exists.
 	assignScript = newScript("assign version in", `
 local v = redis.call('GET', KEYS[1])
 if not v then return 0 end
@@ -53,7 +51,7 @@ redis.call('SETRANGE', KEYS[1], 1, string.sub(v, 2, 2))
 end
 return v`, true)
 
-	// completeScript: ARGV versionPrefix, stage. SETRANGE keeps the expiry.
+	// completeScript takes the versionPrefix and the new stage. SETRANGE keeps the record's expiry.
 	completeScript = newScript("complete", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) > 1 and string.byte(v, 2) < string.byte(ARGV[2])
@@ -63,7 +61,7 @@ redis.call('SETRANGE', KEYS[1], 1, ARGV[2])
 end
 return 1`, false)
 
-	// releaseScript: ARGV attempt.
+	// releaseScript takes the attempt whose reservation is deleted.
 	releaseScript = newScript("release", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) == 1 and string.sub(v, 19, 34) == ARGV[1] then
@@ -71,7 +69,7 @@ redis.call('DEL', KEYS[1])
 end
 return 1`, false)
 
-	// retractScript: ARGV attempt, versionPrefix.
+	// retractScript takes the attempt and the versionPrefix of the assigned record that is deleted.
 	retractScript = newScript("retract", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) == 2 and string.sub(v, 19, 34) == ARGV[1]

@@ -2,16 +2,14 @@ package redis
 
 import "sync/atomic"
 
-// Stats describe the use of a Store.
+// Stats describe the use of a Store. The first four fields count from Open, and the rest are current values.
 type Stats struct {
-	// Counts since Open.
-	Steps      uint64 // calls that ran a script
-	RoundTrips uint64 // pipelines that were sent
-	Retries    uint64 // steps that were sent again
-	Overflows  uint64 // steps that failed because too many were waiting
+	Steps      uint64 // Steps counts the calls that ran a script.
+	RoundTrips uint64 // RoundTrips counts the pipelines that were sent.
+	Retries    uint64 // Retries counts the steps that were sent again.
+	Overflows  uint64 // Overflows counts the steps that failed because the queue was full.
 
-	// Current values.
-	Queued          int // steps that wait to be sent
+	Queued          int // Queued counts the steps that wait to be sent.
 	Connections     uint32
 	IdleConnections uint32
 }

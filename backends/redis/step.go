@@ -16,18 +16,17 @@ import (
 
 const (
 	// singleSenders is the number of pipelines to one server that may be in flight:
-	// one is sent while the other's responses arrive.
+	// the second pipeline is sent while the responses to the first arrive.
 	singleSenders = 2
-	// clusterQueues is the number of queues with a cluster. Each is for a range of hash
-	// slots and has one pipeline in flight, so that a node that does not respond delays
-	// few steps for other nodes.
+	// clusterQueues is the number of queues with a cluster. Each queue serves a range of hash slots and has one
+	// pipeline in flight, so that an unresponsive node delays few steps for other nodes.
 	clusterQueues = 16
 	// maxBatch bounds the steps in a pipeline.
 	maxBatch = 256
 	// dialPause is the delay between attempts to connect.
 	dialPause = 20 * time.Millisecond
-	// responseMargin is how long before its end a call stops waiting for the server, so
-	// that its caller learns the reason. It has room for the attempts of the client.
+	// responseMargin is how long before the deadline a call stops waiting for an absent server, so that the caller
+	// gets the real error instead of a timeout. The margin leaves time for the driver's attempts to dial.
 	responseMargin = 200 * time.Millisecond
 )
 
@@ -38,19 +37,18 @@ var (
 	errReplicas     = errors.New("the version is assigned, but too few replicas have it")
 )
 
-// step is a script that runs for one call. Its caller may read reply and err when
-// done is closed.
+// step is one run of a script. The caller may read reply and err once done is closed.
 type step struct {
-	ctx    context.Context // of the call, with Options.Timeout
+	ctx    context.Context // ctx is the caller's context, limited by Options.Timeout.
 	script *script
-	args   []any // digest or source, number of keys, key, arguments
+	args   []any // args are the command, the digest or source, the number of keys, the key and the script's arguments.
 	done   chan struct{}
 	reply  any
 	err    error
-	absent atomic.Pointer[error] // why an earlier attempt has not reached the server
+	absent atomic.Pointer[error] // absent is why an earlier attempt did not reach the server.
 
 	tries int
-	whole bool // send the script instead of its digest
+	whole bool // whole makes the step send the script's source instead of the digest.
 	cmd   *driver.Cmd
 }
 
@@ -106,8 +104,7 @@ func (s *Store) queue(st *step, key []byte) error {
 	}
 }
 
-// send sends the steps of a queue until it is closed. All that are waiting go out in
-// one pipeline.
+// send sends the steps of a queue until the queue is closed. Waiting steps share a pipeline.
 func (s *Store) send(queue chan *step) {
 	for st := range queue {
 		batch := []*step{st}
@@ -127,8 +124,7 @@ func (s *Store) send(queue chan *step) {
 	}
 }
 
-// sendBatch sends steps until each has a response or has failed. It skips those whose
-// callers have given up.
+// sendBatch sends steps until each step has a response or has failed. Steps whose callers have given up are skipped.
 func (s *Store) sendBatch(batch []*step) {
 	var latest time.Time
 	waiting := batch[:0]
@@ -155,8 +151,8 @@ func (s *Store) sendBatch(batch []*step) {
 	}
 }
 
-// settle finishes the steps that have a response or have failed for good. It returns
-// those to send again, and reports whether to back off first.
+// settle finishes the steps that have a response or have failed for good. The results are the steps to send again,
+// and whether to back off first.
 func (s *Store) settle(steps []*step) (again []*step, pause bool) {
 	again = steps[:0]
 	for _, st := range steps {
@@ -190,7 +186,7 @@ func (st *step) timeLeft() time.Duration {
 	return time.Until(deadline)
 }
 
-// roundTrip sends steps in one pipeline and stores their responses.
+// roundTrip sends steps in one pipeline and stores each response in the step.
 func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	s.count.roundTrips.Add(1)
 	pipe := s.client.Pipeline()
@@ -207,7 +203,7 @@ func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	if decides && s.opts.WaitReplicas > 0 {
 		wait = pipe.Do(ctx, "wait", s.opts.WaitReplicas, milliseconds(s.replicaTimeout(ctx)))
 	}
-	_, _ = pipe.Exec(ctx) // each command has its own error
+	_, _ = pipe.Exec(ctx) // Each command reports a separate error.
 	for _, st := range steps {
 		st.reply, st.err = st.cmd.Result()
 		if wait != nil && st.err == nil && isAssigned(st.reply) {
@@ -237,15 +233,13 @@ func (s *Store) replicated(wait *driver.Cmd) error {
 	return nil
 }
 
-// isAbsent reports whether a step has had no effect because the server cannot be
-// reached, or has just started and reads its data.
+// isAbsent reports whether a step has had no effect, because the server cannot be reached or is still loading data.
 func isAbsent(err error) bool {
 	var dial *net.OpError
 	return errors.As(err, &dial) && dial.Op == "dial" || driver.HasErrorPrefix(err, "LOADING")
 }
 
-// retryable reports whether another attempt may succeed soon. After a timeout there is
-// no time left for one.
+// retryable reports whether another attempt may succeed soon. A timeout leaves no time for another attempt.
 func retryable(err error) bool {
 	var timeout net.Error
 	switch {
@@ -257,7 +251,7 @@ func retryable(err error) bool {
 	}
 	var response driver.Error
 	if !errors.As(err, &response) {
-		return true // the connection broke, or could not be made
+		return true // The connection broke, or could not be made.
 	}
 	for _, prefix := range []string{"LOADING", "READONLY", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "max number of clients"} {
 		if driver.HasErrorPrefix(err, prefix) {

@@ -21,8 +21,8 @@ const (
 	keyFile  = "server.key"
 )
 
-// writeCertificate writes a self-signed certificate and its key to dir, and returns the
-// configuration of a client that trusts it.
+// writeCertificate writes a self-signed certificate and key to dir, and returns a client configuration that trusts
+// the certificate.
 func writeCertificate(dir string) (*tls.Config, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

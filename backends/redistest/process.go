@@ -12,7 +12,7 @@ import (
 // process is a running child.
 type process struct {
 	cmd  *exec.Cmd
-	done chan struct{} // closed when the child has ended
+	done chan struct{} // done is closed when the child has ended.
 
 	mu  sync.Mutex
 	log bytes.Buffer
@@ -45,15 +45,14 @@ func startProcess(binary string, args []string, dir string) (*process, error) {
 	p.cmd.SysProcAttr = attributes()
 	started := make(chan error)
 	go func() {
-		// Linux kills the child when the thread that started it ends, so the thread must
-		// stay until the child has ended.
+		// Linux kills the child when the starting thread ends, so the thread must outlive the child.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		defer close(p.done)
 		err := p.cmd.Start()
 		started <- err
 		if err == nil {
-			_ = p.cmd.Wait() // the log has the reason
+			_ = p.cmd.Wait() // The log has the reason for the exit.
 		}
 	}()
 	return p, <-started

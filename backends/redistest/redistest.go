@@ -1,9 +1,9 @@
-// Package redistest runs Redis servers for tests from the binaries on the machine. Each
-// server listens on a free port of 127.0.0.1 and has its files in a directory of its
-// own. Tests can stop, kill, pause and restart it; it keeps its port and files.
+// Package redistest runs Redis servers for tests from the binaries on the machine. Each server listens on a free
+// port of 127.0.0.1 and has a separate directory. A server keeps the port and the files when a test stops, kills,
+// pauses or restarts the server.
 //
-// If redis-server is missing, a test is skipped with a message; with CI=true in the
-// environment it fails. A server ends with its test and, on Linux, with the process.
+// If redis-server is missing, a test is skipped with a message, or fails if the environment has CI=true.
+// A server ends with the test and, on Linux, with the test's process.
 package redistest
 
 import (
@@ -30,19 +30,17 @@ import (
 // Options describe a server. The zero value is a single server without a password, TLS or
 // persistence.
 type Options struct {
-	Binary     string // the default is redis-server on the PATH
+	Binary     string // The default is redis-server on the PATH.
 	Password   string
-	AppendOnly bool    // keep data across Restart, with appendfsync always
-	ReplicaOf  *Server // the primary, with the same password
-	TLS        bool    // accept only TLS, with a certificate that Server.ClientTLS trusts
-	// MutualTLS, unless it is nil, makes the server accept only TLS with client
-	// certificates. Settings name the server's files, and MutualTLS returns the
-	// configuration of a client.
+	AppendOnly bool    // AppendOnly keeps data across Restart, with appendfsync always.
+	ReplicaOf  *Server // ReplicaOf is the primary, which must have the same password.
+	TLS        bool    // TLS accepts only TLS, with a certificate that Server.ClientTLS trusts.
+	// A non-nil MutualTLS makes the server accept only TLS with client certificates. Settings name the server's
+	// certificate files, and MutualTLS returns the configuration of a client.
 	MutualTLS func() *tls.Config
 	// Settings are further lines of the configuration file.
 	Settings []string
-	// Dir is the directory of the server's files. Start creates one if it is empty;
-	// Launch requires it.
+	// Dir is the directory of the server's files. Launch requires Dir, and Start creates a directory by default.
 	Dir string
 }
 
@@ -52,7 +50,7 @@ var ErrNoBinary = errors.New("redis-server is not on the PATH (apt-get install r
 // timeout bounds starting and stopping a server.
 const timeout = 15 * time.Second
 
-// Server is a Redis server, or a Sentinel, in a process of its own. Its methods
+// Server is a Redis server, or a Sentinel, in a separate process. The methods
 // must not be called concurrently, except Addr, Do and ClientTLS.
 type Server struct {
 	opts     Options
@@ -62,7 +60,7 @@ type Server struct {
 	client   *tls.Config
 
 	mu      sync.Mutex
-	process *process // nil while the server is down
+	process *process // process is nil while the server is down.
 }
 
 // Start starts a server that ends with the test.
@@ -93,8 +91,7 @@ func started(t testing.TB, launch func() (*Server, error)) *Server {
 	return s
 }
 
-// Launch starts a server that the caller must stop. TestMain uses it for a server that all
-// tests of a package share.
+// Launch starts a server that the caller must stop. TestMain uses Launch for a server that all tests share.
 func Launch(opts Options) (*Server, error) {
 	return launch(&Server{opts: opts})
 }
@@ -147,8 +144,7 @@ func (s *Server) ClientTLS() *tls.Config {
 	return s.client.Clone()
 }
 
-// Restart starts a server that is down. It returns when the server has loaded its data
-// and responds.
+// Restart starts a server that is down, and returns when the server has loaded the data and responds.
 func (s *Server) Restart() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,7 +156,7 @@ func (s *Server) Restart() error {
 	if s.sentinel {
 		args = append(args, "--sentinel")
 	}
-	// A Sentinel stores its state in the configuration file.
+	// A Sentinel stores state in the configuration file, which must therefore be kept.
 	if _, err := os.Stat(file); !s.sentinel || err != nil {
 		if err := os.WriteFile(file, []byte(s.config()), 0o600); err != nil {
 			return fmt.Errorf("start redis-server: %w", err)
@@ -212,8 +208,7 @@ func (s *Server) config() string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// await waits until the server responds PING and, if it is a replica, receives changes
-// from its primary.
+// await waits until the server responds to PING, and until a replica receives changes from the primary.
 func (s *Server) await(p *process) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -236,7 +231,7 @@ func (s *Server) await(p *process) error {
 }
 
 // awaitStream fails unless a message from the primary arrives at the replica. A primary
-// reports a replica as online some time before it sends changes to it.
+// reports a replica as online some time before sending changes to the replica.
 func (s *Server) awaitStream(ctx context.Context) error {
 	primary := s.opts.ReplicaOf
 	if _, err := primary.Do(ctx, "PUBLISH", "redistest", "ping"); err != nil {
@@ -300,13 +295,12 @@ func (s *Server) Do(ctx context.Context, args ...any) (any, error) {
 	return response, nil
 }
 
-// Stop shuts the server down (SIGTERM) and waits until it has ended. It also stops a
-// paused server, and does nothing if the server is down.
+// Stop shuts the server down (SIGTERM), even if paused, and waits for the exit. A server that is down is no error.
 func (s *Server) Stop() error {
 	return s.end(syscall.SIGCONT, syscall.SIGTERM)
 }
 
-// Kill kills the server (SIGKILL) and waits until it has ended.
+// Kill kills the server (SIGKILL) and waits for the exit.
 func (s *Server) Kill() error { return s.end(syscall.SIGKILL) }
 
 func (s *Server) end(signals ...syscall.Signal) error {
@@ -319,7 +313,7 @@ func (s *Server) end(signals ...syscall.Signal) error {
 	s.process = nil
 	deadline := time.After(timeout)
 	for {
-		// Redis ignores SIGTERM while it writes its first append-only file.
+		// Redis ignores SIGTERM while writing the first append-only file.
 		for _, signal := range signals {
 			p.signal(signal)
 		}
@@ -336,8 +330,7 @@ func (s *Server) end(signals ...syscall.Signal) error {
 	}
 }
 
-// Pause suspends the server (SIGSTOP). It keeps its connections, but does not respond
-// until Resume.
+// Pause suspends the server (SIGSTOP). Connections stay open, but get no response until Resume.
 func (s *Server) Pause() error { return s.send(syscall.SIGSTOP) }
 
 // Resume continues a paused server.

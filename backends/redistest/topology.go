@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// StartSentinel starts a Sentinel that ends with the test. It monitors primary under a
+// StartSentinel starts a Sentinel that ends with the test. The Sentinel monitors primary under a
 // name, decides alone, and treats a primary as down after a second without a response.
 func StartSentinel(t testing.TB, name string, primary *Server) *Server {
 	t.Helper()
@@ -60,7 +60,7 @@ func StartCluster(t testing.TB, nodes int) []*Server {
 	return servers
 }
 
-// clusterBus returns the port on which other nodes of a cluster reach this one.
+// clusterBus returns the port on which other nodes of a cluster reach s.
 func clusterBus(s *Server) string {
 	for _, line := range s.opts.Settings {
 		if port, ok := strings.CutPrefix(line, "cluster-port "); ok {

@@ -12,8 +12,8 @@ import (
 // saveInterval is the least time between two periodic saves.
 const saveInterval = 10 * time.Second
 
-// checkpoint hands the newest samples to the next process. Its calls are repeated in a later
-// round if they fail. One goroutine uses it.
+// checkpoint hands the newest samples to the next process, through the metadata store. A failed load or save is
+// repeated in a later round. Only the Detector's goroutine uses a checkpoint.
 type checkpoint struct {
 	store   coord.Checkpoints
 	name    string
@@ -45,11 +45,11 @@ func (c *checkpoint) load(ctx context.Context) {
 	c.loaded = err == nil
 	var stored []storedSample
 	if err != nil || json.Unmarshal(data, &stored) != nil {
-		return // the next save replaces a checkpoint that cannot be read
+		return // The next save replaces an unreadable checkpoint.
 	}
 	for _, s := range stored {
 		if s.Confirmed.After(time.Now()) {
-			continue // the clock was set back, so the record may expire before Until
+			continue // The clock was set back, so the record may expire before Until.
 		}
 		key := coord.IdempotentRequest{Tenant: string(s.Tenant), Key: string(s.Key), IdempotencyKey: string(s.IdempotencyKey)}
 		c.saved = append(c.saved, sample{key: key, attempt: s.Attempt, confirmed: s.Confirmed, until: s.Until})
@@ -61,7 +61,7 @@ func (c *checkpoint) load(ctx context.Context) {
 
 func (c *checkpoint) due() bool { return c.loaded && time.Since(c.savedAt) >= saveInterval }
 
-// save stores the newest samples if they have changed.
+// save stores the newest samples, unless the same samples were saved before.
 func (c *checkpoint) save(ctx context.Context) {
 	newest := c.samples.newest()
 	if slices.EqualFunc(newest, c.saved, func(a, b sample) bool { return a.attempt == b.attempt }) {

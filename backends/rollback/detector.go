@@ -24,9 +24,9 @@ const (
 // Options configure a Detector. All fields except TTL and Wall are required.
 type Options struct {
 	Store coord.Idempotency
-	// TTL is how long Store keeps records. Default coord.DefaultIdempotencyTTL.
+	// TTL is how long Store keeps records. The default is coord.DefaultIdempotencyTTL.
 	TTL time.Duration
-	// Wall is the clock by which it does. Default time.Now.
+	// Wall is the clock by which Store's records expire. The default is time.Now.
 	Wall func() time.Time
 	// Checkpoints keeps samples for the next process with the same NodeID.
 	Checkpoints coord.Checkpoints
@@ -35,14 +35,13 @@ type Options struct {
 	Warn func(message string)
 }
 
-// sharded is a store whose parts can go back independently. Each shard gets its own samples.
+// sharded is a store whose parts can lose records independently. Each shard is sampled separately.
 type sharded interface {
-	// Shard returns the part that has a record. There are at most a few dozen.
+	// Shard returns the part of the store that has a record. A store has at most a few dozen shards.
 	Shard(coord.IdempotentRequest) int
 }
 
-// Detector is an idempotency store that watches the store which it wraps. It is safe for
-// concurrent use.
+// Detector wraps an idempotency store and notices lost records. A Detector is safe for concurrent use.
 type Detector struct {
 	coord.Idempotency
 	opts    Options
@@ -53,7 +52,7 @@ type Detector struct {
 	running sync.WaitGroup
 }
 
-// Watch starts a Detector. Closing it closes the store.
+// Watch starts a Detector. Closing the Detector closes the store.
 func Watch(opts Options) *Detector {
 	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
 	if opts.Wall == nil {
@@ -74,7 +73,8 @@ func (d *Detector) Losses() uint64 { return d.losses.Load() }
 
 // AssignVersion implements coord.Idempotency.
 func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
-	// The store's clock may be faster. It is a wall clock, which continues while a machine sleeps.
+	// A tenth of the TTL allows for a faster clock at the store. Round drops the monotonic reading, which stops
+	// while a machine sleeps.
 	until := d.opts.Wall().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
 	record, err := d.Idempotency.AssignVersion(ctx, key, attempt, version, response)
 	if s := (sample{key: key, attempt: attempt, confirmed: time.Now(), until: until}); err == nil && s.matches(&record) {
@@ -89,8 +89,7 @@ func (d *Detector) Complete(ctx context.Context, key coord.IdempotentRequest, ve
 	return d.Idempotency.Complete(ctx, key, version, level)
 }
 
-// Close implements coord.Idempotency. It saves the newest samples, so the metadata store must
-// still be open.
+// Close implements coord.Idempotency. Close saves the newest samples, so the metadata store must still be open.
 func (d *Detector) Close() error {
 	d.stop()
 	d.running.Wait()
@@ -125,14 +124,14 @@ func (d *Detector) check(ctx context.Context) bool {
 	return true
 }
 
-// checkShard looks up the samples of a shard, oldest first, and returns those that are lost.
+// checkShard looks up the samples of a shard, oldest first, and returns the lost samples.
 func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sample) {
 	var found *sample
 	for _, s := range samples {
 		record, err := d.lookUp(ctx, s.key)
 		switch {
 		case err != nil && !errors.Is(err, idempotency.ErrOlderCopy):
-			return lost // the health check reports a store that does not respond
+			return lost // The health check reports an unresponsive store.
 		case s.matches(&record):
 			if found != nil {
 				d.samples.remove(*found)
@@ -148,7 +147,7 @@ func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sam
 	return lost
 }
 
-// lookUp returns a record without changing it: no record is reserved by the zero attempt.
+// lookUp reads a record. AssignVersion changes nothing here, because the zero attempt never has a reservation.
 func (d *Detector) lookUp(ctx context.Context, key coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// slotLength is the time for which one record of each shard is a sample.
+	// Each shard gets one sample per slotLength.
 	slotLength = 100 * time.Millisecond
-	// pendingFor is how long a record may take from its assignment to its completion.
+	// pendingFor is how long an assigned record may wait for completion and still become a sample.
 	pendingFor = time.Minute
 	// maxPending and maxSamples bound the memory. Further records do not become samples.
 	maxPending = 1 << 14
@@ -25,7 +25,7 @@ type sample struct {
 	key       coord.IdempotentRequest
 	attempt   coord.AttemptID
 	confirmed time.Time
-	until     time.Time // the record does not expire before
+	until     time.Time // The record is certain not to expire before until.
 }
 
 func (s *sample) matches(r *coord.IdempotencyRecord) bool {
@@ -46,12 +46,12 @@ type slot struct {
 	number int64
 }
 
-// samples selects the records to look up. It is safe for concurrent use.
+// samples selects the records to look up. The methods are safe for concurrent use.
 type samples struct {
 	shard func(coord.IdempotentRequest) int
 
 	mu      sync.Mutex
-	pending map[assignment]sample // assigned, and not completed yet
+	pending map[assignment]sample // pending has the records that are assigned but not completed.
 	last    map[slot]sample
 }
 
@@ -85,7 +85,7 @@ func (all *samples) completed(key coord.IdempotentRequest, version *coord.Head) 
 	}
 }
 
-// add makes s a sample, unless its slot has a later one.
+// add makes s the sample of the time slot in which s was confirmed, unless the slot has a later sample.
 func (all *samples) add(s sample) {
 	at := all.slotOf(s)
 	all.mu.Lock()
@@ -95,7 +95,7 @@ func (all *samples) add(s sample) {
 	}
 }
 
-// remove does nothing if a later sample has replaced s.
+// remove forgets the sample s, unless a later sample has replaced s.
 func (all *samples) remove(s sample) {
 	at := all.slotOf(s)
 	all.mu.Lock()

@@ -13,14 +13,14 @@ import (
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 )
 
-// readers bounds the connections that read at the same time. SQLite allows one
-// writer: with one connection for writes, those of this process wait in order.
+// readers bounds the connections that read at the same time. Writes share a single connection and so wait in
+// order, because SQLite allows only one writer.
 const readers = 4
 
 // database implements sqlstore.DB.
 type database struct{ read, write *sql.DB }
 
-// connect makes a pool of at most size connections; it opens none yet.
+// connect makes a pool of at most size connections, which connects on first use.
 func connect(path string, busy time.Duration, size int, option, value string) (*sql.DB, error) {
 	query := url.Values{
 		"_busy_timeout": {strconv.FormatInt(max(busy.Milliseconds(), 1), 10)},
@@ -44,8 +44,7 @@ func (d *database) Read(ctx context.Context, f func(sqlstore.Tx) error) error {
 	return transact(ctx, d.read, f)
 }
 
-// Update implements sqlstore.DB. The transaction holds the file's write lock from
-// its start.
+// Update implements sqlstore.DB. The transaction holds the file's write lock from the start.
 func (d *database) Update(ctx context.Context, f func(sqlstore.Tx) error) error {
 	return transact(ctx, d.write, f)
 }
@@ -59,13 +58,13 @@ func transact(ctx context.Context, db *sql.DB, f func(sqlstore.Tx) error) error 
 		return run(ctx, tx, statement, lists, row)
 	})
 	if err != nil {
-		_ = tx.Rollback() // if it fails, the connection is closed
+		_ = tx.Rollback() // A failed rollback closes the connection.
 		return err
 	}
 	return tx.Commit()
 }
 
-// run is sqlstore.Tx in a transaction.
+// run implements sqlstore.Tx on a transaction of database/sql.
 func run(ctx context.Context, tx *sql.Tx, statement string, lists [][]any, row func(int, sqlstore.Row) error) error {
 	prepared, err := tx.PrepareContext(ctx, statement)
 	if err != nil {

@@ -24,10 +24,9 @@ const lockPoll = 25 * time.Millisecond
 // errLocked means that another process held the lock until the context ended.
 var errLocked = errors.New("locked by another process")
 
-// lockFile takes the operating system's lock on a file, which it creates if
-// needed. Unlock or the end of the process releases the lock. The file is never
-// removed, because another process may be about to lock it. The error is errLocked
-// if another process held the lock until ctx ended.
+// lockFile creates a file if needed and takes the operating system's lock on the file. Unlock or the end of the
+// process releases the lock. The file is never removed, because another process may be about to lock the file.
+// The error is errLocked if another process held the lock until ctx ended.
 func lockFile(ctx context.Context, path string) (*flock.Flock, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -43,7 +42,7 @@ func lockFile(ctx context.Context, path string) (*flock.Flock, error) {
 	}
 }
 
-// holder is the content of a lock file: the process that holds it.
+// holder is the content of a lock file, and describes the process that holds the lock.
 type holder struct {
 	NodeID string    `json:"node_id"`
 	PID    int       `json:"pid"`
@@ -80,8 +79,7 @@ func (s *Store) AcquireIdentity(ctx context.Context, nodeID string) (coord.Ident
 	}, nil
 }
 
-// lockFreeID locks the lowest node id that no process holds. Processes that look
-// at the same time get different ids.
+// lockFreeID locks the lowest node id that no process holds. Concurrent processes get different ids.
 func (s *Store) lockFreeID(ctx context.Context) (nodeID string, lock *flock.Flock, err error) {
 	for n := 1; ; n++ {
 		if err := ctx.Err(); err != nil {
@@ -97,15 +95,14 @@ func (s *Store) lockFreeID(ctx context.Context) (nodeID string, lock *flock.Floc
 
 func numberedID(n int) string { return fmt.Sprintf("coordinator-%d", n) }
 
-// identityPath returns the lock file of a node id. Its name has a hash, because an
-// id may hold any character and be longer than a file name.
+// identityPath returns the lock file of a node id. The file name has a hash of the id, because an id may contain
+// any character and be longer than a file name.
 func (s *Store) identityPath(nodeID string) string {
 	sum := sha256.Sum256([]byte(nodeID))
 	return fmt.Sprintf("%s.node-%x.lock", s.path, sum[:16])
 }
 
-// countIncarnation writes this process into the lock file of a node id and counts
-// the id's incarnation up.
+// countIncarnation records this process in the lock file of a node id, and increments the id's incarnation.
 func (s *Store) countIncarnation(ctx context.Context, nodeID string) (incarnation uint64, err error) {
 	host, err := os.Hostname()
 	if err != nil {
@@ -129,8 +126,7 @@ func (s *Store) countIncarnation(ctx context.Context, nodeID string) (incarnatio
 	return incarnation, err
 }
 
-// overwrite replaces the content of a file. It truncates after it has written, so
-// that the file is never empty, even if the process ends in between.
+// overwrite replaces the content of a file. Truncating after the write keeps a crash from leaving an empty file.
 func overwrite(path string, text []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {

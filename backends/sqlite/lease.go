@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// Leases are in a file of their own next to the database. Their owners renew them
-// every second or so, and the database would sync each renewal to disk. Leases
-// need not survive a power cut, because it ends their owners too.
+// Leases are kept in a separate file next to the database, because the database would sync each of the frequent
+// renewals to disk. Leases need not survive a power cut, which ends the holders too.
 
 // lease says who owns something, and until when by the wall clock.
 type lease struct {
@@ -45,7 +44,7 @@ func (s *Store) ReleaseLease(ctx context.Context, name, holder string) error {
 	})
 }
 
-// updateLeases changes the file of leases while no other process does.
+// updateLeases changes the file of leases under a lock that excludes other processes.
 func (s *Store) updateLeases(ctx context.Context, doing string, change func(leases map[string]lease, now time.Time)) error {
 	if s.closed.Load() {
 		return failed(ctx, doing, errors.New("the store is closed"))

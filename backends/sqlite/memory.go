@@ -14,8 +14,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Memory is metadata and hints in an SQLite database without a file. It serves one coordinator,
-// which therefore gets every node id and every lease. It is safe for concurrent use.
+// Memory keeps metadata and hints in an SQLite database without a file. Memory serves one coordinator, which
+// therefore gets every node id and every lease. Memory is safe for concurrent use.
 type Memory struct {
 	*sqlstore.Store
 	db           *sql.DB
@@ -24,14 +24,14 @@ type Memory struct {
 
 var _ coord.Metadata = (*Memory)(nil)
 
-// OpenMemory returns an empty store. Its content ends with Close.
+// OpenMemory returns an empty store, whose content is lost at Close.
 func OpenMemory(ctx context.Context) (*Memory, error) {
 	connector, err := sqlite.NewConnector("file::memory:?_foreign_keys=on")
 	if err != nil {
 		return nil, fmt.Errorf("open metadata in memory: %w", err)
 	}
 	db := sql.OpenDB(connector)
-	db.SetMaxOpenConns(1) // each connection has a database of its own
+	db.SetMaxOpenConns(1) // Every further connection would get a separate database.
 	schema := newSchema()
 	if err := (connection{db}).Update(ctx, schema.Open); err != nil {
 		return nil, fmt.Errorf("open metadata in memory: %w", errors.Join(err, db.Close()))
@@ -39,8 +39,8 @@ func OpenMemory(ctx context.Context) (*Memory, error) {
 	return &Memory{Store: sqlstore.New(connection{db}, dialect(schema), 0, 0), db: db}, nil
 }
 
-// connection implements sqlstore.DB. It does not interrupt transactions, because that
-// closes the connection, and the database with it.
+// connection implements sqlstore.DB without interrupting transactions. An interruption would close the
+// connection, and so discard the database.
 type connection struct{ db *sql.DB }
 
 func (c connection) Read(ctx context.Context, f func(sqlstore.Tx) error) error {

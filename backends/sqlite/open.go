@@ -1,6 +1,5 @@
-// Package sqlite keeps metadata and hints in one SQLite file, which any number of
-// coordinator processes on one machine may share. The file must be on a local
-// disk: neither SQLite's locks nor those of node ids work on network file systems.
+// Package sqlite keeps metadata and hints in one SQLite file, which any number of coordinator processes on one
+// machine may share. The file must be on a local disk, because file locks do not work on network file systems.
 package sqlite
 
 import (
@@ -19,30 +18,27 @@ import (
 
 const defaultBusyTimeout = 5 * time.Second
 
-// Options say where the metadata is and how it is used.
+// Options configure a Store.
 type Options struct {
-	// Path names the database file. Open creates the file and missing
-	// directories.
+	// Path names the database file. Open creates the file and missing directories.
 	Path string
-	// BusyTimeout is how long a call waits while other processes write, if its
-	// context does not end before. Default 5 seconds.
+	// BusyTimeout is how long a call waits at most while other processes write. The default is 5 seconds.
 	BusyTimeout time.Duration
 	// MaxHints and MaxHintBytes bound the hints of all nodes together, in number
 	// and as counted by coord.Hint.Size. Processes that share the file should
-	// have the same bounds. Default 1,000,000 and 1 GiB.
+	// have the same bounds. The defaults are 1,000,000 and 1 GiB.
 	MaxHints     int64
 	MaxHintBytes int64
 
-	later []sqlstore.Migration // for tests
+	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
 
-// Store is metadata and hints in an SQLite file. Except for leases, a change is
-// synced to disk before the call that made it returns. Store is safe for
-// concurrent use.
+// Store keeps metadata and hints in an SQLite file. Except for leases, a change is synced to disk before the call
+// returns. Store is safe for concurrent use.
 type Store struct {
 	*sqlstore.Store
 	db     *database
-	path   string // absolute, without symbolic links
+	path   string // path is absolute and has no symbolic links.
 	closed atomic.Bool
 }
 
@@ -60,10 +56,9 @@ func dialect(schema sqlstore.Schema) sqlstore.Dialect {
 	}
 }
 
-// Open opens the metadata file and creates it if it does not exist. If several
-// processes do so at once, each waits for the others until its ctx ends. The
-// error wraps coord.ErrMetadataUnavailable if another attempt may succeed. It does
-// not if the path leads to something else or to the metadata of a newer release.
+// Open opens or creates the metadata file. Processes that open the file at the same time wait for each other until
+// ctx ends. The error wraps coord.ErrMetadataUnavailable if another attempt may succeed. A file of another kind and
+// metadata of a newer release are permanent errors.
 func Open(ctx context.Context, opts Options) (*Store, error) {
 	if opts.Path == "" {
 		return nil, errors.New("open metadata: the path of the SQLite file is empty")
@@ -101,9 +96,8 @@ func open(ctx context.Context, opts Options) (*Store, error) {
 	return s, nil
 }
 
-// locate creates the directory of a database and returns the path of the file
-// without symbolic links, so that all processes use the same lock files next to
-// it, whichever name they have for it.
+// locate creates the directory of a database and returns the file's path without symbolic links, so that all
+// processes use the same lock files, whichever name a process has for the database.
 func locate(path string) (string, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -123,8 +117,7 @@ func locate(path string) (string, error) {
 	if path, err = filepath.EvalSymlinks(path); err != nil {
 		return "", err
 	}
-	// The file is not opened here: closing it would release the locks that
-	// another Store of this process holds on it.
+	// The file is not opened here: closing any descriptor would release the locks of another Store in this process.
 	switch info, err := os.Stat(path); {
 	case err != nil:
 		return "", err
@@ -136,8 +129,8 @@ func locate(path string) (string, error) {
 	return path, nil
 }
 
-// makeDir makes a directory and its missing parents, and syncs their entries.
-// Without that, a power cut could remove a database whose own writes were synced.
+// makeDir makes a directory and all missing parents, and syncs the new directory entries. Without the sync,
+// a power cut could remove a database whose own writes were synced.
 func makeDir(dir string) error {
 	switch info, err := os.Stat(dir); {
 	case err == nil && info.IsDir():
@@ -161,9 +154,8 @@ func makeDir(dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// setUp checks what the file is and creates or migrates its tables. One process
-// does so at a time: if two switch a file to a write-ahead log at once, SQLite
-// fails instead of waiting.
+// setUp checks that the file is PairDB metadata, and creates or migrates the tables. A lock admits one process at a
+// time, because SQLite fails instead of waiting if two processes switch a file to a write-ahead log at once.
 func (s *Store) setUp(ctx context.Context, schema sqlstore.Schema) (err error) {
 	path := s.path + ".setup.lock"
 	lock, err := lockFile(ctx, path)
@@ -191,8 +183,8 @@ func (s *Store) setUp(ctx context.Context, schema sqlstore.Schema) (err error) {
 	return failed(ctx, "set up tables", s.db.Update(ctx, schema.Open))
 }
 
-// Close rejects new calls and lets those in flight finish. Node ids stay held
-// until they are released or the process ends.
+// Close rejects new calls and lets the calls in flight finish. Node ids stay held until Identity.Release is called
+// or the process ends.
 func (s *Store) Close() error {
 	s.closed.Store(true)
 	if err := errors.Join(s.db.read.Close(), s.db.write.Close()); err != nil {

@@ -13,8 +13,8 @@ import (
 //go:embed migrations/1_tables.sql
 var tables string
 
-// applicationID marks a file as PairDB metadata. The first migration sets it.
-const applicationID = 0x50524442 // "PRDB"
+// applicationID marks a file as PairDB metadata. The first migration stores the id, whose bytes spell "PRDB".
+const applicationID = 0x50524442
 
 // newSchema returns the schema of this build. Tests add later migrations.
 func newSchema(later ...sqlstore.Migration) sqlstore.Schema {

@@ -1,4 +1,4 @@
-// Package acceptor makes the decisions of a storage node in its role as a Paxos acceptor
+// Package acceptor makes the decisions of a storage node as a Paxos acceptor
 // (Lamport, "Paxos Made Simple", 2001). The package does no I/O, so real and simulated nodes share the code.
 //
 // Promises.Prepare is phase 1, and Admit followed by Promises.Accept is phase 2. The invariant: after a node has

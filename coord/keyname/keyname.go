@@ -52,7 +52,7 @@ func Parse(stored string) (db int, key string, ok bool) {
 		key = stored[len(databaseMark)+1:]
 	}
 	if plain, escaped, found := strings.Cut(key, escapeMark); found {
-		rest, _ := url.PathUnescape(escaped) // After an error, the comparison below fails.
+		rest, _ := url.PathUnescape(escaped) // An error makes the comparison below fail.
 		key = plain + rest
 	}
 	return db, key, Stored(db, key) == stored

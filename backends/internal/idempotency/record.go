@@ -1,5 +1,4 @@
-// Package idempotency is shared by the stores of idempotency records. It
-// identifies, checks and encodes records.
+// Package idempotency identifies, checks and encodes idempotency records for all stores.
 package idempotency
 
 import (
@@ -13,26 +12,25 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
-// ErrOlderCopy means that a store rejects calls because it knows that it has gone back.
+// ErrOlderCopy means that a store rejects calls because the store's data is known to be an older copy.
 var ErrOlderCopy = errors.New("an older copy")
 
-// HashBytes is the length of a Hash: too long for two keys with the same hash to be
-// found, and short, because stores keep it for every record.
+// HashBytes is the length of a Hash: long enough to resist collisions, and short because every record has a Hash.
 const HashBytes = 20
 
-// Hash identifies the record of a key. Tenants and keys cannot be read from it.
+// Hash identifies the record of a request, without revealing the tenant or the key.
 func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 	b := make([]byte, 0, 128)
 	for _, part := range [...]string{k.Tenant, k.Key, k.IdempotencyKey} {
-		b = binary.AppendUvarint(b, uint64(len(part))) // so that no two keys have the same bytes
+		b = binary.AppendUvarint(b, uint64(len(part))) // The lengths make the encoding unambiguous.
 		b = append(b, part...)
 	}
 	sum := sha256.Sum256(b)
 	return [HashBytes]byte(sum[:])
 }
 
-// EncodeAssigned returns the binary form of a version to assign to a record, followed by its
-// response. It fails with coord.ErrInvalidRequest if DecodeAssigned would not accept that.
+// EncodeAssigned returns the binary form of a version to assign to a record, followed by the response.
+// Input that DecodeAssigned would not accept fails with coord.ErrInvalidRequest.
 func EncodeAssigned(version *coord.Head, response []byte) ([]byte, error) {
 	if len(response) > coord.MaxResponseBytes {
 		return nil, fmt.Errorf("assign version in idempotency record: %w: response has %d bytes, want at most %d", coord.ErrInvalidRequest, len(response), coord.MaxResponseBytes)
@@ -62,8 +60,7 @@ func DecodeAssigned(c *coord.IdempotencyRecord, b []byte) error {
 	return nil
 }
 
-// CheckLevel fails with coord.ErrInvalidRequest if a record cannot be completed at a
-// level.
+// CheckLevel fails with coord.ErrInvalidRequest unless level is One, Quorum or All.
 func CheckLevel(level coord.Level) error {
 	if level == coord.LevelDefault || level > coord.All {
 		return fmt.Errorf("complete idempotency record: %w: level %d", coord.ErrInvalidRequest, level)
@@ -71,7 +68,7 @@ func CheckLevel(level coord.Level) error {
 	return nil
 }
 
-// The binary form of a record:
+// A record has the following binary form:
 //
 //	format (1 byte, 1) | stage | fingerprint (16) | attempt (16) |
 //	from StageAssigned on: head | response
@@ -80,8 +77,8 @@ const (
 	fixed  = 2 + 16 + 16
 )
 
-// The stage of a record only increases: reserved, assigned, then StageAssigned + level
-// for the highest level at which it was completed.
+// The stage of a record only increases: StageReserved, StageAssigned, and then StageAssigned plus the highest
+// consistency level at which the request was completed.
 const (
 	StageReserved = 1
 	StageAssigned = 2
@@ -103,7 +100,7 @@ func Append(dst []byte, c *coord.IdempotencyRecord) []byte {
 	return dst
 }
 
-// Decode decodes the binary form of a record. It fails with coord.ErrCorrupt.
+// Decode decodes the binary form of a record. Every error wraps coord.ErrCorrupt.
 func Decode(b []byte) (coord.IdempotencyRecord, error) {
 	corrupt := func(reason string, value int) (coord.IdempotencyRecord, error) {
 		return coord.IdempotencyRecord{}, fmt.Errorf("decode idempotency record: %w: %s %d", coord.ErrCorrupt, reason, value)

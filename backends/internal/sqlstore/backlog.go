@@ -8,8 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// backlog is the hint backlog of a node: the number and size of its hints, and a bitmap of its
-// dirty ranges, whose hints were lost.
+// backlog is the number and size of a node's hints, and a bitmap of the dirty ranges, whose hints were lost.
 type backlog struct {
 	hints, size int64
 	ranges      [1 << coord.RangeBits / 8]byte
@@ -53,7 +52,7 @@ func (l backlogTable) total() (hints, size int64) {
 }
 
 // updateBacklogs calls f in a transaction and stores what f changes in the backlogs.
-// Such transactions run one after the other, those of all coordinators included.
+// Such transactions run one after the other, even across coordinators.
 func (s *Store) updateBacklogs(ctx context.Context, doing string, f func(Tx, backlogTable) error) error {
 	return s.update(ctx, doing, func(tx Tx) error {
 		if s.dialect.LockHints != "" {

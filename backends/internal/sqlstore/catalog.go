@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// tenantRecords selects the records of tenants and of deletions from an id on. It is one
-// statement, so that it cannot miss a tenant that is deleted meanwhile.
+// tenantRecords selects up to $2 records of existing and deleted tenants, from the id $1 on. A single statement
+// cannot miss a tenant that is deleted concurrently.
 const tenantRecords = `SELECT * FROM (
 		SELECT id, coalesce(generation, 0), replication_factor, since, created_at, updated_at,
 			operations_per_second, bytes_per_second, concurrency, stored_bytes
@@ -53,8 +53,8 @@ func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
 	})
 }
 
-// maxRestoredDeletions limits how many keyspaces of one id are purged again. The keys of
-// older ones are still dropped by the cleanup after a topology change.
+// maxRestoredDeletions limits how many deleted keyspaces of one tenant id a restoration purges again. The cleanup
+// after a topology change still drops the keys of older keyspaces.
 const maxRestoredDeletions = 100
 
 func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord.TenantRecord) error {

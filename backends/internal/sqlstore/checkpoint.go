@@ -12,7 +12,7 @@ func (s *Store) Checkpoint(ctx context.Context, name string) (data []byte, err e
 	err = s.read(ctx, fmt.Sprintf("get checkpoint %q", name), func(tx Tx) error {
 		found, err := tx.Get([]any{&data}, "SELECT data FROM checkpoints WHERE name = $1", name)
 		if found && data == nil {
-			data = []byte{} // nil means that there is no checkpoint
+			data = []byte{} // A nil result would mean that there is no checkpoint.
 		}
 		return err
 	})

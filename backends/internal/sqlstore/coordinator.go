@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Announce implements coord.Metadata. It also removes the records that have ended.
+// Announce implements coord.Metadata, and also removes all expired announcements.
 func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl time.Duration) error {
 	return s.update(ctx, fmt.Sprintf("announce coordinator %q", self.Writer.ID), func(tx Tx) error {
 		if err := tx.Exec(`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends,

@@ -8,9 +8,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Failed returns the error of an attempt to do something; nil if err is nil. A response such as
-// coord.ErrTenantNotFound stays as it is. A statement that the database rejected, an unsupported schema
-// and a record that cannot be read are plain errors. Any other error wraps coord.ErrMetadataUnavailable.
+// Failed classifies the error of a database call, and returns nil for nil. A response such as coord.ErrTenantNotFound
+// is returned unchanged. A rejected statement, an unsupported schema and an unreadable record are permanent errors.
+// Any other error wraps coord.ErrMetadataUnavailable.
 func Failed(ctx context.Context, doing string, err error, rejected func(error) bool) error {
 	switch {
 	case err == nil:
@@ -23,20 +23,19 @@ func Failed(ctx context.Context, doing string, err error, rejected func(error) b
 	return Unavailable(ctx, coord.ErrMetadataUnavailable, doing, err)
 }
 
-// Unavailable returns an error of a kind that says that a store did not respond.
-// It wraps the error of ctx exactly if ctx has ended.
+// Unavailable wraps err in kind, which says that a store did not respond. The result wraps a context error if and
+// only if ctx has ended.
 func Unavailable(ctx context.Context, kind error, doing string, err error) error {
 	switch cause := ctx.Err(); {
 	case cause != nil && !errors.Is(err, cause):
 		err = fmt.Errorf("%w: %w", cause, err)
 	case cause == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)):
-		err = fmt.Errorf("timed out waiting for a response: %v", err) // the deadline was the store's own
+		err = fmt.Errorf("timed out waiting for a response: %v", err) // The store's own timeout has expired.
 	}
 	return fmt.Errorf("%w: %s: %w", kind, doing, err)
 }
 
-// IsResponse reports whether an error is a response to the caller, and no failure
-// of the database.
+// IsResponse reports whether an error is already meant for the caller, rather than a raw failure of the database.
 func IsResponse(err error) bool {
 	for _, known := range []error{
 		coord.ErrTenantNotFound, coord.ErrTenantExists, coord.ErrMigrationConflict, coord.ErrNodeIDTaken, coord.ErrMetadataUnavailable,

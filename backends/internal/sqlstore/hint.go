@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// The integers of SQL are signed. Tokens keep their order in them.
+// fromToken maps a token to a signed SQL integer, preserving the order of tokens.
 func fromToken(t ring.Token) int64 { return int64(uint64(t) ^ 1<<63) }
 func toToken(n int64) ring.Token   { return ring.Token(uint64(n) ^ 1<<63) }
 
@@ -28,7 +28,7 @@ func nanos(t time.Time) int64 {
 
 func fromNanos(n int64) time.Time { return time.Unix(0, n).UTC() }
 
-// hintKey identifies a hint: of each node and key there is at most one.
+// hintKey identifies a hint. The store has at most one hint for each node and key.
 type hintKey struct {
 	node string
 	coord.Position
@@ -42,7 +42,7 @@ const whereKey = " WHERE node = $1 AND token = $2 AND keyspace = $3 AND key = $4
 
 func (k hintKey) args() []any { return []any{k.node, fromToken(k.Token), k.Keyspace, k.Key} }
 
-// storedHint is the version and size of a hint. Without a hint its head does not exist.
+// storedHint is the head and the size of a stored hint. The zero value means that no hint is stored.
 type storedHint struct {
 	head coord.Head
 	size int64
@@ -79,8 +79,8 @@ func decodeHead(b []byte, node, key string) (coord.Head, error) {
 	return head, nil
 }
 
-// maxHintKeyBytes keeps a hint within the 2,704 bytes that PostgreSQL allows for a row of an
-// index. Only escaped keys are longer. Their range is marked dirty, so repair delivers them.
+// maxHintKeyBytes keeps a hint within the 2,704 bytes that PostgreSQL allows for a row of an index. Only escaped
+// keys are longer. The range of such a key is marked dirty instead, so that repair delivers the key.
 const maxHintKeyBytes = 2 << 10
 
 // PutHints implements coord.Hints. If a newer version of a hint is too large for
@@ -129,7 +129,7 @@ func (s *Store) writeHints(tx Tx, coordinator string, hints map[hintKey]*coord.H
 	for k, h := range hints {
 		value := h.Version.Value
 		if value == nil {
-			value = []byte{} // nil would be NULL
+			value = []byte{} // A nil slice would be stored as NULL.
 		}
 		committed := 0
 		if h.Committed {
@@ -147,7 +147,7 @@ func (s *Store) writeHints(tx Tx, coordinator string, hints map[hintKey]*coord.H
 // Hints implements coord.Hints.
 func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBefore time.Time, after *coord.Position, limit int, maxBytes int64) (hints []coord.Hint, err error) {
 	if after == nil {
-		after = &coord.Position{} // before every hint
+		after = &coord.Position{} // The zero position precedes every hint.
 	}
 	const page = ` FROM hints WHERE node = $1 AND (coordinator = $2 OR stored < $3) AND (token, keyspace, key) > ($4, $5, $6)
 		ORDER BY token, keyspace, key LIMIT $7`

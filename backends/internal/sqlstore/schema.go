@@ -12,30 +12,29 @@ var ErrUnsupportedSchema = errors.New("unsupported schema")
 
 // Migration is one change of the tables. A released migration never changes.
 type Migration struct {
-	// ClusterVersion is the cluster version from which on the migration may be applied. Every
-	// build that supports that version must work with the result, also one that does not know
-	// the migration. So a new table keeps the version of the migration before it, and a removed
-	// column needs a new one.
+	// ClusterVersion is the lowest cluster version at which the migration may be applied. Every build that supports
+	// this version must work with the result, even a build that does not know the migration. So adding a table
+	// keeps the version of the previous migration, and removing a column needs a new version.
 	ClusterVersion coord.ClusterVersion
-	// Script has the statements. They run in one transaction, within the timeout of a call.
+	// Script has the statements, which run in one transaction and within the timeout of a call.
 	Script string
 }
 
 // Schema defines the tables of a database. The table pairdb_migrations, which the first
 // migration creates, has a row for each migration that was applied.
 type Schema struct {
-	// Migrations are numbered from 1. Their cluster versions start at 1 and never decrease.
+	// Migrations are numbered from 1. The cluster versions start at 1 and never decrease along the list.
 	Migrations []Migration
 	// Exists is a query that returns a row if the table $1 exists.
 	Exists string
-	// Lock waits for other transactions that migrate. It is nil if transactions never overlap.
+	// Lock waits for other transactions that migrate. Lock is nil if transactions never overlap.
 	Lock func(Tx) error
 	// Run runs a script of several statements.
 	Run func(tx Tx, script string) error
 }
 
-// Open applies the migrations that the cluster version of the stored topology allows. It fails
-// with ErrUnsupportedSchema, and changes nothing, if the tables need a newer build.
+// Open applies the migrations that the cluster version of the stored topology allows. If the tables need a newer
+// build, Open fails with ErrUnsupportedSchema and changes nothing.
 func (s *Schema) Open(tx Tx) error {
 	if err := s.Migrate(tx, 1); err != nil {
 		return err
@@ -47,8 +46,8 @@ func (s *Schema) Open(tx Tx) error {
 	return s.Migrate(tx, coord.ClusterVersionOf(epoch))
 }
 
-// Migrate applies the missing migrations that a cluster version allows. It must precede all
-// other locks of the transaction, because a migration may wait for any of them.
+// Migrate applies the missing migrations that a cluster version allows. The transaction must not hold any lock yet,
+// because a concurrent migration may wait for that lock and deadlock.
 func (s *Schema) Migrate(tx Tx, version coord.ClusterVersion) error {
 	wanted := s.allowed(version)
 	applied, err := s.applied(tx)
@@ -84,8 +83,7 @@ func (s *Schema) allowed(version coord.ClusterVersion) (n int) {
 	return n
 }
 
-// applied returns the number of the last migration that was applied, or 0. It fails if this
-// build cannot work with the tables.
+// applied returns the number of the last applied migration, or 0, and fails if this build cannot use the tables.
 func (s *Schema) applied(tx Tx) (number int, err error) {
 	recorded, err := s.exists(tx, "pairdb_migrations")
 	if err != nil {

@@ -1,6 +1,8 @@
-// Package sqlstore keeps tenants, the topology, checkpoints and hints in an SQL
-// database. Packages postgres and sqlite connect to the database, define its
-// Schema, and add what needs more than SQL: node ids, leases and notifications.
+// Package sqlstore keeps tenants, the topology, checkpoints and hints in an SQL database. Packages postgres and
+// sqlite connect to the database, define the Schema, and add what needs more than SQL: node ids, leases and
+// notifications.
+//
+// The command "go test ./backends/sqlite ./backends/postgres" tests this package.
 package sqlstore
 
 import (
@@ -13,27 +15,25 @@ import (
 
 // DB is a database with the tables of this package.
 type DB interface {
-	// Read calls f, which only reads. It may call f twice.
+	// Read calls f, which must only read. Read may call f more than once.
 	Read(ctx context.Context, f func(Tx) error) error
-	// Update calls f in a transaction, which it commits if f returns nil. Each
-	// statement sees what was committed before it began.
+	// Update calls f in a transaction, and commits if f returns nil. Each statement sees all earlier commits.
 	Update(ctx context.Context, f func(Tx) error) error
 }
 
-// Tx runs a statement once for each list of arguments, which it names $1, $2
-// and so on, all in one round trip. It calls row, unless that is nil, for each
-// row that the statement returns for the list with index i.
+// Tx runs a statement once for each list of arguments, all in one round trip. The statement names the arguments
+// $1, $2 and so on. A non-nil row is called for each result row, with the index i of the list of arguments.
 type Tx func(statement string, lists [][]any, row func(i int, r Row) error) error
 
 // Row is a row of a result.
 type Row interface{ Scan(places ...any) error }
 
-// Exec runs a statement once and ignores its rows.
+// Exec runs a statement once and ignores the result.
 func (tx Tx) Exec(statement string, args ...any) error {
 	return tx(statement, [][]any{args}, nil)
 }
 
-// Get scans the row of a query into places, and reports whether there was one.
+// Get scans the row of a query into places, and reports whether the query returned a row.
 func (tx Tx) Get(places []any, query string, args ...any) (found bool, err error) {
 	err = tx(query, [][]any{args}, func(_ int, r Row) error {
 		found = true
@@ -58,32 +58,31 @@ func scanValue[T any](r Row) (value T, err error) {
 	return value, err
 }
 
-// Dialect is how the SQL of a database differs from that of others.
+// Dialect has the parts of SQL that differ between databases.
 type Dialect struct {
 	Schema    Schema
-	Now       string // an expression for the current time in Unix nanoseconds
-	Greater   string // the function that returns the greater of two numbers
-	ForShare  string // the clause that locks the rows of a query against changes
-	ForUpdate string // the clause that locks the rows of a query for this transaction alone
-	// LockHints is a statement that waits for other transactions which change
-	// hints. It is empty if transactions never overlap.
+	Now       string // Now is an expression for the current time in Unix nanoseconds.
+	Greater   string // Greater is the function that returns the greater of two numbers.
+	ForShare  string // ForShare is the clause that locks the rows of a query against changes.
+	ForUpdate string // ForUpdate is the clause that locks the rows of a query exclusively.
+	// LockHints is a statement that waits for other transactions which change hints. A database whose transactions
+	// never overlap leaves LockHints empty.
 	LockHints string
-	// Rejected reports whether the database would reject every retry of the statement with the
-	// same error.
+	// Rejected reports whether the database would reject every retry of the statement with the same error.
 	Rejected func(error) bool
 }
 
 // seconds is an expression for the current time in Unix seconds.
 func (d *Dialect) seconds() string { return "(" + d.Now + ") / 1000000000" }
 
-// Bounds of hints, unless others are given.
+// The following bounds apply to the hints of all nodes together, unless New gets other bounds.
 const (
 	defaultMaxHints     = 1_000_000
 	defaultMaxHintBytes = 1 << 30
 )
 
-// Store implements those methods of coord.Metadata that need only SQL, and
-// coord.Hints. It is safe for concurrent use.
+// Store implements coord.Hints, and the methods of coord.Metadata that need only SQL. A Store is safe for
+// concurrent use.
 type Store struct {
 	db           DB
 	dialect      Dialect
@@ -96,9 +95,8 @@ type Store struct {
 
 var _ coord.Hints = (*Store)(nil)
 
-// New returns a store that keeps at most maxHints hints, for all nodes together,
-// and at most maxHintBytes of them as counted by coord.Hint.Size. 0 stands for a
-// million hints and 1 GiB.
+// New returns a store that keeps at most maxHints hints of at most maxHintBytes (see coord.Hint.Size), for all nodes
+// together. A bound of 0 takes the default.
 func New(db DB, dialect Dialect, maxHints, maxHintBytes int64) *Store {
 	return &Store{
 		db: db, dialect: dialect,
@@ -106,8 +104,7 @@ func New(db DB, dialect Dialect, maxHints, maxHintBytes int64) *Store {
 	}
 }
 
-// Traffic returns how many transactions have begun, and how many bytes of topologies
-// were read and written.
+// Traffic returns how many transactions have begun, and how many bytes of topologies were read and written.
 func (s *Store) Traffic() (transactions, topologyBytes int64) {
 	return s.transactions.Load(), s.topologyBytes.Load()
 }
@@ -122,7 +119,7 @@ func (s *Store) update(ctx context.Context, doing string, f func(Tx) error) erro
 	return Failed(ctx, doing, s.db.Update(ctx, f), s.dialect.Rejected)
 }
 
-// Ping implements coord.Metadata. It reads from a table.
+// Ping implements coord.Metadata by reading from a table.
 func (s *Store) Ping(ctx context.Context) error {
 	return s.read(ctx, "ping", func(tx Tx) error { return tx.Exec("SELECT epoch FROM topology") })
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// tenantColumns include the epoch of the topology at the same moment.
+// tenantColumns are the columns of a coord.Tenant, including the topology's epoch at the time of the read.
 const tenantColumns = `id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second, concurrency, stored_bytes,
 	keyspace, since, (SELECT epoch FROM topology)`
 
@@ -21,8 +21,7 @@ func scanTenant(r Row) (t coord.Tenant, err error) {
 	return t, err
 }
 
-// oneTenant returns the tenant that a statement returns, and fails with none if
-// there is no such tenant.
+// oneTenant returns the tenant that a statement returns. Without a row, the error wraps the argument none.
 func oneTenant(tx Tx, none error, id, statement string, args ...any) (coord.Tenant, error) {
 	tenants, err := list(tx, scanTenant, statement, args...)
 	if err != nil {
@@ -43,9 +42,8 @@ func (s *Store) Tenant(ctx context.Context, id string) (t coord.Tenant, err erro
 	return t, err
 }
 
-// CreateTenant implements coord.Metadata. Changes of the topology and deletions
-// of tenants wait until it has finished, so that the tenant gets the current
-// epoch and a keyspace that no tenant had before.
+// CreateTenant implements coord.Metadata. Topology changes and deletions of tenants wait for the creation, so that
+// the tenant gets the current epoch and a keyspace that no tenant had before.
 func (s *Store) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (coord.Tenant, error) {
 	var t coord.Tenant
 	err := s.update(ctx, fmt.Sprintf("create tenant %q", id), func(tx Tx) (err error) {
@@ -88,8 +86,8 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 	return t, nil
 }
 
-// touch sets the time of a tenant's last change. It rises by at least some seconds, even if
-// the clock was set back, because it orders the tenant's records.
+// touch returns the SQL assignment that sets a tenant's updated_at to now. The time rises by the given minimum of
+// seconds even if the clock was set back, because updated_at orders the tenant's records.
 func (s *Store) touch(least int) string {
 	return fmt.Sprintf("updated_at = %s(updated_at + %d, %s)", s.dialect.Greater, least, s.dialect.seconds())
 }

@@ -17,7 +17,7 @@ func (s *Store) Topology(ctx context.Context) (coord.Topology, error) {
 // NewerTopology implements coord.Metadata.
 func (s *Store) NewerTopology(ctx context.Context, than uint64) (t coord.Topology, newer bool, err error) {
 	if than > math.MaxInt64 {
-		return t, false, nil // no version is greater
+		return t, false, nil // No stored version can be greater.
 	}
 	err = s.read(ctx, "read topology", func(tx Tx) (err error) {
 		var version, epoch uint64
@@ -39,8 +39,7 @@ func (s *Store) NewerTopology(ctx context.Context, than uint64) (t coord.Topolog
 	return t, newer, nil
 }
 
-// SetTopology implements coord.Metadata. No tenant is created or deleted while
-// it checks and takes the step.
+// SetTopology implements coord.Metadata. No tenant is created or deleted during the step.
 func (s *Store) SetTopology(ctx context.Context, step coord.TopologyStep) error {
 	doing := fmt.Sprintf("set topology of version %d", step.Next.Version)
 	return s.replaceTopology(ctx, doing, step.Next.Version-1, &step.Next, func(tx Tx) error {
@@ -57,8 +56,8 @@ func (s *Store) SetTopology(ctx context.Context, step coord.TopologyStep) error 
 	})
 }
 
-// replaceTopology replaces the topology of a version, in one transaction with other changes
-// and with the schema migrations that its cluster version allows.
+// replaceTopology replaces the topology if the stored topology has the given version. The same transaction runs the
+// function in the last argument, and the schema migrations that the new cluster version allows.
 func (s *Store) replaceTopology(ctx context.Context, doing string, version uint64, next *coord.Topology, others func(Tx) error) error {
 	document, err := next.Encode()
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package schematest tests the schema migrations of a database, with builds that have more
-// migrations than this one.
+// Package schematest tests the schema migrations of a database, by simulating builds with additional migrations.
+//
+// The command "go test ./backends/sqlite ./backends/postgres" tests this package.
 package schematest
 
 import (
@@ -21,7 +22,7 @@ const (
 	next    = current + 1
 )
 
-// addition is a migration with which this build can work. It fails if it runs twice.
+// addition is a migration that keeps the tables usable for this build. Running the migration twice fails.
 func addition() sqlstore.Migration {
 	return sqlstore.Migration{ClusterVersion: current, Script: `
 		ALTER TABLE tenants ADD COLUMN owner TEXT NOT NULL DEFAULT 'nobody';
@@ -39,7 +40,7 @@ const (
 	renamed = "SELECT author FROM hints"
 )
 
-// Run runs the tests, each on an empty database that it gets from database.
+// Run runs the tests. Each test calls database to get an empty database.
 func Run(t *testing.T, database func(*testing.T) Build) {
 	for name, test := range map[string]func(fixture){
 		"a build can go back until the cluster version rises": rollback,
