@@ -14,8 +14,8 @@ func (c *Coordinator) Write(ctx context.Context, req coord.WriteRequest) (coord.
 }
 
 // StartWrite starts a write and returns at once.
-func (c *Coordinator) StartWrite(req coord.WriteRequest, w coord.Waiter) {
-	c.kv.StartWrite(req, w)
+func (c *Coordinator) StartWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
+	c.kv.StartWrite(ctx, req, w)
 }
 
 // Read returns the value of a key, or ErrKeyNotFound.
@@ -24,8 +24,8 @@ func (c *Coordinator) Read(ctx context.Context, req coord.ReadRequest) (coord.Re
 }
 
 // StartRead starts a read and returns at once.
-func (c *Coordinator) StartRead(req coord.ReadRequest, w coord.Waiter) {
-	c.txns.StartRead(req, w)
+func (c *Coordinator) StartRead(ctx context.Context, req coord.ReadRequest, w coord.Waiter) {
+	c.txns.StartRead(ctx, req, w)
 }
 
 // Update changes a key depending on its value. Every error is a *coord.WriteError with the
@@ -36,8 +36,8 @@ func (c *Coordinator) Update(ctx context.Context, req coord.UpdateRequest) (coor
 
 // StartUpdate starts a conditional operation and returns at once. The callback must not block, and
 // may be called before StartUpdate has returned.
-func (c *Coordinator) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	c.txns.StartUpdate(req, callback)
+func (c *Coordinator) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	c.txns.StartUpdate(ctx, req, callback)
 }
 
 // Transact reads and changes several keys at one moment. Every error is a *coord.WriteError with the

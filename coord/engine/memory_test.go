@@ -180,9 +180,9 @@ func TestEachWaiterIsNotifiedOnce(t *testing.T) {
 				w := newWaiter()
 				due := time.Now().Add(time.Duration(random.IntN(60)) * time.Microsecond)
 				if random.IntN(2) == 0 {
-					e.StartWrite(coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due}, w)
+					e.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due}, w)
 				} else {
-					e.StartRead(coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
+					e.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
 				}
 				if err := w.wait(t); err != nil && !errors.Is(err, coord.ErrDeadlineExceeded) {
 					t.Errorf("got %v", err)
@@ -206,13 +206,13 @@ func TestAllocationBudgetOfStartedOperations(t *testing.T) {
 	w := newWaiter()
 	value, due := []byte("value"), time.Now().Add(time.Hour)
 	writes := testing.AllocsPerRun(2000, func() {
-		e.StartWrite(coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due}, w)
+		e.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due}, w)
 		if <-w.notified; w.err != nil {
 			t.Fatal(w.err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		e.StartRead(coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
+		e.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
 		if <-w.notified; w.err != nil {
 			t.Fatal(w.err)
 		}

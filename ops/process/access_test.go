@@ -120,16 +120,16 @@ func (e *countingEngine) Write(context.Context, coord.WriteRequest) (coord.Write
 func (e *countingEngine) Read(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 	return coord.ReadResult{}, e.note()
 }
-func (e *countingEngine) StartWrite(_ coord.WriteRequest, w coord.Waiter) {
+func (e *countingEngine) StartWrite(ctx context.Context, _ coord.WriteRequest, w coord.Waiter) {
 	w.Written(coord.WriteResult{}, e.note())
 }
-func (e *countingEngine) StartRead(_ coord.ReadRequest, w coord.Waiter) {
+func (e *countingEngine) StartRead(ctx context.Context, _ coord.ReadRequest, w coord.Waiter) {
 	w.Found(coord.ReadResult{}, e.note())
 }
 func (e *countingEngine) Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error) {
 	return coord.UpdateResult{}, e.note()
 }
-func (e *countingEngine) StartUpdate(_ coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
+func (e *countingEngine) StartUpdate(ctx context.Context, _ coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
 	tell(coord.UpdateResult{}, e.note())
 }
 func (e *countingEngine) Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error) {

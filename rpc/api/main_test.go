@@ -73,16 +73,16 @@ func (s *script) Read(ctx context.Context, r coord.ReadRequest) (coord.ReadResul
 func (s *script) Explain(_ context.Context, tenant, key string, level coord.Level) (coord.Explanation, error) {
 	return s.explain(tenant, key, level)
 }
-func (s *script) StartWrite(r coord.WriteRequest, w coord.Waiter) {
+func (s *script) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
 	go func() {
-		ctx, cancel := context.WithDeadline(context.Background(), r.Deadline)
+		ctx, cancel := context.WithDeadline(ctx, r.Deadline)
 		defer cancel()
 		w.Written(s.write(ctx, r))
 	}()
 }
-func (s *script) StartRead(r coord.ReadRequest, w coord.Waiter) {
+func (s *script) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	go func() {
-		ctx, cancel := context.WithDeadline(context.Background(), r.Deadline)
+		ctx, cancel := context.WithDeadline(ctx, r.Deadline)
 		defer cancel()
 		w.Found(s.read(ctx, r))
 	}()
@@ -90,7 +90,7 @@ func (s *script) StartRead(r coord.ReadRequest, w coord.Waiter) {
 func (s *script) Update(_ context.Context, r coord.UpdateRequest) (coord.UpdateResult, error) {
 	return s.update(r)
 }
-func (s *script) StartUpdate(r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+func (s *script) StartUpdate(ctx context.Context, r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	go func() { callback(s.update(r)) }()
 }
 func (s *script) Transact(_ context.Context, r coord.TransactionRequest) (coord.TransactionResult, error) {

@@ -51,12 +51,12 @@ func (e *instant) Read(context.Context, coord.ReadRequest) (coord.ReadResult, er
 	return coord.ReadResult{Clock: instantClock, Value: e.value, UpdatedAt: time.UnixMilli(1)}, nil
 }
 
-func (e *instant) StartWrite(r coord.WriteRequest, w coord.Waiter) {
-	w.Written(e.Write(context.Background(), r))
+func (e *instant) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
+	w.Written(e.Write(ctx, r))
 }
 
-func (e *instant) StartRead(r coord.ReadRequest, w coord.Waiter) {
-	w.Found(e.Read(context.Background(), r))
+func (e *instant) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
+	w.Found(e.Read(ctx, r))
 }
 
 // held is an engine whose reads wait until the test answers them.
@@ -66,7 +66,7 @@ type held struct {
 	waiting map[string]coord.Waiter // by key
 }
 
-func (h *held) StartRead(r coord.ReadRequest, w coord.Waiter) {
+func (h *held) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.waiting == nil {
@@ -693,7 +693,9 @@ type heldAll struct {
 	waiting []coord.Waiter
 }
 
-func (h *heldAll) StartRead(_ coord.ReadRequest, w coord.Waiter) { h.waiting = append(h.waiting, w) }
+func (h *heldAll) StartRead(ctx context.Context, _ coord.ReadRequest, w coord.Waiter) {
+	h.waiting = append(h.waiting, w)
+}
 
 func TestPipelinedOperationsAreObserved(t *testing.T) {
 	var mu sync.Mutex
@@ -814,17 +816,17 @@ type recorder struct {
 	copies []coord.WriteRequest
 }
 
-func (r *recorder) StartWrite(q coord.WriteRequest, w coord.Waiter) {
+func (r *recorder) StartWrite(ctx context.Context, q coord.WriteRequest, w coord.Waiter) {
 	r.writes = append(r.writes, q)
 	q.Tenant, q.Key, q.IdempotencyKey = strings.Clone(q.Tenant), strings.Clone(q.Key), strings.Clone(q.IdempotencyKey)
 	q.Value = slices.Clone(q.Value)
 	r.copies = append(r.copies, q)
-	r.instant.StartWrite(q, w)
+	r.instant.StartWrite(ctx, q, w)
 }
 
-func (r *recorder) StartRead(q coord.ReadRequest, w coord.Waiter) {
+func (r *recorder) StartRead(ctx context.Context, q coord.ReadRequest, w coord.Waiter) {
 	r.reads = append(r.reads, q)
-	r.instant.StartRead(q, w)
+	r.instant.StartRead(ctx, q, w)
 }
 
 // oneMessage is a stream with one message. Its buffer is overwritten when the receiver

@@ -10,20 +10,18 @@ import (
 // Engine executes requests that a Gate has checked and admitted. Its errors
 // wrap the sentinel errors of package coord; Write fails with a *coord.WriteError.
 type Engine interface {
-	// Write writes a value. If Delete is set, it deletes the key.
-	Write(context.Context, coord.WriteRequest) (coord.WriteResult, error)
 	// Read fails with coord.ErrKeyNotFound if the key is absent.
 	Read(context.Context, coord.ReadRequest) (coord.ReadResult, error)
 	// StartWrite and StartRead return at once. They pass the response to the
 	// waiter exactly once, by the request's deadline at the latest.
-	StartWrite(coord.WriteRequest, coord.Waiter)
-	StartRead(coord.ReadRequest, coord.Waiter)
+	StartWrite(context.Context, coord.WriteRequest, coord.Waiter)
+	StartRead(context.Context, coord.ReadRequest, coord.Waiter)
 	// Update executes a conditional operation. It returns once the change, or the
 	// value that did not permit one, is committed. Every error is a *coord.WriteError.
 	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
 	// StartUpdate returns at once. It passes the response to callback exactly once, by the
 	// request's deadline at the latest.
-	StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error))
+	StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error))
 	// Transact runs a transaction. Every error is a *coord.WriteError.
 	Transact(context.Context, coord.TransactionRequest) (coord.TransactionResult, error)
 	// LockOf returns the lock of a key, or nil.

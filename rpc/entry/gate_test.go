@@ -24,7 +24,7 @@ type instant struct {
 
 func (e *instant) KnownTenant(string) (coord.Tenant, bool) { return coord.Tenant{}, false }
 
-func (e *instant) StartRead(_ coord.ReadRequest, w coord.Waiter) {
+func (e *instant) StartRead(ctx context.Context, _ coord.ReadRequest, w coord.Waiter) {
 	w.Found(coord.ReadResult{Value: e.value}, e.err)
 }
 

@@ -55,10 +55,15 @@ func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err e
 	if err := caller.May(tenant); err != nil {
 		return err
 	}
-	_ = p.gate.learnTenant(ctx, tenant) // the operations report its error
-	timeout := time.Until(earlier(ctx, time.Now().Add(p.gate.MaxTimeout()))).Round(time.Millisecond)
-	p.grant, err = p.gate.limiter.Admit(tenant, p.demand, timeout)
+	p.grant, err = p.gate.admitAll(ctx, tenant, p.demand, p.gate.MaxTimeout())
 	return err
+}
+
+// admitAll admits all operations of a request with several keys. The last operation must be due within the timeout,
+// and before the deadline of ctx.
+func (g *Gate) admitAll(ctx context.Context, tenant string, d limit.Demand, timeout time.Duration) (*limit.Grant, error) {
+	_ = g.learnTenant(ctx, tenant) // The engine reports a missing tenant.
+	return g.limiter.Admit(tenant, d, time.Until(earlier(ctx, time.Now().Add(timeout))).Round(time.Millisecond))
 }
 
 // Width returns how many operations may be in flight at once.

@@ -17,18 +17,6 @@ type Increment struct {
 	Initial  int64  // what Delta is added to if the key is absent
 }
 
-// Increment adds to a number, and returns the result. The TTL of the request counts
-// from the increment that creates the key.
-func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int64, coord.WriteResult, error) {
-	update, err := g.checkIncrement(r, by, time.Now())
-	if err != nil {
-		return 0, coord.WriteResult{}, err
-	}
-	result, err := g.update(ctx, r, update)
-	number, _ := result.Response.(int64)
-	return number, written(&result), err
-}
-
 // StartIncrement starts an increment like StartWrite. The result is o.Number.
 func (g *Gate) StartIncrement(ctx context.Context, o *Operation, r *KeyRequest, by *Increment, parent string, w Waiter) {
 	o.Method = IncrementKey

@@ -1,12 +1,12 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // Limits of the time that a holder has a lease without renewing it.
@@ -55,11 +55,7 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 	default:
 		update = coord.AcquireLease(r.Holder, ttl)
 	}
-	result, err := g.updateLease(ctx, r, update, r.Token > 0)
-	token, _ := result.Response.(int64)
-	if token == 0 {
-		token = result.Change.Timestamp
-	}
+	token, err := g.updateLease(ctx, r, update, r.Token > 0)
 	return Lease{token, ttl}, err
 }
 
@@ -88,32 +84,19 @@ func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32
 	return page.Leases, keysToken(tenant, page.Next), err
 }
 
-func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc, renewal bool) (coord.UpdateResult, error) {
-	if err := checkTenant(r.Tenant); err != nil {
-		return coord.UpdateResult{}, err
-	}
-	if err := checkText("name", r.Name, 1, coord.MaxLeaseNameBytes); err != nil {
-		return coord.UpdateResult{}, err
-	}
-	if err := checkText("holder", r.Holder, 0, coord.MaxIDBytes); err != nil {
-		return coord.UpdateResult{}, err
-	}
+// updateLease runs an UpdateFunc on a lease, and returns the fencing token.
+func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc, renewal bool) (token int64, err error) {
+	err = cmp.Or(checkTenant(r.Tenant), checkText("name", r.Name, 1, coord.MaxLeaseNameBytes), checkText("holder", r.Holder, 0, coord.MaxIDBytes))
+	b := block(ctx)
+	defer b.release()
+	b.Method = WriteKey
 	request := coord.UpdateRequest{
 		Tenant: r.Tenant, Key: r.Name, Lease: true, Update: leaseUpdate(update), NeedsValue: true,
-		Level: coord.Quorum, Deadline: earlier(ctx, deadline(time.Now(), g.opts.WriteTimeout, 0)),
-		Trace: g.trace(ctx, &KeyRequest{Tenant: r.Tenant, Key: r.Name}, coord.Quorum),
+		Level: coord.Quorum, Deadline: b.Began.Add(g.opts.WriteTimeout),
 	}
-	var pass limit.Pass
-	var err error
-	if renewal {
-		pass, err = g.limiter.EnterRenewal(r.Tenant, request.Deadline)
-	} else {
-		pass, err = g.limiter.Enter(r.Tenant, 0, 0, request.Deadline) // leases do not count as stored
-	}
-	if err != nil {
-		return coord.UpdateResult{}, err
-	}
-	return g.updateAdmitted(ctx, pass, request)
+	g.startUpdate(ctx, &b.Operation, &KeyRequest{Tenant: r.Tenant, Key: r.Name, Frees: true, renewsLease: renewal}, request, "", b, err)
+	err = b.wait()
+	return cmp.Or(b.Number, b.Write.Change.Timestamp), err
 }
 
 // leaseUpdate makes the response of an UpdateFunc for leases a fencing token or an error.

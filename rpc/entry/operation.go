@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -32,6 +33,8 @@ type Operation struct {
 	Omitted  bool         // the value is larger than the client accepts
 	Trace    *coord.Trace // nil if nothing was recorded
 
+	// blocking is the context of a caller that waits for the operation inside Serve, or nil.
+	blocking context.Context
 	gate     *Gate
 	pass     limit.Pass
 	maxValue int
@@ -59,9 +62,9 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 		return
 	}
 	write, err := g.checkWrite(r, o.Began)
-	if g.start(ctx, o, r, write.Level, write.Deadline, parent, w, err) {
+	if g.start(ctx, o, r, write.Level, &write.Deadline, parent, w, err) {
 		write.Trace = o.Trace
-		g.engine().StartWrite(write, o)
+		g.engine().StartWrite(o.context(), write, o)
 	}
 }
 
@@ -70,15 +73,15 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
 	read, err := g.checkRead(r, o.Began)
-	if g.start(ctx, o, r, read.Level, read.Deadline, parent, w, err) {
+	if g.start(ctx, o, r, read.Level, &read.Deadline, parent, w, err) {
 		read.Trace = o.Trace
-		g.engine().StartRead(read, o)
+		g.engine().StartRead(o.context(), read, o)
 	}
 }
 
-// start admits an operation whose check returned err. It reports whether the
-// engine may begin; otherwise the operation has ended.
-func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coord.Level, deadline time.Time, parent string, w Waiter, err error) bool {
+// start traces and admits an operation whose check returned err. The result reports whether the engine may begin.
+// Otherwise the operation has ended. start lowers the deadline to the deadline of a blocking caller.
+func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coord.Level, deadline *time.Time, parent string, w Waiter, err error) bool {
 	if err == nil {
 		err = o.Caller.mayReach(r.Tenant)
 	}
@@ -90,24 +93,44 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 		return false
 	}
 	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
-	if g.opts.Tracing != nil {
-		if sampled, end := g.opts.Tracing.Operation(ctx, parent, o.Method.Name, r.Tenant, r.Key, level); sampled != nil {
-			o.Trace, o.endSpan = sampled, end
-		}
+	if o.sample(ctx, parent, level); o.blocking != nil {
+		r.Trace, *deadline = o.Trace, earlier(ctx, *deadline)
 	}
-	if o.Group != nil {
-		o.pass = o.Group.enter(deadline)
-		return true
+	switch {
+	case o.Group != nil:
+		o.pass = o.Group.enter(*deadline)
+	case r.renewsLease:
+		o.pass, err = g.limiter.EnterRenewal(r.Tenant, *deadline)
+	case o.Method.readOnly:
+		o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, 0, *deadline)
+	default:
+		o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, r.stores(), *deadline)
 	}
-	stores := 0
-	if !o.Method.readOnly {
-		stores = r.stores()
-	}
-	if o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, stores, deadline); err != nil {
+	if err != nil {
 		o.end(err)
-		return false
 	}
-	return true
+	return err == nil
+}
+
+// sample replaces o.Trace if the tracing samples the operation. A blocking caller already has a span in ctx.
+func (o *Operation) sample(ctx context.Context, parent string, level coord.Level) {
+	var sampled *coord.Trace
+	switch tracing := o.gate.opts.Tracing; {
+	case tracing == nil:
+	case o.blocking != nil:
+		sampled = tracing.Request(ctx, o.Tenant, o.Key, level)
+	default:
+		sampled, o.endSpan = tracing.Operation(ctx, parent, o.Method.Name, o.Tenant, o.Key, level)
+	}
+	o.Trace = cmp.Or(sampled, o.Trace)
+}
+
+// context returns the context for the engine. Only a blocking caller can cancel an operation.
+func (o *Operation) context() context.Context {
+	if o.blocking != nil {
+		return o.blocking
+	}
+	return context.Background()
 }
 
 // Reject ends an operation that was not started. The protocol has set o.Method if
@@ -156,6 +179,11 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 }
 
 func (o *Operation) end(err error) {
+	if o.blocking != nil { // Serve explains the error and reports the request.
+		o.Err = err
+		o.waiter.Ended()
+		return
+	}
 	if err != nil {
 		o.Failure = o.fail(err)
 	}

@@ -16,6 +16,8 @@ type Transaction struct {
 	coord.TransactionRequest
 	Bytes int  // of the values that the client has sent
 	Raw   bool // as in KeyRequest
+
+	result coord.TransactionResult
 }
 
 // StepError is the response of a transaction that one of its steps has ended without effect.
@@ -41,26 +43,19 @@ func (g *Gate) CheckStep(r *KeyRequest, by *Increment) (coord.UpdateFunc, error)
 	return writeIf(condition, &write, coord.TypeString, r.KeepTTL, r.ExpiresAt), err
 }
 
-// Transact runs a transaction. Each key counts as one operation in the limits of the tenant. A response
-// of the function that is an error becomes the error of the request.
-func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionResult, error) {
-	t.Trace = g.trace(ctx, &KeyRequest{Tenant: t.Tenant, Trace: t.Trace}, coord.Quorum)
-	return g.transact(ctx, t, time.Now())
-}
-
-// StartTransaction starts a transaction like StartWrite. The response of its function is o.Response.
+// StartTransaction starts a transaction like StartWrite. Each key counts as one operation in the tenant's limits.
+// The response of the transaction's function becomes o.Response. A response that is an error fails the operation.
 func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transaction, w Waiter) {
-	o.Method, o.gate, o.waiter, o.Tenant = Transact, g, w, t.Tenant
-	if g.opts.Tracing != nil {
-		t.Trace, o.endSpan = g.opts.Tracing.Operation(ctx, "", o.Method.Name, t.Tenant, "", coord.Quorum)
-	}
+	o.Method, o.gate, o.waiter, o.Tenant, o.Trace = Transact, g, w, t.Tenant, t.Trace
+	o.sample(ctx, "", coord.Quorum)
+	t.Trace = o.Trace
 	run := func() (err error) {
 		defer catch(&err)
 		if err := o.Caller.mayReach(t.Tenant); err != nil {
 			return err
 		}
-		result, err := g.transact(context.WithoutCancel(ctx), t, o.Began)
-		o.Response = result.Response
+		t.result, err = g.transact(o.context(), t, o.Began)
+		o.Response = t.result.Response
 		return err
 	}
 	go func() { o.end(run()) }()
@@ -71,10 +66,9 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	if err != nil {
 		return coord.TransactionResult{}, err
 	}
-	_ = g.learnTenant(ctx, t.Tenant) // the engine reports its error
 	req := t.TransactionRequest
 	req.Deadline = earlier(ctx, began.Add(g.opts.WriteTimeout))
-	grant, err := g.limiter.Admit(t.Tenant, limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}, time.Until(req.Deadline).Round(time.Millisecond))
+	grant, err := g.admitAll(ctx, t.Tenant, limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}, time.Until(req.Deadline))
 	if err != nil {
 		return coord.TransactionResult{}, err
 	}

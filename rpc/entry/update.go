@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // Why the value of a key did not permit an operation.
@@ -100,26 +99,6 @@ func (g *Gate) withinLimits(tenant, key string, admitted int, update coord.Updat
 	}
 }
 
-// update executes a conditional operation. A response of the UpdateFunc that is an error
-// becomes the error of the operation.
-func (g *Gate) update(ctx context.Context, r *KeyRequest, update coord.UpdateRequest) (result coord.UpdateResult, err error) {
-	update.Trace, update.Deadline = g.trace(ctx, r, update.Level), earlier(ctx, update.Deadline)
-	pass, err := g.limiter.Enter(r.Tenant, len(r.Value), r.stores(), update.Deadline)
-	if err != nil {
-		return coord.UpdateResult{}, err
-	}
-	return g.updateAdmitted(ctx, pass, update)
-}
-
-// updateAdmitted is update for an operation that the limiter has accepted.
-func (g *Gate) updateAdmitted(ctx context.Context, pass limit.Pass, update coord.UpdateRequest) (result coord.UpdateResult, err error) {
-	defer func() { g.limiter.Leave(pass, 0, err) }()
-	if result, err = g.engine().Update(ctx, update); err == nil {
-		err, _ = result.Response.(error)
-	}
-	return result, err
-}
-
 // StartUpdate starts a conditional operation like StartWrite. The response of the UpdateFunc is
 // o.Response. The function does not get the value if r.Delete is set. The quota counts
 // what the function stores, whatever r.Value is.
@@ -140,9 +119,9 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 
 // startUpdate starts an operation whose check returned update and err.
 func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
-	if g.start(ctx, o, r, update.Level, update.Deadline, parent, w, err) {
+	if g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) {
 		update.Trace = o.Trace
-		g.engine().StartUpdate(update, o.updated)
+		g.engine().StartUpdate(o.context(), update, o.updated)
 	}
 }
 
@@ -153,10 +132,5 @@ func (o *Operation) updated(r coord.UpdateResult, err error) {
 	}
 	o.Response = r.Response
 	o.Number, _ = r.Response.(int64)
-	o.Written(written(&r), err)
-}
-
-// written returns the response to a conditional operation as the response to a write.
-func written(r *coord.UpdateResult) coord.WriteResult {
-	return coord.WriteResult{Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate}
+	o.Written(coord.WriteResult{Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate}, err)
 }

@@ -196,8 +196,8 @@ func (e *fullTenant) Update(_ context.Context, r coord.UpdateRequest) (result co
 	return result, nil
 }
 
-func (e *fullTenant) StartUpdate(r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	callback(e.Update(context.Background(), r))
+func (e *fullTenant) StartUpdate(ctx context.Context, r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	callback(e.Update(ctx, r))
 }
 
 func (e *fullTenant) Import(_ context.Context, _ string, versions []coord.KeyVersion) (coord.ImportResult, error) {

@@ -21,9 +21,9 @@ type keeping struct {
 
 func (*keeping) KnownTenant(string) (coord.Tenant, bool) { return coord.Tenant{}, false }
 
-func (k *keeping) Write(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
+func (k *keeping) StartWrite(_ context.Context, r coord.WriteRequest, w coord.Waiter) {
 	k.values = append(k.values, r.Value)
-	return coord.WriteResult{}, nil
+	w.Written(coord.WriteResult{}, nil)
 }
 
 func TestValuesDoNotChangeAfterTheResponse(t *testing.T) {

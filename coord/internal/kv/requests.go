@@ -10,70 +10,75 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// StartWrite starts a write and returns at once. The waiter receives the
-// response, at the latest when the request's deadline has passed.
-func (x *Executor) StartWrite(req coord.WriteRequest, w coord.Waiter) {
-	if err := x.cluster.InFlight.Begin(); err != nil {
+// StartWrite starts to write a value or to delete a key, and returns at once. The waiter receives the response
+// when the consistency level has acknowledged the version, when the deadline has passed, or when ctx ends.
+// The end of ctx cancels only a write that has had no effect yet. Every error is a *coord.WriteError.
+func (x *Executor) StartWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
+	if err := x.begin(ctx); err != nil {
 		w.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
 		return
 	}
 	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
-		x.startWrite(v, t, &req, w)
+		x.startWrite(ctx, v, t, &req, w)
 		return
 	}
-	go x.awaitTenantOfWrite(req, w)
+	go x.awaitTenantOfWrite(ctx, req, w)
 }
 
-func (x *Executor) awaitTenantOfWrite(req coord.WriteRequest, w coord.Waiter) {
-	v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
+// begin counts a new operation as in flight, unless ctx has ended.
+func (x *Executor) begin(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return cluster.AbandonError(ctx)
+	}
+	return x.cluster.InFlight.Begin()
+}
+
+func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
+	v, t, err := x.cluster.Tenants.Await(ctx, req.Tenant, req.Deadline)
 	if err != nil {
 		x.cluster.InFlight.End()
 		w.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
 		return
 	}
-	x.startWrite(v, t, &req, w)
+	x.startWrite(ctx, v, t, &req, w)
 }
 
-// startWrite returns the operation, which may already have ended and been reused.
-func (x *Executor) startWrite(v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter) *operation {
+func (x *Executor) startWrite(ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter) {
 	o := x.open(opWrite, v, t, req.Key, req.Level, req.Deadline)
-	o.waiter = w
+	o.waiter = o.cancellable(ctx, w)
 	o.takeWrite(req)
 	o.start()
-	return o
 }
 
-// StartRead starts a read and returns at once. The waiter receives the response,
-// at the latest when the request's deadline has passed.
-func (x *Executor) StartRead(req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
-	if err := x.cluster.InFlight.Begin(); err != nil {
+// StartRead starts a read and returns at once. The waiter receives the value or ErrKeyNotFound, at the latest when
+// the deadline has passed or ctx ends. The read does not wait for a lock.
+func (x *Executor) StartRead(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
+	if err := x.begin(ctx); err != nil {
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
 	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
-		x.startRead(v, t, &req, options, w)
+		x.startRead(ctx, v, t, &req, options, w)
 		return
 	}
-	go x.awaitTenantOfRead(req, options, w)
+	go x.awaitTenantOfRead(ctx, req, options, w)
 }
 
-func (x *Executor) awaitTenantOfRead(req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
-	v, t, err := x.cluster.Tenants.Await(context.Background(), req.Tenant, req.Deadline)
+func (x *Executor) awaitTenantOfRead(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
+	v, t, err := x.cluster.Tenants.Await(ctx, req.Tenant, req.Deadline)
 	if err != nil {
 		x.cluster.InFlight.End()
 		w.Found(coord.ReadResult{}, err)
 		return
 	}
-	x.startRead(v, t, &req, options, w)
+	x.startRead(ctx, v, t, &req, options, w)
 }
 
-// startRead does the same for a read.
-func (x *Executor) startRead(v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) *operation {
+func (x *Executor) startRead(ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
 	o := x.open(opRead, v, t, req.Key, req.Level, req.Deadline)
-	o.waiter = w
+	o.waiter = o.cancellable(ctx, w)
 	o.takeRead(req.Trace, options)
 	o.start()
-	return o
 }
 
 // open prepares an operation: its key, its replicas, and their order. The
@@ -95,4 +100,30 @@ func (x *Executor) open(kind operationKind, v *cluster.View, t *coord.Tenant, ke
 	*o.machine.Plan() = protocol.NewReplicaPlan(o.route.keyspace, key, o.route.token, level, min(o.limit, o.deadline))
 	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, kind, o.started)
 	return o
+}
+
+// cancellable returns a waiter that abandons the operation when ctx ends. The operation must be locked.
+func (o *operation) cancellable(ctx context.Context, w coord.Waiter) coord.Waiter {
+	if ctx.Done() == nil {
+		return w
+	}
+	c := &cancellableWaiter{waiter: w}
+	c.stop = context.AfterFunc(ctx, func() { o.abandon(ctx, c) })
+	return c
+}
+
+// cancellableWaiter is never pooled, so a late cancellation cannot hit another request on a reused operation.
+type cancellableWaiter struct {
+	waiter coord.Waiter
+	stop   func() bool
+}
+
+func (c *cancellableWaiter) Written(r coord.WriteResult, err error) {
+	c.stop()
+	c.waiter.Written(r, err)
+}
+
+func (c *cancellableWaiter) Found(r coord.ReadResult, err error) {
+	c.stop()
+	c.waiter.Found(r, err)
 }

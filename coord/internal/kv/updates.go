@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -9,34 +10,43 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// StartUpdate starts a conditional operation and returns at once. The callback receives the response, at
-// the latest when the request's deadline has passed. It must not block, and may be called
-// before StartUpdate has returned.
-func (x *Executor) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	x.enqueue(req, callback)
-}
-
-func (x *Executor) enqueue(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) *protocol.UpdateRequest {
+// StartUpdate starts a conditional operation and returns at once. The callback receives the response when the
+// consistency level has accepted the change, or when a quorum holds the value that the UpdateFunc left unchanged.
+// The deadline and the end of ctx end the wait early. Every error is a *coord.WriteError. The callback must not
+// block, and may run before StartUpdate has returned.
+func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	if req.Lease {
 		req.Key = coord.LeaseKey(req.Key)
 	}
 	t := &protocol.UpdateRequest{Request: req, Callback: callback}
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		t.Leave(err)
-		return t
+		return
+	}
+	// The timer and ctx may end the request at once. Both wait for ready, so that Callback can stop both.
+	var early struct {
+		ready sync.WaitGroup
+		timer *time.Timer
+		stop  func() bool
 	}
 	t.Callback = func(r coord.UpdateResult, err error) {
+		if early.timer != nil {
+			early.timer.Stop()
+		}
+		if early.stop != nil {
+			early.stop()
+		}
 		x.cluster.InFlight.End()
 		callback(r, err)
 	}
+	early.ready.Add(1)
 	if !req.Deadline.IsZero() {
-		timer := time.AfterFunc(time.Until(req.Deadline), func() { t.Leave(coord.ErrDeadlineExceeded) })
-		ended := t.Callback
-		t.Callback = func(r coord.UpdateResult, err error) {
-			timer.Stop()
-			ended(r, err)
-		}
+		early.timer = time.AfterFunc(time.Until(req.Deadline), func() { early.ready.Wait(); t.Leave(coord.ErrDeadlineExceeded) })
 	}
+	if ctx.Done() != nil {
+		early.stop = context.AfterFunc(ctx, func() { early.ready.Wait(); t.Leave(cluster.AbandonError(ctx)) })
+	}
+	early.ready.Done()
 	first, err := x.queue.Join(t)
 	switch {
 	case err != nil:
@@ -44,7 +54,6 @@ func (x *Executor) enqueue(req coord.UpdateRequest, callback func(coord.UpdateRe
 	case first:
 		x.startBatch([]*protocol.UpdateRequest{t})
 	}
-	return t
 }
 
 // nextBatch starts the next update of a request's key, if others wait for it.

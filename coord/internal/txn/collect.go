@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -90,7 +91,7 @@ func (t *transaction) collect() error {
 func (t *transaction) startLock(k *key, to chan<- finding) {
 	k.tried = true
 	lock := t.record.lock
-	t.m.store.StartUpdate(coord.UpdateRequest{
+	t.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
 		Tenant: t.Tenant, Key: k.name, Locking: true, NeedsValue: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Lock != nil || found.Priority.Before(lock.Since) {
@@ -106,7 +107,7 @@ func (t *transaction) startLock(k *key, to chan<- finding) {
 }
 
 func (t *transaction) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
-	t.m.store.StartRead(coord.ReadRequest{Tenant: t.Tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}, options, &finder{k, to})
+	t.m.store.StartRead(context.Background(), coord.ReadRequest{Tenant: t.Tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}, options, &finder{k, to})
 }
 
 // finder receives the result of a read.

@@ -13,10 +13,10 @@ import (
 // Store runs operations on single keys, and does not wait for locks. *kv.Executor implements Store.
 type Store interface {
 	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
-	StartRead(coord.ReadRequest, protocol.ReadOptions, coord.Waiter)
+	StartRead(context.Context, coord.ReadRequest, protocol.ReadOptions, coord.Waiter)
 	// Update and StartUpdate run the operations on one key in the order of their calls.
 	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
-	StartUpdate(coord.UpdateRequest, func(coord.UpdateResult, error))
+	StartUpdate(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
 	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
 	// Trip returns the usual round trip to the replicas of a key.
 	Trip(tenant, key string) time.Duration

@@ -26,15 +26,16 @@ func (m *Manager) read(ctx context.Context, req coord.ReadRequest, options proto
 }
 
 // StartRead is like Read, but returns at once.
-func (m *Manager) StartRead(req coord.ReadRequest, w coord.Waiter) {
+func (m *Manager) StartRead(ctx context.Context, req coord.ReadRequest, w coord.Waiter) {
 	r := m.readers.Get().(*reader)
-	*r = reader{w, m, req}
-	m.store.StartRead(req, protocol.ReadOptions{}, r)
+	*r = reader{w, ctx, m, req}
+	m.store.StartRead(ctx, req, protocol.ReadOptions{}, r)
 }
 
 // reader passes the result of a read to the Waiter. If the key is locked, the reader first waits for the lock.
 type reader struct {
 	coord.Waiter
+	ctx context.Context
 	m   *Manager
 	req coord.ReadRequest
 }
@@ -52,7 +53,7 @@ func (r *reader) Found(found coord.ReadResult, err error) {
 }
 
 func (r *reader) wait(found coord.ReadResult, err error) {
-	r.Waiter.Found(r.m.readPast(context.Background(), r.req, protocol.ReadOptions{}, found, err))
+	r.Waiter.Found(r.m.readPast(r.ctx, r.req, protocol.ReadOptions{}, found, err))
 }
 
 // readPast continues a read that has found a lock, until that lock is gone. The read must wait even for an open

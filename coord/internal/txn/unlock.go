@@ -42,7 +42,7 @@ func (m *Manager) startUnlocks(tenant string, id coord.TransactionID, keys []str
 func (u *unlocks) start(key string, try int) {
 	change := u.changes[key]
 	change.Unlock = true
-	u.store.StartUpdate(coord.UpdateRequest{
+	u.store.StartUpdate(context.Background(), coord.UpdateRequest{
 		Tenant: u.tenant, Key: key, Locking: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Lock != nil && (found.Lock.ID == u.id || mutant.Planted == mutant.UnlocksAny) || found.Lock == nil && mutant.Planted == mutant.AppliesAlways {

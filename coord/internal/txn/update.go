@@ -18,18 +18,18 @@ func (m *Manager) Update(ctx context.Context, req coord.UpdateRequest) (coord.Up
 }
 
 // StartUpdate is like Update, but returns at once. The callback must not block.
-func (m *Manager) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	m.store.StartUpdate(req, func(result coord.UpdateResult, err error) {
+func (m *Manager) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	m.store.StartUpdate(ctx, req, func(result coord.UpdateResult, err error) {
 		if result.Blocked {
-			go m.callBackLater(req, result, callback)
+			go m.callBackLater(ctx, req, result, callback)
 		} else {
 			callback(result, err)
 		}
 	})
 }
 
-func (m *Manager) callBackLater(req coord.UpdateRequest, blocked coord.UpdateResult, callback func(coord.UpdateResult, error)) {
-	callback(m.updateLater(context.Background(), req, blocked))
+func (m *Manager) callBackLater(ctx context.Context, req coord.UpdateRequest, blocked coord.UpdateResult, callback func(coord.UpdateResult, error)) {
+	callback(m.updateLater(ctx, req, blocked))
 }
 
 // updateLater waits for the key, and repeats an operation that was blocked. A blocked operation has had no effect.

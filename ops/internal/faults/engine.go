@@ -40,15 +40,11 @@ func (f *Injector) written(result coord.WriteResult, err error) (coord.WriteResu
 	return result, err
 }
 
-func (e *engine) Write(ctx context.Context, req coord.WriteRequest) (coord.WriteResult, error) {
-	return e.faults.written(e.Engine.Write(ctx, req))
-}
-
-func (e *engine) StartWrite(req coord.WriteRequest, w coord.Waiter) {
+func (e *engine) StartWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
 	if e.faults.losses.Load() > 0 {
 		w = &waiter{w, e.faults}
 	}
-	e.Engine.StartWrite(req, w)
+	e.Engine.StartWrite(ctx, req, w)
 }
 
 type waiter struct {
@@ -81,14 +77,9 @@ func (f *Injector) observe(req *coord.UpdateRequest) func(coord.UpdateResult, er
 	}
 }
 
-func (e *engine) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
+func (e *engine) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	updated := e.faults.observe(&req)
-	return updated(e.Engine.Update(ctx, req))
-}
-
-func (e *engine) StartUpdate(req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	updated := e.faults.observe(&req)
-	e.Engine.StartUpdate(req, func(result coord.UpdateResult, err error) { callback(updated(result, err)) })
+	e.Engine.StartUpdate(ctx, req, func(result coord.UpdateResult, err error) { callback(updated(result, err)) })
 }
 
 func (e *engine) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {

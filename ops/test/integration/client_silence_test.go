@@ -39,14 +39,14 @@ type counted struct {
 	pair *pair
 }
 
-func (e counted) StartWrite(r coord.WriteRequest, w coord.Waiter) {
+func (e counted) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
 	e.pair.writes.Add(1)
-	e.Engine.StartWrite(r, w)
+	e.Engine.StartWrite(ctx, r, w)
 }
 
-func (e counted) StartRead(r coord.ReadRequest, w coord.Waiter) {
+func (e counted) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	e.pair.reads.Add(1)
-	e.Engine.StartRead(r, w)
+	e.Engine.StartRead(ctx, r, w)
 }
 
 func withPair(t *testing.T, test func(*testing.T, *pair)) {

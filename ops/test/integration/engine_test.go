@@ -155,16 +155,16 @@ func (e *engine) Watch(ctx context.Context, r coord.WatchRequest, send func(coor
 	return e.Coordinator.Watch(ctx, r, send)
 }
 
-func (e *engine) StartWrite(r coord.WriteRequest, w coord.Waiter) {
-	go func() { w.Written(e.Write(context.Background(), r)) }()
+func (e *engine) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
+	go func() { w.Written(e.Write(ctx, r)) }()
 }
 
-func (e *engine) StartRead(r coord.ReadRequest, w coord.Waiter) {
-	go func() { w.Found(e.Read(context.Background(), r)) }()
+func (e *engine) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
+	go func() { w.Found(e.Read(ctx, r)) }()
 }
 
-func (e *engine) StartUpdate(r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	go func() { callback(e.Update(context.Background(), r)) }()
+func (e *engine) StartUpdate(ctx context.Context, r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
+	go func() { callback(e.Update(ctx, r)) }()
 }
 
 // serveHeld serves an engine whose operations wait until their deadline or the end of the test.

@@ -62,16 +62,16 @@ func (e *memory) Read(_ context.Context, r coord.ReadRequest) (coord.ReadResult,
 	return coord.ReadResult{Value: found.Value, Change: found.Change, Expires: found.Expires}, nil
 }
 
-func (e *memory) StartWrite(r coord.WriteRequest, w coord.Waiter) {
-	w.Written(e.Write(context.Background(), r))
+func (e *memory) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
+	w.Written(e.Write(ctx, r))
 }
 
-func (e *memory) StartRead(r coord.ReadRequest, w coord.Waiter) {
+func (e *memory) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	if e.hold == nil {
-		w.Found(e.Read(context.Background(), r))
+		w.Found(e.Read(ctx, r))
 		return
 	}
-	go func() { w.Found(e.Read(context.Background(), r)) }()
+	go func() { w.Found(e.Read(ctx, r)) }()
 }
 
 // Watch sends the existing keys, and then what has changed after the token, a position in changed.

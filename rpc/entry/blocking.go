@@ -1,0 +1,79 @@
+package entry
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Write calls StartWrite and waits for the response. Write and the other blocking methods run inside Serve.
+func (g *Gate) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, error) {
+	b := block(ctx)
+	defer b.release()
+	g.StartWrite(ctx, &b.Operation, r, "", b)
+	err := b.wait()
+	return b.Write, err
+}
+
+// Read calls StartRead and waits for the response. The error for an absent key is coord.ErrKeyNotFound.
+func (g *Gate) Read(ctx context.Context, r *KeyRequest) (coord.ReadResult, error) {
+	b := block(ctx)
+	defer b.release()
+	g.StartRead(ctx, &b.Operation, r, 0, "", b)
+	err := b.wait()
+	return b.Read, err
+}
+
+// Increment calls StartIncrement and waits for the new number.
+func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int64, coord.WriteResult, error) {
+	b := block(ctx)
+	defer b.release()
+	g.StartIncrement(ctx, &b.Operation, r, by, "", b)
+	err := b.wait()
+	return b.Number, b.Write, err
+}
+
+// Transact calls StartTransaction and waits for the result.
+func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionResult, error) {
+	b := block(ctx)
+	defer b.release()
+	g.StartTransaction(ctx, &b.Operation, t, b)
+	err := b.wait()
+	return t.result, err
+}
+
+// blocked is an Operation together with the goroutine that waits for the response.
+type blocked struct {
+	Operation
+	done  chan struct{}
+	ended bool
+}
+
+var blockedPool = sync.Pool{New: func() any { return &blocked{done: make(chan struct{}, 1)} }}
+
+// block returns an operation that ends early when ctx ends.
+func block(ctx context.Context) *blocked {
+	b := blockedPool.Get().(*blocked)
+	b.blocking, b.Began, b.ended = ctx, time.Now(), false
+	return b
+}
+
+// Ended implements Waiter.
+func (b *blocked) Ended() { b.done <- struct{}{} }
+
+// wait does not watch the context. The engine does, because only the engine knows the outcome of a cancelled write.
+func (b *blocked) wait() error {
+	<-b.done
+	b.ended = true
+	return b.Err
+}
+
+// release recycles an operation that has ended. After a panic, the engine may still use the operation.
+func (b *blocked) release() {
+	if b.ended {
+		b.Release()
+		blockedPool.Put(b)
+	}
+}
