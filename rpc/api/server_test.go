@@ -31,6 +31,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 func clockOf(ids ...string) coord.Clock {
@@ -233,7 +234,7 @@ func TestListKeys(t *testing.T) {
 	if !slices.Equal(first.Keys, []string{"a", "b"}) || !slices.Equal(second.Keys, []string{"c"}) || second.NextPageToken != "" {
 		t.Errorf("pages %v and %v", first, second)
 	}
-	if asked[0].Limit != 2 || asked[0].Prefix != "p" || asked[1].Limit != entry.DefaultPageSize ||
+	if asked[0].Limit != 2 || asked[0].Prefix != "p" || asked[1].Limit != check.DefaultPageSize ||
 		*asked[1].After != (coord.Position{Token: 9, Keyspace: "t", Key: "b"}) {
 		t.Errorf("the engine was asked for %+v", asked)
 	}

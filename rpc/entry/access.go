@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -190,7 +191,7 @@ func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(conte
 
 // May fails if the caller's token does not permit a tenant, or the id is invalid.
 func (c *Caller) May(tenant string) error {
-	if err := checkTenant(tenant); err != nil {
+	if err := check.Tenant(tenant); err != nil {
 		return err
 	}
 	return c.mayReach(tenant)
@@ -210,7 +211,7 @@ func (c *Caller) mayReach(tenant string) error {
 	if c == nil || c.principal.May(tenant) {
 		return c.StillValid()
 	}
-	if err := checkTenant(tenant); err != nil {
+	if err := check.Tenant(tenant); err != nil {
 		return err
 	}
 	return errOtherTenant

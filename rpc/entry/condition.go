@@ -2,11 +2,15 @@ package entry
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
+
+// maxExpiresAt is the latest expiry in Unix milliseconds, in the year 2262.
+const maxExpiresAt = math.MaxInt64 / int64(time.Millisecond)
 
 // Condition is what a write or delete requires of the current value. The zero
 // Condition requires nothing.

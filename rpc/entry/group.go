@@ -7,8 +7,12 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
+
+// MaxBatchItems limits the operations in a batch and the versions in an import.
+const MaxBatchItems = 1000
 
 // Group is one request that consists of operations on several keys. It is validated and
 // admitted as a whole, runs at the pace that the tenant's limits allow, and fails as a whole.
@@ -35,9 +39,9 @@ func (g *Gate) NewGroup() *Group { return &Group{gate: g} }
 // Add announces an operation.
 func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	p.demand.Operations++
-	err := checkKey(r.Key, r.Raw)
+	err := check.Key(r.Key, r.Raw)
 	if err == nil && !readOnly && !r.Delete {
-		err = checkValue(r.Value, p.gate.opts.MaxValue)
+		err = check.Value(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)
 		p.demand.Stores += r.stores()
 	}

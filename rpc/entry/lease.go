@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
 
 // Limits of the time that a holder has a lease without renewing it.
@@ -76,17 +78,17 @@ func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32
 	if err != nil {
 		return nil, "", err
 	}
-	if request.Limit, err = checkPageSize(pageSize); err != nil {
+	if request.Limit, err = check.PageSize(pageSize); err != nil {
 		return nil, "", err
 	}
 	request.Leases = true
 	page, err := g.keys(ctx, request)
-	return page.Leases, keysToken(tenant, page.Next), err
+	return page.Leases, pagetoken.ForKeys(tenant, page.Next), err
 }
 
 // updateLease runs an UpdateFunc on a lease, and returns the fencing token.
 func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc, renewal bool) (token int64, err error) {
-	err = cmp.Or(checkTenant(r.Tenant), checkText("name", r.Name, 1, coord.MaxLeaseNameBytes), checkText("holder", r.Holder, 0, coord.MaxIDBytes))
+	err = cmp.Or(check.Tenant(r.Tenant), check.Text("name", r.Name, 1, coord.MaxLeaseNameBytes), check.Text("holder", r.Holder, 0, coord.MaxIDBytes))
 	b := block(ctx)
 	defer b.release()
 	b.Method = WriteKey

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // NodeToAdd describes a storage node that is to become a member.
@@ -78,16 +79,16 @@ func (g *Gate) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bo
 }
 
 func (n *NodeToAdd) check() (coord.StorageNode, error) {
-	if err := checkNodeID(n.ID); err != nil {
+	if err := check.NodeID(n.ID); err != nil {
 		return coord.StorageNode{}, err
 	}
-	if err := checkHost(n.Host); err != nil {
+	if err := check.Host(n.Host); err != nil {
 		return coord.StorageNode{}, err
 	}
-	if err := checkPort(n.Port); err != nil {
+	if err := check.Port(n.Port); err != nil {
 		return coord.StorageNode{}, err
 	}
-	if err := checkVirtualNodes(n.VirtualNodes); err != nil {
+	if err := check.VirtualNodes(n.VirtualNodes); err != nil {
 		return coord.StorageNode{}, err
 	}
 	if err := coord.CheckZone(n.Zone); err != nil {
@@ -133,7 +134,7 @@ func (g *Gate) RemoveNode(ctx context.Context, n NodeToRemove) (migration, messa
 }
 
 func (n *NodeToRemove) check() (coord.Removal, error) {
-	if err := checkNodeID(n.ID); err != nil {
+	if err := check.NodeID(n.ID); err != nil {
 		return coord.Removal{}, err
 	}
 	if n.AcceptDataLoss && !n.Force {
@@ -152,7 +153,7 @@ func (g *Gate) AcceptOlder(ctx context.Context, ids []string) ([]string, error) 
 		return nil, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(ids), maxNamedNodes)
 	}
 	for _, id := range ids {
-		if err := checkNodeID(id); err != nil {
+		if err := check.NodeID(id); err != nil {
 			return nil, err
 		}
 	}
@@ -166,7 +167,7 @@ func (g *Gate) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool
 		return coord.Recovery{}, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(nodes), maxNamedNodes)
 	}
 	for _, n := range nodes {
-		if err := cmp.Or(checkHost(n.Host), checkPort(int32(n.Port))); err != nil {
+		if err := cmp.Or(check.Host(n.Host), check.Port(int32(n.Port))); err != nil {
 			return coord.Recovery{}, err
 		}
 	}
@@ -240,7 +241,7 @@ func (g *Gate) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool,
 
 // Migration returns the state of a migration.
 func (g *Gate) Migration(ctx context.Context, id string) (coord.MigrationState, error) {
-	if err := checkMigrationID(id); err != nil {
+	if err := check.MigrationID(id); err != nil {
 		return coord.MigrationState{}, err
 	}
 	return g.engine().Migration(ctx, id)
@@ -253,7 +254,7 @@ func (g *Gate) Migrations(ctx context.Context) ([]coord.MigrationState, error) {
 
 // CancelMigration cancels a migration.
 func (g *Gate) CancelMigration(ctx context.Context, id string) error {
-	if err := checkMigrationID(id); err != nil {
+	if err := check.MigrationID(id); err != nil {
 		return err
 	}
 	return g.engine().CancelMigration(ctx, id)

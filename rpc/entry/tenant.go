@@ -5,18 +5,23 @@ import (
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
+
+// DefaultReplicationFactor applies if a request to create a tenant names no replication factor.
+const DefaultReplicationFactor = 3
 
 // CreateTenant creates a tenant. A replication factor of 0 stands for
 // DefaultReplicationFactor.
 func (g *Gate) CreateTenant(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, error) {
-	if err := checkTenant(id); err != nil {
+	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
 	}
 	if replicationFactor == 0 {
 		replicationFactor = DefaultReplicationFactor
 	}
-	if err := checkReplicationFactor("replication_factor", replicationFactor); err != nil {
+	if err := check.ReplicationFactor("replication_factor", replicationFactor); err != nil {
 		return coord.Tenant{}, err
 	}
 	return g.engine().CreateTenant(ctx, id, int(replicationFactor))
@@ -25,10 +30,10 @@ func (g *Gate) CreateTenant(ctx context.Context, id string, replicationFactor in
 // SetReplicationFactor returns the tenant as it was before the change, and the
 // migration that it started. The migration has no id if none is needed.
 func (g *Gate) SetReplicationFactor(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, coord.Migration, error) {
-	if err := checkTenant(id); err != nil {
+	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}
-	if err := checkReplicationFactor("new_replication_factor", replicationFactor); err != nil {
+	if err := check.ReplicationFactor("new_replication_factor", replicationFactor); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}
 	return g.engine().SetReplicationFactor(ctx, id, int(replicationFactor))
@@ -36,7 +41,7 @@ func (g *Gate) SetReplicationFactor(ctx context.Context, id string, replicationF
 
 // Tenant returns a tenant.
 func (g *Gate) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
-	if err := checkTenant(id); err != nil {
+	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
 	}
 	return g.engine().Tenant(ctx, id)
@@ -68,11 +73,11 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 // Tenants returns a page of the tenants, ordered by id, and the token of the next
 // page, which is empty after the last one.
 func (g *Gate) Tenants(ctx context.Context, pageSize int32, token string) (page []coord.Tenant, next string, err error) {
-	limit, err := checkPageSize(pageSize)
+	limit, err := check.PageSize(pageSize)
 	if err != nil {
 		return nil, "", err
 	}
-	after, err := parseTenantsToken(token)
+	after, err := pagetoken.ParseTenants(token)
 	if err != nil {
 		return nil, "", err
 	}
@@ -81,12 +86,12 @@ func (g *Gate) Tenants(ctx context.Context, pageSize int32, token string) (page 
 	if err != nil || len(tenants) <= limit {
 		return tenants, "", err
 	}
-	return tenants[:limit], tenantsToken(tenants[limit-1].ID), nil
+	return tenants[:limit], pagetoken.ForTenants(tenants[limit-1].ID), nil
 }
 
 // DeleteTenant deletes a tenant. Its data is removed in the background.
 func (g *Gate) DeleteTenant(ctx context.Context, id string) error {
-	if err := checkTenant(id); err != nil {
+	if err := check.Tenant(id); err != nil {
 		return err
 	}
 	return g.engine().DeleteTenant(ctx, id)
@@ -94,7 +99,7 @@ func (g *Gate) DeleteTenant(ctx context.Context, id string) error {
 
 // SetTenantLimits changes a tenant's own limits, and returns the tenant with them.
 func (g *Gate) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
-	if err := checkTenant(id); err != nil {
+	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
 	}
 	for _, limit := range []struct {
@@ -104,7 +109,7 @@ func (g *Gate) SetTenantLimits(ctx context.Context, id string, change coord.Limi
 		{"operations_per_second", change.OperationsPerSecond}, {"bytes_per_second", change.BytesPerSecond}, {"concurrency", change.Concurrency},
 		{"stored_bytes", change.StoredBytes},
 	} {
-		if err := checkLimit(limit.field, limit.value); err != nil {
+		if err := check.Limit(limit.field, limit.value); err != nil {
 			return coord.Tenant{}, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -88,10 +89,10 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 
 // checkTransaction returns the number of different keys.
 func checkTransaction(t *Transaction) (int, error) {
-	if err := checkTenant(t.Tenant); err != nil {
+	if err := check.Tenant(t.Tenant); err != nil {
 		return 0, err
 	}
-	if err := checkText("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes); err != nil {
+	if err := check.Text("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes); err != nil {
 		return 0, err
 	}
 	keys := slices.Concat(t.Writes, t.Reads)
@@ -100,7 +101,7 @@ func checkTransaction(t *Transaction) (int, error) {
 		return 0, fmt.Errorf("%w: it has %d keys, want at most %d", coord.ErrTransactionLimit, len(keys), coord.MaxTransactionKeys)
 	}
 	for _, key := range keys {
-		if err := checkKey(key, t.Raw); err != nil {
+		if err := check.Key(key, t.Raw); err != nil {
 			return 0, err
 		}
 	}
@@ -123,7 +124,7 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 	keys := map[string]struct{}{}
 	var invalid error // the function may name keys that the request has not declared
 	checked := func(key string) (coord.State, bool) {
-		if invalid = cmp.Or(invalid, checkKey(key, m.Raw)); invalid != nil {
+		if invalid = cmp.Or(invalid, check.Key(key, m.Raw)); invalid != nil {
 			return coord.State{}, false
 		}
 		keys[key] = struct{}{}
@@ -138,7 +139,7 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 	for key, change := range changes {
 		before, _ := checked(key)
 		if len(change.Value) > max(m.gate.opts.MaxValue, len(before.Value)) {
-			return nil, nil, checkValue(change.Value, m.gate.opts.MaxValue)
+			return nil, nil, check.Value(change.Value, m.gate.opts.MaxValue)
 		}
 		if before.Exists {
 			more -= len(key) + len(before.Value)

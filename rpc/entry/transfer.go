@@ -10,6 +10,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
 
 // A coordinator executes this many imports and exports at once. Other imports
@@ -51,7 +53,7 @@ func (g *Gate) BeginBackup(ctx context.Context, previous []byte) (mark []byte, s
 
 // RecordBackup records a verified backup of a cluster, which began age ago.
 func (g *Gate) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
-	if err := checkText("cluster_id", cluster, 1, coord.MaxIDBytes); err != nil {
+	if err := check.Text("cluster_id", cluster, 1, coord.MaxIDBytes); err != nil {
 		return err
 	}
 	return g.engine().RecordBackup(ctx, cluster, age)
@@ -69,17 +71,17 @@ type ExportRequest struct {
 // Export passes the versions of a tenant to send, together with the token to continue after
 // them, which is empty at the end, and with coord.ExportPage.Missing.
 func (g *Gate) Export(ctx context.Context, r ExportRequest, send func(part []coord.KeyVersion, next string, missing []string) error) error {
-	if err := checkTenant(r.Tenant); err != nil {
+	if err := check.Tenant(r.Tenant); err != nil {
 		return err
 	}
-	if err := checkText("cluster_id", r.Cluster, 0, coord.MaxIDBytes); err != nil {
+	if err := check.Text("cluster_id", r.Cluster, 0, coord.MaxIDBytes); err != nil {
 		return err
 	}
 	mark, err := decodeMark(r.Since)
 	if err != nil {
 		return err
 	}
-	keyspace, after, err := parseExportToken(r.Token)
+	keyspace, after, err := pagetoken.ParseExport(r.Token)
 	if err != nil {
 		return err
 	}
@@ -107,14 +109,14 @@ func sendParts(tenant string, page *coord.ExportPage, send func([]coord.KeyVersi
 		if i > from && (size+bytes > exportBytes || i-from == MaxBatchItems) {
 			last := page.Versions[i-1].Key
 			next := &coord.Position{Token: ring.KeyToken(tenant, last), Keyspace: page.Keyspace, Key: last}
-			if err := send(page.Versions[from:i], exportToken(page.Keyspace, next)); err != nil {
+			if err := send(page.Versions[from:i], pagetoken.ForExport(page.Keyspace, next)); err != nil {
 				return err
 			}
 			from, size = i, 0
 		}
 		size += bytes
 	}
-	return send(page.Versions[from:], exportToken(page.Keyspace, page.After))
+	return send(page.Versions[from:], pagetoken.ForExport(page.Keyspace, page.After))
 }
 
 // Import writes versions to a quorum of their replicas. A replica keeps the
@@ -140,7 +142,7 @@ func (g *Gate) Import(ctx context.Context, tenant string, versions []coord.KeyVe
 
 // beginImport checks an import and waits until it may begin. The caller calls end.
 func (g *Gate) beginImport(ctx context.Context, tenant string, versions []coord.KeyVersion) (end func(), err error) {
-	if err := checkTenant(tenant); err != nil {
+	if err := check.Tenant(tenant); err != nil {
 		return nil, err
 	}
 	for i := range versions {
@@ -157,10 +159,10 @@ func (g *Gate) beginImport(ctx context.Context, tenant string, versions []coord.
 }
 
 func checkVersion(v *coord.KeyVersion, maxValue int) error {
-	if err := checkKey(v.Key, true); err != nil {
+	if err := check.Key(v.Key, true); err != nil {
 		return err
 	}
-	if err := checkValue(v.Version.Value, maxValue); err != nil {
+	if err := check.Value(v.Version.Value, maxValue); err != nil {
 		return err
 	}
 	if v.Version.Tombstone && len(v.Version.Value) > 0 {
@@ -183,7 +185,7 @@ func checkVersion(v *coord.KeyVersion, maxValue int) error {
 // 0 for all keys. A repair in progress ends when the gate begins to drain.
 func (g *Gate) Repair(ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress)) error {
 	if tenant != "" {
-		if err := checkTenant(tenant); err != nil {
+		if err := check.Tenant(tenant); err != nil {
 			return err
 		}
 	}

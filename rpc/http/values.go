@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 const valuePath = "/v1/tenants/{tenant}/keys/{key}"
@@ -122,7 +123,7 @@ func (s *service) put(ctx context.Context, in *putInput) (*Version, error) {
 			return err
 		}
 		if in.TTL != "" {
-			if r.TTL, err = time.ParseDuration(in.TTL); err != nil || r.TTL <= 0 || r.TTL > entry.MaxTTL {
+			if r.TTL, err = time.ParseDuration(in.TTL); err != nil || r.TTL <= 0 || r.TTL > check.MaxTTL {
 				return invalid("ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
 			}
 		}

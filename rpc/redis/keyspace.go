@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
@@ -144,7 +145,7 @@ func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit 
 		if err := gate.Closed(); err != nil {
 			return err
 		}
-		listed, err := gate.KeysFrom(ctx, c.tenant, db, prefix, page.Next, entry.MaxPageSize)
+		listed, err := gate.KeysFrom(ctx, c.tenant, db, prefix, page.Next, check.MaxPageSize)
 		if err == nil {
 			page = listed
 		}

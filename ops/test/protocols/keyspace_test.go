@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 func TestKeysAreAnyBytesUpToALimit(t *testing.T) {
@@ -90,7 +91,7 @@ func TestKeysAreCounted(t *testing.T) {
 		reports("db11:keys=2,expires=1,avg_ttl=0\r\n", "INFO")
 
 		mset := []string{"MSET"}
-		for i := range entry.MaxPageSize {
+		for i := range check.MaxPageSize {
 			mset = append(mset, fmt.Sprint("k", i), "v")
 		}
 		c.do(mset...)

@@ -7,6 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 func (p *Program) compile(req *pb.TransactRequest) (err error) {
@@ -16,7 +17,7 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 	for i, m := range req.Compare {
 		holds, err := compileTest(m)
 		if err == nil {
-			err = entry.CheckKey(m.Key)
+			err = check.Key(m.Key, false)
 		}
 		if err != nil {
 			return fmt.Errorf("compare[%d]: %w", i, err)
@@ -97,7 +98,7 @@ func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
 	case len(m.Value) > 0 || m.TtlSeconds != 0 || m.KeepTtl || m.ExpiresAtMs != 0:
 		fault = "a read has a value or an expiry, want neither"
 	default:
-		return nil, entry.CheckKey(m.Key)
+		return nil, check.Key(m.Key, false)
 	}
 	return nil, fmt.Errorf("%w: %s", coord.ErrInvalidRequest, fault)
 }

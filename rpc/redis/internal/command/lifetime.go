@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // lifetime says when a written value expires. The zero lifetime never expires.
@@ -47,7 +48,7 @@ func (l lifetime) end(found *coord.State, now time.Time) int64 {
 
 // isPlain reports whether a write without consensus can express the lifetime.
 func (l lifetime) isPlain() bool {
-	return l.kind == forever || l.kind == relative && l.milliseconds <= entry.MaxTTL.Milliseconds()
+	return l.kind == forever || l.kind == relative && l.milliseconds <= check.MaxTTL.Milliseconds()
 }
 
 // parseTimeIn parses a time in a unit: EX, PX, EXAT or PXAT. The time may be in the past.

@@ -1,4 +1,5 @@
-package entry
+// Package pagetoken encodes where a listing or an export continues. Clients cannot rely on the content of a token.
+package pagetoken
 
 import (
 	"cmp"
@@ -10,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // A page token is the base64 text of a letter for its kind and what the comment
@@ -33,23 +35,23 @@ const (
 	maxPageToken     = 1 + binary.MaxVarintLen16 + maxKeyspaceBytes + 1 + ringTokenBytes + keyname.MaxBytes
 )
 
-func tenantsToken(last string) string {
+func ForTenants(last string) string {
 	return base64.RawURLEncoding.EncodeToString(append([]byte{tokenTenants}, last...))
 }
 
-func parseTenantsToken(token string) (after string, err error) {
+func ParseTenants(token string) (after string, err error) {
 	if token == "" {
 		return "", nil
 	}
 	raw, err := decodePageToken(token)
-	if err != nil || raw[0] != tokenTenants || checkTenant(string(raw[1:])) != nil {
+	if err != nil || raw[0] != tokenTenants || check.Tenant(string(raw[1:])) != nil {
 		return "", errPageToken
 	}
 	return string(raw[1:]), nil
 }
 
-// keysToken returns an empty token at the end of a listing, where next is nil.
-func keysToken(tenant string, next *coord.Position) string {
+// ForKeys returns an empty token at the end of a listing, where next is nil.
+func ForKeys(tenant string, next *coord.Position) string {
 	if next == nil {
 		return ""
 	}
@@ -72,7 +74,7 @@ func appendPosition(raw []byte, tenant string, next *coord.Position) []byte {
 	return raw
 }
 
-func parseKeysToken(tenant, token string) (*coord.Position, error) {
+func ParseKeys(tenant, token string) (*coord.Position, error) {
 	if token == "" {
 		return nil, nil
 	}
@@ -90,7 +92,7 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 	kind, key := raw[0], string(raw[1+ringTokenBytes:])
 	position := &coord.Position{Token: ring.Token(binary.BigEndian.Uint64(raw[1:]))}
 	switch {
-	case kind == tokenKey && checkText("key", key, 0, keyname.MaxBytes) == nil:
+	case kind == tokenKey && check.Text("key", key, 0, keyname.MaxBytes) == nil:
 		position.Keyspace, position.Key = tenant, key
 	case kind == tokenBeforeKey && key == "":
 	case kind == tokenBehindKey && key == "":
@@ -103,8 +105,8 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 	return position, nil
 }
 
-// exportToken returns an empty token at the end of an export, where next is nil.
-func exportToken(keyspace string, next *coord.Position) string {
+// ForExport returns an empty token at the end of an export, where next is nil.
+func ForExport(keyspace string, next *coord.Position) string {
 	if next == nil {
 		return ""
 	}
@@ -112,7 +114,7 @@ func exportToken(keyspace string, next *coord.Position) string {
 	return base64.RawURLEncoding.EncodeToString(appendPosition(append(raw, keyspace...), keyspace, next))
 }
 
-func parseExportToken(token string) (keyspace string, after *coord.Position, err error) {
+func ParseExport(token string) (keyspace string, after *coord.Position, err error) {
 	if token == "" {
 		return "", nil, nil
 	}

@@ -1,4 +1,4 @@
-package entry
+package pagetoken
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 func TestKeysTokens(t *testing.T) {
@@ -17,8 +18,8 @@ func TestKeysTokens(t *testing.T) {
 		{Token: 1<<64 - 1, Keyspace: "mm", Key: "k"},
 		{Token: 0, Keyspace: "z", Key: "secret"},
 	} {
-		token := keysToken(tenant, &next)
-		got, err := parseKeysToken(tenant, token)
+		token := ForKeys(tenant, &next)
+		got, err := ParseKeys(tenant, token)
 		if err != nil {
 			t.Fatalf("%+v: %v", next, err)
 		}
@@ -34,11 +35,11 @@ func TestKeysTokens(t *testing.T) {
 			t.Errorf("%+v: the token carries another tenant's key", next)
 		}
 	}
-	if token := keysToken(tenant, nil); token != "" {
+	if token := ForKeys(tenant, nil); token != "" {
 		t.Errorf("the end of a listing has the token %q", token)
 	}
-	for _, bad := range []string{"!", "AA", tenantsToken("m"), strings.Repeat("A", 4000)} {
-		if _, err := parseKeysToken(tenant, bad); !errors.Is(err, coord.ErrInvalidRequest) {
+	for _, bad := range []string{"!", "AA", ForTenants("m"), strings.Repeat("A", 4000)} {
+		if _, err := ParseKeys(tenant, bad); !errors.Is(err, coord.ErrInvalidRequest) {
 			t.Errorf("token %q: got %v, want an invalid request", bad, err)
 		}
 	}
@@ -46,23 +47,29 @@ func TestKeysTokens(t *testing.T) {
 
 // An accepted page token survives decoding and encoding unchanged.
 func FuzzPageTokens(f *testing.F) {
-	f.Add(keysToken("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
-	f.Add(tenantsToken("t"))
-	f.Add(exportToken("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
+	f.Add(ForKeys("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
+	f.Add(ForTenants("t"))
+	f.Add(ForExport("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, token string) {
-		if after, err := parseTenantsToken(token); err == nil && after != "" {
-			if again, err := parseTenantsToken(tenantsToken(after)); err != nil || again != after {
+		if p, err := ParseKeys("acme", token); err == nil && p != nil && p.Compare(coord.Position{Token: p.Token}) < 0 {
+			t.Errorf("page token %q gave the position %+v", token, p)
+		}
+		if after, err := ParseTenants(token); err == nil && after != "" && check.Tenant(after) != nil {
+			t.Errorf("page token %q gave the tenant %q", token, after)
+		}
+		if after, err := ParseTenants(token); err == nil && after != "" {
+			if again, err := ParseTenants(ForTenants(after)); err != nil || again != after {
 				t.Errorf("tenant %q comes back as %q, %v", after, again, err)
 			}
 		}
-		if keyspace, after, err := parseExportToken(token); err == nil && token != "" {
-			if s, again, err := parseExportToken(exportToken(keyspace, after)); err != nil || s != keyspace || *again != *after {
+		if keyspace, after, err := ParseExport(token); err == nil && token != "" {
+			if s, again, err := ParseExport(ForExport(keyspace, after)); err != nil || s != keyspace || *again != *after {
 				t.Errorf("%q, %+v comes back as %q, %+v, %v", keyspace, after, s, again, err)
 			}
 		}
-		if after, err := parseKeysToken("t", token); err == nil && after != nil {
-			again, err := parseKeysToken("t", keysToken("t", after))
+		if after, err := ParseKeys("t", token); err == nil && after != nil {
+			again, err := ParseKeys("t", ForKeys("t", after))
 			if err != nil || *again != *after {
 				t.Errorf("%+v comes back as %+v, %v", after, again, err)
 			}

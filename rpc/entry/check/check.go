@@ -1,8 +1,11 @@
-package entry
+// Package check validates the fields of client requests.
+//
+// Each check returns an error that wraps coord.ErrInvalidRequest or coord.ErrInvalidReplicationFactor. The error
+// names the field, the fault and the expected form. Only the error of Level quotes text that the client sent.
+package check
 
 import (
 	"fmt"
-	"math"
 	"net/netip"
 	"strings"
 	"time"
@@ -16,28 +19,17 @@ import (
 
 // Limits of the arguments of requests.
 const (
-	MinReplicationFactor = 1
-	MaxReplicationFactor = 10
+	minReplicationFactor = 1
 	DefaultPageSize      = 100
 	MaxPageSize          = 1000
-	MaxBatchItems        = 1000 // versions in an import, and operations in a batch
 
 	maxHostBytes  = 253
 	maxTTLSeconds = 10 * 365 * 24 * 60 * 60
-	maxExpiresAt  = math.MaxInt64 / int64(time.Millisecond) // in the year 2262
-	maxLimit      = 1 << 50                                 // of each of a tenant's limits
+	maxLimit      = 1 << 50 // of each of a tenant's limits
 )
 
-// DefaultReplicationFactor applies to a tenant that is created without one.
-const DefaultReplicationFactor = 3
-
-// Each check returns an error that wraps coord.ErrInvalidRequest or
-// coord.ErrInvalidReplicationFactor. The error names the field, what was found and
-// what was expected. It repeats the content of a field only if that is the name of a
-// consistency level.
-
-func checkTenant(id string) error {
-	if err := checkText("tenant_id", id, 1, coord.MaxTenantBytes); err != nil {
+func Tenant(id string) error {
+	if err := Text("tenant_id", id, 1, coord.MaxTenantBytes); err != nil {
 		return err
 	}
 	for _, r := range id {
@@ -51,18 +43,15 @@ func checkTenant(id string) error {
 	return nil
 }
 
-// CheckKey fails unless key is the stored name of a key in database 0 (see package keyname).
-func CheckKey(key string) error { return checkKey(key, false) }
-
-// checkKey is CheckKey, for all databases if raw is set.
-func checkKey(key string, raw bool) error {
+// Key is CheckKey, for all databases if raw is set.
+func Key(key string, raw bool) error {
 	if strings.IndexByte(key, keyname.MarkByte) < 0 {
-		return checkText("key", key, 1, coord.MaxKeyBytes)
+		return Text("key", key, 1, coord.MaxKeyBytes)
 	}
 	if coord.IsInternalKey(key) {
 		return fmt.Errorf("%w: key begins like those of leases and transactions", coord.ErrInvalidRequest)
 	}
-	if err := checkText("key", key, 1, keyname.MaxBytes); err != nil {
+	if err := Text("key", key, 1, keyname.MaxBytes); err != nil {
 		return err
 	}
 	switch db, original, ok := keyname.Parse(key); {
@@ -74,7 +63,7 @@ func checkKey(key string, raw bool) error {
 	return nil
 }
 
-func checkValue(value []byte, most int) error {
+func Value(value []byte, most int) error {
 	if len(value) > most {
 		return fmt.Errorf("%w: value is %d bytes, want at most %d", coord.ErrInvalidRequest, len(value), most)
 	}
@@ -84,17 +73,17 @@ func checkValue(value []byte, most int) error {
 // MaxTTL is the longest lifetime that a client may ask for.
 const MaxTTL = maxTTLSeconds * time.Second
 
-// checkTTL returns the lifetime of a value. 0 means that the value does not expire.
-func checkTTL(seconds int64) (time.Duration, error) {
+// TTL returns the lifetime of a value. 0 means that the value does not expire.
+func TTL(seconds int64) (time.Duration, error) {
 	if seconds < 0 || seconds > maxTTLSeconds {
 		return 0, fmt.Errorf("%w: ttl_seconds is %d, want 0 (for ever) to %d", coord.ErrInvalidRequest, seconds, maxTTLSeconds)
 	}
 	return time.Duration(seconds) * time.Second, nil
 }
 
-// checkLevel parses the name of a consistency level. The empty name stands for
+// Level parses the name of a consistency level. The empty name stands for
 // fallback.
-func checkLevel(name string, fallback coord.Level) (coord.Level, error) {
+func Level(name string, fallback coord.Level) (coord.Level, error) {
 	switch name {
 	case "":
 		return fallback, nil
@@ -104,16 +93,16 @@ func checkLevel(name string, fallback coord.Level) (coord.Level, error) {
 	return 0, fmt.Errorf("%w: consistency is %.20q, want one, quorum or all", coord.ErrInvalidRequest, name)
 }
 
-func checkReplicationFactor(field string, rf int32) error {
-	if rf < MinReplicationFactor || rf > MaxReplicationFactor {
+func ReplicationFactor(field string, rf int32) error {
+	if rf < minReplicationFactor || rf > coord.MaxReplicationFactor {
 		return fmt.Errorf("%w: %s is %d, want %d to %d",
-			coord.ErrInvalidReplicationFactor, field, rf, MinReplicationFactor, MaxReplicationFactor)
+			coord.ErrInvalidReplicationFactor, field, rf, minReplicationFactor, coord.MaxReplicationFactor)
 	}
 	return nil
 }
 
-// checkPageSize returns the size of a page for the size that a client asked for.
-func checkPageSize(asked int32) (int, error) {
+// PageSize returns the size of a page for the size that a client asked for.
+func PageSize(asked int32) (int, error) {
 	switch {
 	case asked < 0:
 		return 0, fmt.Errorf("%w: page_size is %d, want 0 (for %d) to %d",
@@ -124,12 +113,12 @@ func checkPageSize(asked int32) (int, error) {
 	return min(int(asked), MaxPageSize), nil
 }
 
-func checkNodeID(id string) error { return checkName("node_id", id, coord.MaxIDBytes) }
+func NodeID(id string) error { return checkName("node_id", id, coord.MaxIDBytes) }
 
-func checkMigrationID(id string) error { return checkName("migration_id", id, coord.MaxIDBytes) }
+func MigrationID(id string) error { return checkName("migration_id", id, coord.MaxIDBytes) }
 
-// checkHost accepts a DNS name, and an IP address without brackets.
-func checkHost(host string) error {
+// Host accepts a DNS name, and an IP address without brackets.
+func Host(host string) error {
 	if err := checkName("host", host, maxHostBytes); err != nil {
 		return err
 	}
@@ -149,14 +138,14 @@ func notInHost(r rune) bool {
 	return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_'
 }
 
-func checkPort(port int32) error {
+func Port(port int32) error {
 	if port < 1 || port > 65535 {
 		return fmt.Errorf("%w: port is %d, want 1 to 65535", coord.ErrInvalidRequest, port)
 	}
 	return nil
 }
 
-func checkVirtualNodes(n int32) error {
+func VirtualNodes(n int32) error {
 	if n < 0 || n > ring.MaxVirtualNodes {
 		return fmt.Errorf("%w: virtual_nodes is %d, want 0 (for %d) to %d",
 			coord.ErrInvalidRequest, n, ring.DefaultVirtualNodes, ring.MaxVirtualNodes)
@@ -164,8 +153,8 @@ func checkVirtualNodes(n int32) error {
 	return nil
 }
 
-// checkLimit checks one of a tenant's limits. Nil means that it stays as it is.
-func checkLimit(field string, limit *int64) error {
+// Limit checks one of a tenant's limits. Nil means that it stays as it is.
+func Limit(field string, limit *int64) error {
 	if limit != nil && (*limit < coord.NoLimit || *limit > maxLimit) {
 		return fmt.Errorf("%w: %s is %d, want %d (no limit), 0 (as configured), or 1 to %d",
 			coord.ErrInvalidRequest, field, *limit, coord.NoLimit, maxLimit)
@@ -175,7 +164,7 @@ func checkLimit(field string, limit *int64) error {
 
 // checkName checks an identifier that operators type and logs show.
 func checkName(field, s string, most int) error {
-	if err := checkText(field, s, 1, most); err != nil {
+	if err := Text(field, s, 1, most); err != nil {
 		return err
 	}
 	for _, r := range s {
@@ -186,8 +175,8 @@ func checkName(field, s string, most int) error {
 	return nil
 }
 
-// checkText checks the size and the encoding of a text, and that it has no NUL.
-func checkText(field, s string, least, most int) error {
+// Text checks the size and the encoding of a text, and that it has no NUL.
+func Text(field, s string, least, most int) error {
 	if len(s) < least || len(s) > most {
 		if s == "" {
 			return fmt.Errorf("%w: %s is empty, want %d to %d bytes", coord.ErrInvalidRequest, field, least, most)
