@@ -19,7 +19,7 @@ import (
 func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool) {
 	t.Helper()
 	read := func() coord.State {
-		r, err := e.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+		r, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
 		if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
 			t.Fatal(err)
 		}
@@ -29,7 +29,7 @@ func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool
 	seen := first.Observe()
 	return func() bool {
 		t.Helper()
-		r, err := e.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
+		r, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
 			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 				return coord.Mutation{}, seen.Holds(&found)
 			}})
@@ -45,7 +45,7 @@ func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool
 
 func putFor(t *testing.T, e *engine.Coordinator, key string, ttl time.Duration) {
 	t.Helper()
-	if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl, Level: coord.All}); err != nil {
+	if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl, Level: coord.All}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -183,7 +183,7 @@ func TestAbandonedExtensionNeverReturns(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
-		tenant, err := e.Tenant(t.Context(), cluster.Tenant)
+		tenant, err := e.Tenants.Tenant(t.Context(), cluster.Tenant)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -232,7 +232,7 @@ func TestOnlyLongValuesAreMissingInUpdates(t *testing.T) {
 		for _, size := range []int{0, 1, coord.ShortValueBytes, coord.ShortValueBytes + 1} {
 			key := fmt.Sprint(size)
 			put(t, e, key, string(make([]byte, size)), coord.All)
-			r, err := e.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
+			r, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
 				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, found.Value }})
 			value, _ := r.Response.([]byte)
 			if short := size <= coord.ShortValueBytes; err != nil || short != (value != nil) || short && len(value) != size {

@@ -19,7 +19,7 @@ func exported(t testing.TB, e *engine.Coordinator) map[string]coord.Version {
 	t.Helper()
 	all := map[string]coord.Version{}
 	ended := false
-	err := e.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(p coord.ExportPage) error {
+	err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(p coord.ExportPage) error {
 		for _, v := range p.Versions {
 			if _, twice := all[v.Key]; twice {
 				t.Errorf("%s is exported twice", v.Key)
@@ -41,7 +41,7 @@ func imported(t testing.TB, e *engine.Coordinator, versions map[string]coord.Ver
 	for key, v := range versions {
 		list = append(list, coord.KeyVersion{Key: key, Version: v})
 	}
-	result, err := e.Import(t.Context(), cluster.Tenant, list)
+	result, err := e.Backups.Import(t.Context(), cluster.Tenant, list)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func fill(t testing.TB, e *engine.Coordinator) {
 		case i == 50:
 			req.Value = bytes.Repeat([]byte{0, 255}, 1<<20)
 		}
-		if _, err := e.Write(t.Context(), req); err != nil {
+		if _, err := e.KV.Write(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
 		if i%10 == 3 {
@@ -172,7 +172,7 @@ func TestImportAfterAPromise(t *testing.T) {
 		put(t, source, "k", "v", coord.All)
 		old := exported(t, source)
 		reject := func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
-		if _, err := target.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: reject}); err != nil {
+		if _, err := target.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: reject}); err != nil {
 			t.Fatal(err)
 		}
 		if r := imported(t, target, old); r != (coord.ImportResult{Written: 1}) {
@@ -198,11 +198,11 @@ func TestImportNeedsAQuorum(t *testing.T) {
 		}
 		b.SetReach(cluster.Rejected)
 		versions["third"] = versions["k"]
-		_, err := e.Import(t.Context(), cluster.Tenant, []coord.KeyVersion{{Key: "third", Version: versions["k"]}})
+		_, err := e.Backups.Import(t.Context(), cluster.Tenant, []coord.KeyVersion{{Key: "third", Version: versions["k"]}})
 		if quorum := (*coord.QuorumError)(nil); !errors.As(err, &quorum) {
 			t.Errorf("with two nodes down: %v, want a QuorumError", err)
 		}
-		if err := e.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(coord.ExportPage) error { return nil }); !errors.As(err, new(*coord.QuorumError)) {
+		if err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(coord.ExportPage) error { return nil }); !errors.As(err, new(*coord.QuorumError)) {
 			t.Errorf("export with two nodes down: %v, want a QuorumError", err)
 		}
 		a.SetReach(cluster.Up)
@@ -271,7 +271,7 @@ func TestExportResumes(t *testing.T) {
 		req := coord.ExportRequest{Tenant: cluster.Tenant}
 		rounds := 0
 		for done := false; !done; rounds++ {
-			err := e.Export(t.Context(), req, func(p coord.ExportPage) error {
+			err := e.Backups.Export(t.Context(), req, func(p coord.ExportPage) error {
 				for _, v := range p.Versions {
 					got[v.Key] = v.Version
 				}
@@ -295,24 +295,24 @@ func TestExportOfADeletedTenantFails(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		put(t, e, "k", "v", coord.All)
 		var keyspace string
-		if err := e.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(p coord.ExportPage) error { keyspace = p.Keyspace; return nil }); err != nil {
+		if err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(p coord.ExportPage) error { keyspace = p.Keyspace; return nil }); err != nil {
 			t.Fatal(err)
 		}
-		if err := e.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
+		if err := e.Tenants.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
 		nothing := func(coord.ExportPage) error { return nil }
-		if err := e.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, nothing); !errors.Is(err, coord.ErrTenantNotFound) {
+		if err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, nothing); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("export of a deleted tenant: %v", err)
 		}
-		if _, err := e.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
 			t.Fatal(err)
 		}
-		err := e.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Keyspace: keyspace}, nothing)
+		err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Keyspace: keyspace}, nothing)
 		if !errors.Is(err, coord.ErrTenantNotFound) || !strings.Contains(err.Error(), "deleted and created again") {
 			t.Errorf("export that continues with another tenant of the same id: %v", err)
 		}
-		if _, err := e.Import(t.Context(), "nobody", []coord.KeyVersion{{Key: "k", Version: exampleVersion()}}); !errors.Is(err, coord.ErrTenantNotFound) {
+		if _, err := e.Backups.Import(t.Context(), "nobody", []coord.KeyVersion{{Key: "k", Version: exampleVersion()}}); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("import into no tenant: %v", err)
 		}
 	})
@@ -330,7 +330,7 @@ func TestImportDuringAChangeOfMembers(t *testing.T) {
 		head := exampleVersion().Head
 		head.Timestamp = time.Now().UnixNano()
 		all := map[string]coord.Version{}
-		m, err := e.RemoveNode(t.Context(), "n2", coord.Removal{})
+		m, err := e.Members.RemoveNode(t.Context(), "n2", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -363,7 +363,7 @@ func TestTransferThroughAnOutdatedCoordinator(t *testing.T) {
 		}
 		remove := func(id string) {
 			t.Helper()
-			m, err := e.RemoveNode(t.Context(), id, coord.Removal{})
+			m, err := e.Members.RemoveNode(t.Context(), id, coord.Removal{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -374,7 +374,7 @@ func TestTransferThroughAnOutdatedCoordinator(t *testing.T) {
 			t.Errorf("import: %+v, want all 20 written", r)
 		}
 		sameVersions(t, exported(t, e), all)
-		if _, err := e.AddNode(t.Context(), c.Node("n2").Registration()); err != nil {
+		if _, err := e.Members.AddNode(t.Context(), c.Node("n2").Registration()); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the node is a member again", func() bool {

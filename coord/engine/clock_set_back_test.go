@@ -73,7 +73,7 @@ func TestValuesExpireInTimeAfterClocksWereSetBack(t *testing.T) {
 		const ttl = 10 * time.Minute
 		for _, idempotencyKey := range []string{"", "", "keyed"} {
 			before := time.Now()
-			if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: ttl, IdempotencyKey: idempotencyKey}); err != nil {
+			if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: ttl, IdempotencyKey: idempotencyKey}); err != nil {
 				t.Fatal(err)
 			}
 			if lives := time.Unix(0, exported(t, e)["k"].Expires).Sub(before); lives < ttl || lives > 2*ttl {

@@ -22,19 +22,21 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/watch"
 )
 
-// Coordinator is the engine of one coordinator process. All methods are safe
-// for concurrent use.
+// Coordinator is the engine of one coordinator process. The exported fields are the parts that serve requests.
+// The Coordinator and all parts are safe for concurrent use.
 type Coordinator struct {
-	cluster    *cluster.Cluster
-	handoff    *handoff.Handoff
-	kv         *kv.Executor
-	txns       *txn.Manager
-	repairer   *repair.Repairer
-	rebalancer *rebalance.Rebalancer
-	collector  *gc.Collector
-	watches    *watch.Hub
-	backups    *backup.Service
-	lease      *maintenanceLease
+	Cluster      *cluster.Cluster      // Cluster knows the topology and the storage nodes.
+	Tenants      *cluster.Tenants      // Tenants creates, changes and caches tenants.
+	KV           *kv.Executor          // KV runs plain writes, which do not wait for locks.
+	Transactions *txn.Manager          // Transactions also runs reads and conditional writes, which wait for locks.
+	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and runs the migrations.
+	Repairs      *repair.Repairer
+	Watches      *watch.Hub
+	Backups      *backup.Service
+
+	handoff   *handoff.Handoff
+	collector *gc.Collector
+	lease     *maintenanceLease
 
 	closed     atomic.Bool
 	stop       context.CancelFunc
@@ -62,36 +64,36 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, errors.Join(err, state.Disconnect())
 	}
-	c := &Coordinator{cluster: state, handoff: hints}
-	c.kv = kv.New(state, hints, kv.Options{
+	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints}
+	c.KV = kv.New(state, hints, kv.Options{
 		Idempotency: o.Idempotency, DefaultLevel: o.DefaultLevel,
 		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
 		TombstoneGrace: o.TombstoneGrace, Events: o.Events,
 	})
-	c.txns = txn.New(c.kv, txn.Options{
+	c.Transactions = txn.New(c.KV, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, IdempotencyTTL: o.IdempotencyTTL,
 		NodeID: func() string { return state.Identity.Writer().ID }, Wall: state.Clock.Wall, Report: state.Report,
 	})
-	c.repairer = repair.New(state, c.kv, repair.Options{
+	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: o.Metadata.ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
-	c.rebalancer = rebalance.New(state, c.kv, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay})
-	c.collector = gc.New(state, o.Metadata, c.kv, c.txns, gc.Options{
+	c.Members = rebalance.New(state, c.KV, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay})
+	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
 		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})
-	c.watches = watch.New(state, c.kv, c.txns)
-	c.backups = backup.New(state, c.kv, c.txns, backup.Options{Metadata: o.Metadata, CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
+	c.Watches = watch.New(state, c.KV, c.Transactions)
+	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{Metadata: o.Metadata, CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
 		holder: o.Identity.Writer.ID + "/" + rand.Text(),
-		tasks:  []task{c.rebalancer.Run, c.repairer.Run, c.collector.Run},
+		tasks:  []task{c.Members.Run, c.Repairs.Run, c.collector.Run},
 	}
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, c.kv.Run, c.txns.Run, c.watches.Run, c.backups.Run, detector.Run, c.lease.run} {
+	for _, run := range []task{state.Run, hints.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, detector.Run, c.lease.run} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
@@ -113,9 +115,14 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	}
 	// Transactions need operations to unlock their keys. Operations may leave hints until they
 	// end, so the handoff stops after them.
-	err := c.txns.Drain(ctx)
-	err = errors.Join(err, c.cluster.InFlight.Drain(ctx))
+	err := c.Transactions.Drain(ctx)
+	err = errors.Join(err, c.Cluster.InFlight.Drain(ctx))
 	c.stop()
 	c.background.Wait()
-	return errors.Join(err, c.cluster.Disconnect(), c.cluster.Identity.Release())
+	return errors.Join(err, c.Cluster.Disconnect(), c.Cluster.Identity.Release())
+}
+
+// Keys lists a page of a tenant's keys in the order of their tokens.
+func (c *Coordinator) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
+	return c.KV.Keys(ctx, req, c.Transactions)
 }

@@ -14,7 +14,7 @@ func TestExplainListsReplicas(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		coordinator := start(c, nil)
-		got, err := coordinator.Explain(t.Context(), cluster.Tenant, "cart", coord.LevelDefault)
+		got, err := coordinator.KV.Explain(t.Context(), cluster.Tenant, "cart", coord.LevelDefault)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +50,7 @@ func TestExplainListsReplicas(t *testing.T) {
 
 		// A node that is down comes last, and its level cannot be met.
 		c.Node(want[0]).SetReach(cluster.Rejected)
-		if got, err = coordinator.Explain(t.Context(), cluster.Tenant, "cart", coord.All); err != nil {
+		if got, err = coordinator.KV.Explain(t.Context(), cluster.Tenant, "cart", coord.All); err != nil {
 			t.Fatal(err)
 		}
 		last := got.Replicas[2]
@@ -60,7 +60,7 @@ func TestExplainListsReplicas(t *testing.T) {
 		if !got.Levels[1].Met || got.Levels[2].Met {
 			t.Errorf("levels with a node down: %+v", got.Levels)
 		}
-		if _, err := coordinator.Explain(t.Context(), "nobody", "cart", coord.One); !errors.Is(err, coord.ErrTenantNotFound) {
+		if _, err := coordinator.KV.Explain(t.Context(), "nobody", "cart", coord.One); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unknown tenant: %v", err)
 		}
 	})
@@ -72,13 +72,13 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 		coordinator := start(c, nil)
 		write := func(value string) {
 			t.Helper()
-			if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte(value), Level: coord.Quorum}); err != nil {
+			if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte(value), Level: coord.Quorum}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		inspect := func() map[string]coord.Copy {
 			t.Helper()
-			copies, err := coordinator.Inspect(t.Context(), cluster.Tenant, "cart")
+			copies, err := coordinator.KV.Inspect(t.Context(), cluster.Tenant, "cart")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -119,7 +119,7 @@ func TestInspectReadsEveryReplicaAndChangesNothing(t *testing.T) {
 				}
 			}
 		}
-		if _, err := coordinator.Inspect(t.Context(), "nobody", "cart"); !errors.Is(err, coord.ErrTenantNotFound) {
+		if _, err := coordinator.KV.Inspect(t.Context(), "nobody", "cart"); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unknown tenant: %v", err)
 		}
 	})

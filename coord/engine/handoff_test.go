@@ -140,7 +140,7 @@ func TestWhatIsNotHinted(t *testing.T) {
 		e := startHinted(c, nil)
 		write := func(key string, level coord.Level, want coord.Outcome) {
 			t.Helper()
-			_, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), Level: level})
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), Level: level})
 			if err == nil || outcome(err) != want {
 				t.Errorf("write of %q: %v, outcome %v; want %v", key, err, outcome(err), want)
 			}
@@ -149,7 +149,7 @@ func TestWhatIsNotHinted(t *testing.T) {
 		write("all with one down", coord.All, coord.NotApplied)
 		c.Node("n3").SetReach(cluster.Rejected)
 		write("quorum with two down", coord.Quorum, coord.NotApplied)
-		if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "no tenant"}); !errors.Is(err, coord.ErrTenantNotFound) {
+		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "no tenant"}); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Error(err)
 		}
 		if _, err := get(t, e, "absent", coord.One); !errors.Is(err, coord.ErrKeyNotFound) {
@@ -200,15 +200,15 @@ func TestHintsOfADeletedTenant(t *testing.T) {
 		away := c.Node("n2")
 		away.SetReach(cluster.Rejected)
 		put(t, e, "kept", "v", coord.Quorum)
-		if _, err := e.CreateTenant(t.Context(), "gone", 3); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(), "gone", 3); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 10 {
-			if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: "gone", Key: fmt.Sprint(i), Value: []byte("v")}); err != nil {
+			if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "gone", Key: fmt.Sprint(i), Value: []byte("v")}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := e.DeleteTenant(t.Context(), "gone"); err != nil {
+		if err := e.Tenants.DeleteTenant(t.Context(), "gone"); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the hints stored", func() bool { return len(storedHints(t, c, "n2")) == 11 })

@@ -67,7 +67,7 @@ func TestHintsFollowTheirRange(t *testing.T) {
 						topology.Nodes[1].Status = coord.NodeInactive
 					}
 				})
-				if err := e.Refresh(t.Context()); err != nil {
+				if err := e.Cluster.Refresh(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				if !leaves {
@@ -121,7 +121,7 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 		eventually(t, "the hint stored", func() bool { return len(storedHints(t, c, "n2")) == 1 })
 		var nodes []coord.StorageNode
 		forceTopology(t, c, func(topology *coord.Topology) { nodes, topology.Nodes = topology.Nodes, nil })
-		if err := e.Refresh(t.Context()); err != nil {
+		if err := e.Cluster.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "a replay with nobody to replay to", func() bool { return failures.Load() > 0 })
@@ -130,7 +130,7 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 			t.Errorf("while no node owns its key %d hints are left, want 1", n)
 		}
 		forceTopology(t, c, func(topology *coord.Topology) { topology.Nodes = nodes })
-		if err := e.Refresh(t.Context()); err != nil {
+		if err := e.Cluster.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		awaitNoBacklog(t, c, e)
@@ -213,7 +213,7 @@ func TestReplayBesideNewHints(t *testing.T) {
 		go func() {
 			defer close(stopped)
 			for i := 0; ctx.Err() == nil; i++ {
-				_, err := e.Write(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("new-", i), Level: coord.One})
+				_, err := e.KV.Write(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("new-", i), Level: coord.One})
 				if err != nil {
 					t.Error(err)
 					return

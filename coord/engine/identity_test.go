@@ -16,7 +16,7 @@ func TestRunningCoordinators(t *testing.T) {
 		e := start(c, func(o *engine.Options) { o.Version, o.GRPCAddress, o.OpsAddress = "v1", "a:1", "a:2" })
 		other := start(c, nil)
 		listed := func() string {
-			running, err := e.Coordinators(t.Context())
+			running, err := e.Cluster.Coordinators(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -52,7 +52,7 @@ func TestNodeIDIsLost(t *testing.T) {
 
 		d, _ := startWithStolenID(t, false)
 		select {
-		case err := <-d.Failed():
+		case err := <-d.Cluster.Failed():
 			if !errors.Is(err, coord.ErrNodeIDTaken) {
 				t.Errorf("failed with %v", err)
 			}
@@ -66,7 +66,7 @@ func TestNodeIDIsLost(t *testing.T) {
 		}
 		put(t, auto, "k", "v", coord.Quorum)
 		select {
-		case err := <-auto.Failed():
+		case err := <-auto.Cluster.Failed():
 			t.Errorf("although another id was free, it failed with %v", err)
 		default:
 		}

@@ -25,7 +25,7 @@ type backups struct {
 // last one.
 func (b *backups) begin(t testing.TB, e *engine.Coordinator) *coord.BackupMark {
 	t.Helper()
-	start, err := e.BeginBackup(t.Context(), b.mark)
+	start, err := e.Backups.BeginBackup(t.Context(), b.mark)
 	if err != nil || start.Full != "" {
 		t.Fatalf("begin a backup: %q, %v", start.Full, err)
 	}
@@ -36,7 +36,7 @@ func (b *backups) begin(t testing.TB, e *engine.Coordinator) *coord.BackupMark {
 func (b *backups) export(t testing.TB, e *engine.Coordinator, mark *coord.BackupMark) []string {
 	t.Helper()
 	found := map[string]coord.Version{}
-	err := e.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Since: b.mark}, func(p coord.ExportPage) error {
+	err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Since: b.mark}, func(p coord.ExportPage) error {
 		for _, v := range p.Versions {
 			found[v.Key] = v.Version
 		}
@@ -103,7 +103,7 @@ func TestIncrementalExport(t *testing.T) {
 		put(t, e, "k013", "created again", coord.All)
 		remove(t, e, "k005", coord.All)
 		changeIf(t, e, "edited", "second")
-		if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k006", TTL: time.Nanosecond, Level: coord.All}); err != nil {
+		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k006", TTL: time.Nanosecond, Level: coord.All}); err != nil {
 			t.Fatal(err)
 		}
 		awaitEqualNodes(t, c)
@@ -170,7 +170,7 @@ func TestIncrementalExportsMissNothing(t *testing.T) {
 				req.TTL = time.Millisecond
 			}
 			// A failed write may take effect later.
-			_, _ = e.Write(t.Context(), req)
+			_, _ = e.KV.Write(t.Context(), req)
 		}
 		nodes := c.Nodes()
 		var b backups
@@ -207,7 +207,7 @@ func TestBackupsThatMustBeFull(t *testing.T) {
 		reason := func(want string) {
 			t.Helper()
 			eventually(t, fmt.Sprintf("a backup must be full because %q", want), func() bool {
-				start, err := e.BeginBackup(t.Context(), mark)
+				start, err := e.Backups.BeginBackup(t.Context(), mark)
 				return err == nil && strings.Contains(start.Full, want) && (want != "" || start.Full == "")
 			})
 		}
@@ -221,13 +221,13 @@ func TestBackupsThatMustBeFull(t *testing.T) {
 		reason("")
 
 		elsewhere := new(backups).begin(t, start(newCluster(t, 4), nil))
-		if start, err := e.BeginBackup(t.Context(), elsewhere); err != nil || !strings.Contains(start.Full, "other storage nodes") {
+		if start, err := e.Backups.BeginBackup(t.Context(), elsewhere); err != nil || !strings.Contains(start.Full, "other storage nodes") {
 			t.Errorf("after a backup of another cluster: %q, %v", start.Full, err)
 		}
 
 		put(t, e, "k", "v", coord.All)
 		b := backups{mark: mark}
-		m, err := e.RemoveNode(t.Context(), "n4", coord.Removal{})
+		m, err := e.Members.RemoveNode(t.Context(), "n4", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -26,7 +26,7 @@ func TestKeysAcrossNodes(t *testing.T) {
 		}
 		for i := range 50 {
 			key := fmt.Sprintf("user:%d", i)
-			if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: coord.All}); err != nil {
+			if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: coord.All}); err != nil {
 				t.Fatal(err)
 			}
 			delete(want, key)
@@ -65,10 +65,10 @@ func TestKeysOfARecreatedTenant(t *testing.T) {
 		for i := range 40 {
 			put(t, e, fmt.Sprintf("before:%d", i), "v", coord.All)
 		}
-		if err := e.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
+		if err := e.Tenants.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := e.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3); err != nil {
 			t.Fatal(err)
 		}
 		want := map[string]bool{}

@@ -89,14 +89,14 @@ func TestLowWaterMarksSurviveRemovals(t *testing.T) {
 		c := newCluster(t, 5)
 		e := start(c, nil)
 		collected := collectKeys(t, c, e, 40)
-		begun, err := e.RemoveNode(t.Context(), "n1", coord.Removal{})
+		begun, err := e.Members.RemoveNode(t.Context(), "n1", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		completed(t, e, begun)
 		// A lost node also loses its low-water marks, but the others know them.
 		c.Node("n2").SetReach(cluster.Rejected)
-		if begun, err = e.RemoveNode(t.Context(), "n2", coord.Removal{Force: true}); err != nil {
+		if begun, err = e.Members.RemoveNode(t.Context(), "n2", coord.Removal{Force: true}); err != nil {
 			t.Fatal(err)
 		}
 		completed(t, e, begun)
@@ -123,7 +123,7 @@ func TestLowWaterMarksReachNewReplicas(t *testing.T) {
 		e := start(c, nil)
 		resize := func(to int) {
 			t.Helper()
-			_, begun, err := e.SetReplicationFactor(t.Context(), cluster.Tenant, to)
+			_, begun, err := e.Members.SetReplicationFactor(t.Context(), cluster.Tenant, to)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -149,7 +149,7 @@ func TestNodesAddedAfterALossGetTheRemainingData(t *testing.T) {
 		mustAsk(t, c.Node("n1"), coord.Call{Kind: coord.CallPrepare, Key: "another", Version: versionAt(time.Now().UnixNano(), "")})
 		for _, id := range []string{"n2", "n3"} {
 			c.Node(id).SetReach(cluster.Rejected)
-			begun, err := e.RemoveNode(t.Context(), id, coord.Removal{Force: true})
+			begun, err := e.Members.RemoveNode(t.Context(), id, coord.Removal{Force: true})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -50,7 +50,7 @@ func start(c *cluster.Cluster, change func(*engine.Options)) *engine.Coordinator
 
 func put(t testing.TB, e *engine.Coordinator, key, value string, level coord.Level) coord.WriteResult {
 	t.Helper()
-	r, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(value), Level: level})
+	r, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(value), Level: level})
 	if err != nil {
 		t.Fatalf("write %s: %v", key, err)
 	}
@@ -59,7 +59,7 @@ func put(t testing.TB, e *engine.Coordinator, key, value string, level coord.Lev
 
 func get(t testing.TB, e *engine.Coordinator, key string, level coord.Level) (string, error) {
 	t.Helper()
-	r, err := e.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level})
+	r, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level})
 	return string(r.Value), err
 }
 
@@ -78,13 +78,13 @@ func completed(t testing.TB, e *engine.Coordinator, m coord.Migration) {
 		t.Fatal("no migration was begun")
 	}
 	eventually(t, fmt.Sprintf("migration %s of %s%s completes", m.Kind, m.Node, m.Tenant), func() bool {
-		now, err := e.Migration(t.Context(), m.ID)
+		now, err := e.Members.Migration(t.Context(), m.ID)
 		if err != nil || now.Status != coord.MigrationCompleted && !now.EndedAt.IsZero() {
 			t.Fatalf("migration %s of %s%s: %s %s, %v", m.Kind, m.Node, m.Tenant, now.Status, now.Error, err)
 		}
 		return now.Status == coord.MigrationCompleted
 	})
-	if err := e.Refresh(t.Context()); err != nil {
+	if err := e.Cluster.Refresh(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -102,7 +102,7 @@ func eventually(t testing.TB, what string, done func() bool) {
 
 func remove(t testing.TB, e *engine.Coordinator, key string, level coord.Level) {
 	t.Helper()
-	if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: level}); err != nil {
+	if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Delete: true, Level: level}); err != nil {
 		t.Fatalf("delete %s: %v", key, err)
 	}
 }
@@ -112,7 +112,7 @@ func changeIf(t testing.TB, e *engine.Coordinator, key, value string) {
 	update := func(coord.State, time.Time) (coord.Mutation, any) {
 		return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}, nil
 	}
-	if _, err := e.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: update}); err != nil {
+	if _, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: update}); err != nil {
 		t.Fatal(err)
 	}
 }

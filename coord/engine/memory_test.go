@@ -97,10 +97,10 @@ func startOnMemory(tb testing.TB) *engine.Coordinator {
 	must(err)
 	tb.Cleanup(func() { must(e.Close(context.Background())) })
 	for id := range nodes {
-		_, err = e.AddNode(ctx, coord.StorageNode{ID: id, Host: id, Port: 1, VirtualNodes: 32})
+		_, err = e.Members.AddNode(ctx, coord.StorageNode{ID: id, Host: id, Port: 1, VirtualNodes: 32})
 		must(err)
 	}
-	_, err = e.CreateTenant(ctx, cluster.Tenant, 3)
+	_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
 	must(err)
 	return e
 }
@@ -123,12 +123,12 @@ func TestAllocationBudget(t *testing.T) {
 	value := []byte("value")
 	put(t, e, "k", "v", coord.Quorum)
 	writes := testing.AllocsPerRun(2000, func() {
-		if _, err := e.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Level: coord.Quorum}); err != nil {
+		if _, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Level: coord.Quorum}); err != nil {
 			t.Fatal(err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		if _, err := e.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
+		if _, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -149,7 +149,7 @@ func BenchmarkWrite(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for i := range b.N {
-		if _, err := e.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[i%len(keys)], Value: value, Level: coord.Quorum}); err != nil {
+		if _, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[i%len(keys)], Value: value, Level: coord.Quorum}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -162,7 +162,7 @@ func BenchmarkRead(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		if _, err := e.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
+		if _, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -180,9 +180,9 @@ func TestEachWaiterIsNotifiedOnce(t *testing.T) {
 				w := newWaiter()
 				due := time.Now().Add(time.Duration(random.IntN(60)) * time.Microsecond)
 				if random.IntN(2) == 0 {
-					e.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due}, w)
+					e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due}, w)
 				} else {
-					e.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
+					e.Transactions.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
 				}
 				if err := w.wait(t); err != nil && !errors.Is(err, coord.ErrDeadlineExceeded) {
 					t.Errorf("got %v", err)
@@ -206,13 +206,13 @@ func TestAllocationBudgetOfStartedOperations(t *testing.T) {
 	w := newWaiter()
 	value, due := []byte("value"), time.Now().Add(time.Hour)
 	writes := testing.AllocsPerRun(2000, func() {
-		e.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due}, w)
+		e.KV.StartWrite(context.Background(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: value, Deadline: due}, w)
 		if <-w.notified; w.err != nil {
 			t.Fatal(w.err)
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		e.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
+		e.Transactions.StartRead(context.Background(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Deadline: due}, w)
 		if <-w.notified; w.err != nil {
 			t.Fatal(w.err)
 		}

@@ -55,7 +55,7 @@ func (r *conflict) deliver(t *testing.T) {
 
 // move makes these nodes a quorum of the key.
 func (r *conflict) move(t *testing.T) {
-	begun, err := r.coordinator.RemoveNode(t.Context(), "n1", coord.Removal{})
+	begun, err := r.coordinator.Members.RemoveNode(t.Context(), "n1", coord.Removal{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestLowWaterMarksMoveToNodesWithHigherPromises(t *testing.T) {
 		collected := collectKeys(t, c, e, 40)
 		ballot := versionAt(time.Now().UnixNano(), "")
 		mustAsk(t, c.Node("n4"), coord.Call{Kind: coord.CallPrepare, Key: "another", Version: ballot})
-		begun, err := e.RemoveNode(t.Context(), "n1", coord.Removal{})
+		begun, err := e.Members.RemoveNode(t.Context(), "n1", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -32,21 +32,21 @@ func TestNodes(t *testing.T) {
 		node := c.Node("n1").Registration()
 		node.Port = 2
 		epoch := e.Status(t.Context()).Epoch
-		if _, err := e.AddNode(t.Context(), node); err != nil || e.Status(t.Context()).Epoch != epoch {
+		if _, err := e.Members.AddNode(t.Context(), node); err != nil || e.Status(t.Context()).Epoch != epoch {
 			t.Errorf("the same node at a new address: %v, epoch %d, was %d", err, e.Status(t.Context()).Epoch, epoch)
 		}
 		states, err := e.Nodes(t.Context())
 		if err != nil || len(states) != 3 || states[0].Port != 2 {
 			t.Errorf("nodes %+v, %v", states, err)
 		}
-		if _, err := e.RemoveNode(t.Context(), "n9", coord.Removal{}); !errors.Is(err, coord.ErrNodeNotFound) {
+		if _, err := e.Members.RemoveNode(t.Context(), "n9", coord.Removal{}); !errors.Is(err, coord.ErrNodeNotFound) {
 			t.Errorf("removal of an unknown node: %v", err)
 		}
-		if _, err := e.RemoveNode(t.Context(), "n1", coord.Removal{}); !errors.Is(err, coord.ErrNodeInUse) {
+		if _, err := e.Members.RemoveNode(t.Context(), "n1", coord.Removal{}); !errors.Is(err, coord.ErrNodeInUse) {
 			t.Errorf("removal below the replication factor: %v", err)
 		}
 		// The same data directory under another id would be counted twice.
-		if _, err := e.AddNode(t.Context(), coord.StorageNode{ID: "twin", Host: "n1", Port: 1, VirtualNodes: 1}); !errors.Is(err, coord.ErrNodeInUse) {
+		if _, err := e.Members.AddNode(t.Context(), coord.StorageNode{ID: "twin", Host: "n1", Port: 1, VirtualNodes: 1}); !errors.Is(err, coord.ErrNodeInUse) {
 			t.Errorf("one data directory under two ids: %v", err)
 		}
 		put(t, e, "k", "v", coord.All)
@@ -56,11 +56,11 @@ func TestNodes(t *testing.T) {
 		wiped.Intercept(renamed{wiped.Store(), lost.ID})
 		other := lost.Registration()
 		other.Host = wiped.ID
-		if _, err = e.AddNode(t.Context(), other); !errors.Is(err, coord.ErrNodeInUse) {
+		if _, err = e.Members.AddNode(t.Context(), other); !errors.Is(err, coord.ErrNodeInUse) {
 			t.Errorf("another disk under the id of a node that is alive: %v", err)
 		}
 		lost.SetReach(cluster.Rejected)
-		begun, err := e.AddNode(t.Context(), other)
+		begun, err := e.Members.AddNode(t.Context(), other)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +82,7 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 			put(t, e, fmt.Sprint(i), "v", coord.All)
 		}
 		force := func(node string, acceptLoss bool) (coord.Migration, error) {
-			return e.RemoveNode(t.Context(), node, coord.Removal{Force: true, AcceptLoss: acceptLoss})
+			return e.Members.RemoveNode(t.Context(), node, coord.Removal{Force: true, AcceptLoss: acceptLoss})
 		}
 		// One node is lost, and a second one while the first one's data is
 		// rebuilt.
@@ -90,7 +90,7 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 		c.Node("n4").SetReach(cluster.Rejected)
 		release()
 		eventually(t, "the removal waits for replicas", func() bool {
-			now, err := e.Migration(t.Context(), begun.ID)
+			now, err := e.Members.Migration(t.Context(), begun.ID)
 			if err != nil || !now.EndedAt.IsZero() {
 				t.Fatalf("forced removal with too few left: %s, waiting for %q, %v", now.Status, now.Waiting, err)
 			}
@@ -99,7 +99,7 @@ func TestForcedRemovalWithTooFewLeft(t *testing.T) {
 		if _, err := force("n5", false); !errors.Is(err, coord.ErrMigrationConflict) {
 			t.Errorf("forced again: %v", err)
 		}
-		if err := e.CancelMigration(t.Context(), begun.ID); !errors.Is(err, coord.ErrMigrationConflict) {
+		if err := e.Members.CancelMigration(t.Context(), begun.ID); !errors.Is(err, coord.ErrMigrationConflict) {
 			t.Errorf("cancel of a forced removal: %v", err)
 		}
 		epoch := e.Status(t.Context()).Epoch
@@ -134,7 +134,7 @@ func beginForced(t *testing.T, c *cluster.Cluster, coordinator *engine.Coordinat
 	t.Helper()
 	c.Node(node).SetReach(cluster.Rejected)
 	release = hold(t, c.Nodes()...)
-	begun, err := coordinator.RemoveNode(t.Context(), node, coord.Removal{Force: true})
+	begun, err := coordinator.Members.RemoveNode(t.Context(), node, coord.Removal{Force: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,12 +152,12 @@ func TestConsentWhileCopying(t *testing.T) {
 			put(t, e, fmt.Sprint(i), "v", coord.All)
 		}
 		begun, release := beginForced(t, c, e, "n5")
-		if _, err := e.RemoveNode(t.Context(), "n5", coord.Removal{Force: true, AcceptLoss: true}); err != nil {
+		if _, err := e.Members.RemoveNode(t.Context(), "n5", coord.Removal{Force: true, AcceptLoss: true}); err != nil {
 			t.Fatal(err)
 		}
 		release()
 		completed(t, e, begun)
-		if ended, err := e.Migration(t.Context(), begun.ID); err != nil || ended.Keys == 0 {
+		if ended, err := e.Members.Migration(t.Context(), begun.ID); err != nil || ended.Keys == 0 {
 			t.Errorf("it ended after %d keys, %v", ended.Keys, err)
 		}
 	})
@@ -176,7 +176,7 @@ func TestRebuildKnowsHowManyKeysItCopies(t *testing.T) {
 		n1.LoseDisk()
 		store := n1.Store()
 		n1.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-			m, _ := e.RunningMigration()
+			m, _ := e.Members.RunningMigration()
 			estimate.CompareAndSwap(0, m.Total)
 			return store.Scan(ctx, r)
 		}})

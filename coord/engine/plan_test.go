@@ -19,7 +19,7 @@ func TestPlanOfALoss(t *testing.T) {
 			put(t, e, fmt.Sprint("k", i), "value", coord.All)
 		}
 		for _, force := range []bool{false, true} {
-			plan, err := e.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: force}})
+			plan, err := e.Members.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: force}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -49,10 +49,10 @@ func TestPlanOfALoss(t *testing.T) {
 func TestPlanOfARejectedRemoval(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
-		if _, err := e.Plan(t.Context(), coord.PlanRequest{Remove: "n2"}); !errors.Is(err, coord.ErrNodeInUse) {
+		if _, err := e.Members.Plan(t.Context(), coord.PlanRequest{Remove: "n2"}); !errors.Is(err, coord.ErrNodeInUse) {
 			t.Errorf("got %v, want %v", err, coord.ErrNodeInUse)
 		}
-		if _, err := e.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: true}}); err != nil {
+		if _, err := e.Members.Plan(t.Context(), coord.PlanRequest{Remove: "n2", How: coord.Removal{Force: true}}); err != nil {
 			t.Errorf("with force: %v", err)
 		}
 	})
@@ -68,7 +68,7 @@ func TestPlanWithANodeDown(t *testing.T) {
 		}
 		c.Node("n3").SetReach(cluster.Rejected)
 		for _, req := range []coord.PlanRequest{{Remove: "n2"}, {Remove: "n3", How: coord.Removal{Force: true}}} {
-			if plan, err := e.Plan(t.Context(), req); err != nil || plan.Keys == 0 {
+			if plan, err := e.Members.Plan(t.Context(), req); err != nil || plan.Keys == 0 {
 				t.Errorf("%+v: %+v, %v", req, plan, err)
 			}
 		}
@@ -79,13 +79,13 @@ func TestPlanWithANodeDown(t *testing.T) {
 func TestPlanOfSeveralReplicationFactors(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 4), nil)
-		if _, err := e.CreateTenant(t.Context(), "four", 4); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(), "four", 4); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 50 {
 			put(t, e, fmt.Sprint("k", i), "value", coord.All)
 		}
-		plan, err := e.Plan(t.Context(), coord.PlanRequest{Add: &coord.StorageNode{ID: "n5", VirtualNodes: 32}})
+		plan, err := e.Members.Plan(t.Context(), coord.PlanRequest{Add: &coord.StorageNode{ID: "n5", VirtualNodes: 32}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -31,7 +31,7 @@ func TestRepairWithPartialChecksums(t *testing.T) {
 			}
 		}
 		var progress coord.RepairProgress
-		err := e.Repair(t.Context(), coord.RepairRequest{Span: ring.Everything()}, func(p coord.RepairProgress) { progress = p })
+		err := e.Repairs.Repair(t.Context(), coord.RepairRequest{Span: ring.Everything()}, func(p coord.RepairProgress) { progress = p })
 		if err != nil || progress.Skipped != 0 || progress.Compared != progress.Spans || len(lost) == 0 {
 			t.Fatalf("%d keys were lost: %+v, error %v", len(lost), progress, err)
 		}

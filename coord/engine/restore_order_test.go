@@ -71,14 +71,14 @@ func TestPreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
 		writer, updater := start(c, patient), start(c, nil)
 		written := make(chan error, 1)
 		go func() {
-			_, err := writer.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("written"), Level: coord.All})
+			_, err := writer.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("written"), Level: coord.All})
 			written <- err
 		}()
 		<-issued
 		set := func(coord.State, time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("edited")}, nil
 		}
-		if _, err := updater.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: set, Level: coord.All}); err != nil {
+		if _, err := updater.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: set, Level: coord.All}); err != nil {
 			t.Error(err)
 		}
 		before := exported(t, updater)

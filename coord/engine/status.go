@@ -5,24 +5,25 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/upgrade"
 )
 
 // Counters returns the engine's totals. It does no I/O.
 func (c *Coordinator) Counters() coord.Counters {
-	state, hints, watches := c.cluster.Stats(), c.handoff.Stats(), c.watches.Stats()
+	state, hints, watches := c.Cluster.Stats(), c.handoff.Stats(), c.Watches.Stats()
 	return coord.Counters{
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
 		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
-		Catalog: c.cluster.Catalog().Stats(), Watches: watches.Open, WatchResyncs: watches.Resyncs,
-		Transactions: c.txns.Stats(), LastBackup: c.backups.Last(),
+		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open, WatchResyncs: watches.Resyncs,
+		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(),
 	}
 }
 
 // Status returns the state of this coordinator without asking other processes.
 func (c *Coordinator) Status(context.Context) coord.Status {
-	v, writer, state, copied := c.cluster.View(), c.cluster.Identity.Writer(), c.cluster.Stats(), c.rebalancer.Stats()
+	v, writer, state, copied := c.Cluster.View(), c.Cluster.Identity.Writer(), c.Cluster.Stats(), c.Members.Stats()
 	collected := c.collector.Stats()
-	nodes, target := c.cluster.NodeStates(v, c.handoff.Backlogs()), c.cluster.Identity.Self().Supports.Newest
+	nodes, target := c.Cluster.NodeStates(v, c.handoff.Backlogs()), c.Cluster.Identity.Self().Supports.Newest
 	for i := range nodes {
 		target = max(target, nodes[i].Supports.Newest)
 	}
@@ -37,20 +38,20 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 			LeaseHolder: c.lease.held.Load(),
 			KeysCopied:  copied.Keys,
 			BytesCopied: copied.Bytes,
-			Repairs:     c.repairer.Stats(),
+			Repairs:     c.Repairs.Stats(),
 			Collected:   collected.Collected,
 			OldestDead:  collected.OldestDead,
 		},
-		Catalog:         c.cluster.Catalog().Stats(),
+		Catalog:         c.Cluster.Catalog().Stats(),
 		TargetVersion:   target,
 		ClockCorrection: state.ClockCorrection,
-		LastBackup:      c.backups.Last(),
+		LastBackup:      c.Backups.Last(),
 	}
 }
 
 // Nodes lists the registered nodes by id, and asks each for its current state.
 func (c *Coordinator) Nodes(ctx context.Context) ([]coord.NodeState, error) {
-	return c.cluster.Nodes(ctx, c.handoff.Backlogs()), nil
+	return c.Cluster.Nodes(ctx, c.handoff.Backlogs()), nil
 }
 
 // pollNodes refreshes how full each node is, for metrics, until ctx ends.
@@ -59,6 +60,17 @@ func (c *Coordinator) pollNodes(ctx context.Context, interval time.Duration) {
 		_, err := c.Nodes(ctx)
 		return err
 	}
-	c.cluster.Report(ctx, "describe storage nodes", poll(ctx))
-	c.cluster.Repeat(ctx, interval, "describe storage nodes", poll)
+	c.Cluster.Report(ctx, "describe storage nodes", poll(ctx))
+	c.Cluster.Repeat(ctx, interval, "describe storage nodes", poll)
+}
+
+// Upgrade returns the cluster version, and the build of every process.
+func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
+	return upgrade.Status(ctx, c.Cluster)
+}
+
+// FinishUpgrade raises the cluster version, and reports whether it was lower. It fails with
+// ErrUpgradeBlocked if a process is older or does not respond.
+func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
+	return upgrade.Finish(ctx, c.Cluster)
 }

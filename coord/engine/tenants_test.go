@@ -30,22 +30,22 @@ func TestTenants(t *testing.T) {
 				}
 			}
 		})
-		if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "k"}); !errors.Is(err, coord.ErrTenantNotFound) {
+		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "nobody", Key: "k"}); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unknown tenant: %v", err)
 		}
 		for _, rf := range []int{0, 11, 4} {
-			if _, err := e.CreateTenant(t.Context(), "other", rf); !errors.Is(err, coord.ErrInvalidReplicationFactor) {
+			if _, err := e.Tenants.CreateTenant(t.Context(), "other", rf); !errors.Is(err, coord.ErrInvalidReplicationFactor) {
 				t.Errorf("replication factor %d on three nodes: %v", rf, err)
 			}
 		}
 		put(t, e, "k", "v", coord.Quorum)
 		for _, rf := range []int{1, 3} {
-			before, begun, err := e.SetReplicationFactor(t.Context(), cluster.Tenant, rf)
+			before, begun, err := e.Members.SetReplicationFactor(t.Context(), cluster.Tenant, rf)
 			if err != nil || before.ReplicationFactor != 4-rf {
 				t.Fatalf("replication factor %d: %+v, %v", rf, before, err)
 			}
 			completed(t, e, begun)
-			if now, err := e.Tenant(t.Context(), cluster.Tenant); err != nil || now.ReplicationFactor != rf {
+			if now, err := e.Tenants.Tenant(t.Context(), cluster.Tenant); err != nil || now.ReplicationFactor != rf {
 				t.Errorf("after the change to %d the tenant has %d, %v", rf, now.ReplicationFactor, err)
 			}
 		}
@@ -63,13 +63,13 @@ func TestTenants(t *testing.T) {
 		if v, err := get(t, e, "k", coord.Quorum); v != "v" || err != nil {
 			t.Errorf("cached tenant without metadata: %q, %v", v, err)
 		}
-		if _, err := e.Read(t.Context(), coord.ReadRequest{Tenant: "unseen", Key: "k"}); !errors.Is(err, coord.ErrMetadataUnavailable) {
+		if _, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: "unseen", Key: "k"}); !errors.Is(err, coord.ErrMetadataUnavailable) {
 			t.Errorf("unseen tenant without metadata: %v", err)
 		}
-		if known, err := e.Tenant(t.Context(), cluster.Tenant); err != nil || known.ID != cluster.Tenant || known.ReplicationFactor != 3 {
+		if known, err := e.Tenants.Tenant(t.Context(), cluster.Tenant); err != nil || known.ID != cluster.Tenant || known.ReplicationFactor != 3 {
 			t.Errorf("what is known of a cached tenant without metadata: %+v, %v", known, err)
 		}
-		if _, err := e.Tenant(t.Context(), "unseen"); !errors.Is(err, coord.ErrMetadataUnavailable) {
+		if _, err := e.Tenants.Tenant(t.Context(), "unseen"); !errors.Is(err, coord.ErrMetadataUnavailable) {
 			t.Errorf("what is known of an unseen tenant without metadata: %v", err)
 		}
 		if misses.Load() == 0 {
@@ -82,7 +82,7 @@ func TestDeletedTenantIsGone(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		put(t, e, "k", "v", coord.Quorum)
-		if err := e.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
+		if err := e.Tenants.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := get(t, e, "k", coord.Quorum); !errors.Is(err, coord.ErrTenantNotFound) {
@@ -95,21 +95,21 @@ func TestDeletedTenantIsGone(t *testing.T) {
 func TestTenantLimits(t *testing.T) {
 	run(t, func(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
-		if _, known := e.KnownTenant(cluster.Tenant); known {
+		if _, known := e.Tenants.KnownTenant(cluster.Tenant); known {
 			t.Error("the limits of a tenant that was not used are at hand")
 		}
 		operations := int64(7)
 		for _, want := range []coord.TenantLimits{{}, {OperationsPerSecond: 7}} {
 			put(t, e, "k", "v", coord.Quorum)
 			eventually(t, fmt.Sprintf("the limits are %+v", want), func() bool {
-				got, known := e.KnownTenant(cluster.Tenant)
+				got, known := e.Tenants.KnownTenant(cluster.Tenant)
 				return known && got.Limits == want
 			})
-			if _, err := e.SetTenantLimits(t.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: &operations}); err != nil {
+			if _, err := e.Tenants.SetTenantLimits(t.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: &operations}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := e.SetTenantLimits(t.Context(), "nobody", coord.LimitsChange{}); !errors.Is(err, coord.ErrTenantNotFound) {
+		if _, err := e.Tenants.SetTenantLimits(t.Context(), "nobody", coord.LimitsChange{}); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("limits of no tenant: %v", err)
 		}
 		fallback := coord.TenantLimits{OperationsPerSecond: 5, BytesPerSecond: 6}
@@ -125,24 +125,24 @@ func TestStoredSizes(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		e := start(c, nil)
-		if _, err := e.CreateTenant(t.Context(), "single", 1); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(), "single", 1); err != nil {
 			t.Fatal(err)
 		}
 		for _, tenant := range []string{cluster.Tenant, "single"} {
 			for _, value := range []string{"a first value", "value"} {
-				if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: tenant, Key: "key", Value: []byte(value), Level: coord.All}); err != nil {
+				if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: tenant, Key: "key", Value: []byte(value), Level: coord.All}); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
-		tenants, err := e.Tenants(t.Context(), "", 10) // single comes first
+		tenants, err := e.Tenants.Tenants(t.Context(), "", 10) // single comes first
 		if err != nil {
 			t.Fatal(err)
 		}
 		wantSizes := func(what string, want ...int64) {
 			t.Helper()
 			eventually(t, what, func() bool { // the last replica may still write, or count its keys
-				got, err := e.StoredSizes(t.Context(), tenants)
+				got, err := e.Cluster.StoredSizes(t.Context(), tenants)
 				if err != nil && !errors.Is(err, coord.ErrNoQuorum) {
 					t.Fatal(err)
 				}
@@ -150,14 +150,14 @@ func TestStoredSizes(t *testing.T) {
 			})
 		}
 		wantSizes("both tenants have the size of their key and value", 8, 8)
-		if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: "single", Key: "key", Delete: true, Level: coord.All}); err != nil {
+		if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: "single", Key: "key", Delete: true, Level: coord.All}); err != nil {
 			t.Fatal(err)
 		}
 		wantSizes("a deleted key has no size", 0, 8)
 		c.Node("n1").SetReach(cluster.Rejected)
 		wantSizes("the share of a node that is down is estimated", 0, 8)
 		c.Node("n2").SetReach(cluster.Rejected)
-		if got, err := e.StoredSizes(t.Context(), tenants); !errors.Is(err, coord.ErrNoQuorum) {
+		if got, err := e.Cluster.StoredSizes(t.Context(), tenants); !errors.Is(err, coord.ErrNoQuorum) {
 			t.Errorf("with one node of three: %+v, %v", got, err)
 		}
 	})
@@ -174,18 +174,18 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 		for _, n := range c.Nodes() {
 			n.Intercept(cluster.OnlyCatalog{Replica: n.Store()})
 		}
-		removal, err := e.RemoveNode(t.Context(), "n4", coord.Removal{})
+		removal, err := e.Members.RemoveNode(t.Context(), "n4", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, resize, err := e.SetReplicationFactor(t.Context(), cluster.Tenant, 2)
+		_, resize, err := e.Members.SetReplicationFactor(t.Context(), cluster.Tenant, 2)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := e.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
+		if err := e.Tenants.DeleteTenant(t.Context(), cluster.Tenant); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := e.CreateTenant(t.Context(), cluster.Tenant, 1); err != nil {
+		if _, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 1); err != nil {
 			t.Fatal(err)
 		}
 		for _, n := range c.Nodes() {
@@ -193,7 +193,7 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 		}
 		completed(t, e, removal)
 		eventually(t, "the resize ends", func() bool {
-			now, err := e.Migration(t.Context(), resize.ID)
+			now, err := e.Members.Migration(t.Context(), resize.ID)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -202,7 +202,7 @@ func TestResizeOfARecreatedTenant(t *testing.T) {
 			}
 			return now.Status == coord.MigrationFailed
 		})
-		if shop, err := e.Tenant(t.Context(), cluster.Tenant); err != nil || shop.ReplicationFactor != 1 {
+		if shop, err := e.Tenants.Tenant(t.Context(), cluster.Tenant); err != nil || shop.ReplicationFactor != 1 {
 			t.Errorf("the tenant that was made again: %+v, %v; want one replica", shop, err)
 		}
 	})
@@ -215,18 +215,18 @@ func TestCreationAfterARemovalElsewhere(t *testing.T) {
 		c := newCluster(t, 4)
 		e := start(c, nil)
 		deaf := start(c, nil)
-		begun, err := e.RemoveNode(t.Context(), "n4", coord.Removal{})
+		begun, err := e.Members.RemoveNode(t.Context(), "n4", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		completed(t, e, begun)
-		if _, err := deaf.CreateTenant(t.Context(), "wide", 4); !errors.Is(err, coord.ErrInvalidReplicationFactor) {
+		if _, err := deaf.Tenants.CreateTenant(t.Context(), "wide", 4); !errors.Is(err, coord.ErrInvalidReplicationFactor) {
 			t.Errorf("four replicas on three nodes: %v", err)
 		}
-		if _, err := e.Tenant(t.Context(), "wide"); !errors.Is(err, coord.ErrTenantNotFound) {
+		if _, err := e.Tenants.Tenant(t.Context(), "wide"); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("the tenant that was rejected: %v", err)
 		}
-		if _, err := deaf.CreateTenant(t.Context(), "fits", 3); err != nil {
+		if _, err := deaf.Tenants.CreateTenant(t.Context(), "fits", 3); err != nil {
 			t.Errorf("three replicas on three nodes: %v", err)
 		}
 	})
@@ -253,12 +253,12 @@ func TestRemovalOvertakenByACreation(t *testing.T) {
 		c := newCluster(t, 4)
 		store := &overtaken{Metadata: c.Metadata}
 		e := start(c, func(o *engine.Options) { o.Metadata = store })
-		begun, err := e.RemoveNode(t.Context(), "n4", coord.Removal{})
+		begun, err := e.Members.RemoveNode(t.Context(), "n4", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the removal ends", func() bool {
-			now, err := e.Migration(t.Context(), begun.ID)
+			now, err := e.Members.Migration(t.Context(), begun.ID)
 			if err != nil {
 				t.Fatal(err)
 			}

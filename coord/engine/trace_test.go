@@ -61,7 +61,7 @@ func TestTraceOfAWriteAndARead(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
 		trace := new(coord.Trace)
-		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.Quorum, IdempotencyKey: "k", Trace: trace}); err != nil {
+		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.Quorum, IdempotencyKey: "k", Trace: trace}); err != nil {
 			t.Fatal(err)
 		}
 		lines := outline(t, trace)
@@ -77,7 +77,7 @@ func TestTraceOfAWriteAndARead(t *testing.T) {
 			t.Errorf("the version is %s", winner.String())
 		}
 		trace = new(coord.Trace)
-		if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+		if _, err := coordinator.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
 			t.Fatal(err)
 		}
 		lines = outline(t, trace)
@@ -102,7 +102,7 @@ func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
 		put(t, coordinator, "cart", "old", coord.All) // n2 will be outdated, but has the key
 		c.Node("n2").SetReach(cluster.Rejected)
 		trace := new(coord.Trace)
-		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("new"), Level: coord.Quorum, Trace: trace}); err != nil {
+		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("new"), Level: coord.Quorum, Trace: trace}); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the hint", func() bool { return count(outline(t, trace), "hint n2") == 1 })
@@ -111,7 +111,7 @@ func TestTraceWithANodeDownAndThenBehind(t *testing.T) {
 		}
 		c.Node("n2").SetReach(cluster.Up)
 		trace = new(coord.Trace)
-		if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All, Trace: trace}); err != nil {
+		if _, err := coordinator.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All, Trace: trace}); err != nil {
 			t.Fatal(err)
 		}
 		lines := outline(t, trace)
@@ -125,16 +125,16 @@ func TestTraceShowsHedges(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
-		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.All}); err != nil {
+		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Value: []byte("v"), Level: coord.All}); err != nil {
 			t.Fatal(err)
 		}
-		first, err := coordinator.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
+		first, err := coordinator.KV.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
 		if err != nil {
 			t.Fatal(err)
 		}
 		hold(t, c.Node(first.Replicas[0].Node.ID))
 		trace := new(coord.Trace)
-		if _, err := coordinator.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+		if _, err := coordinator.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
 			t.Fatal(err)
 		}
 		if lines := outline(t, trace); count(lines, "send read "+first.Replicas[2].Node.ID+" hedge") != 1 {
@@ -149,7 +149,7 @@ func TestTraceIsBounded(t *testing.T) {
 		coordinator := start(c, nil)
 		trace := new(coord.Trace) // of many writes, which no caller does
 		for range 40 {
-			if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.One, Trace: trace}); err != nil {
+			if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.One, Trace: trace}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -165,17 +165,17 @@ func TestTraceHasSpansAndReportsItsEnd(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		coordinator := start(c, nil)
-		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All}); err != nil {
+		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.All}); err != nil {
 			t.Fatal(err)
 		}
-		explained, err := coordinator.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
+		explained, err := coordinator.KV.Explain(t.Context(), cluster.Tenant, "cart", coord.Quorum)
 		if err != nil {
 			t.Fatal(err)
 		}
 		release := hold(t, c.Node(explained.Replicas[2].Node.ID))
 		ended := make(chan *coord.Trace, 2)
 		trace := &coord.Trace{Context: coord.TraceContext{High: 1, Low: 2, Span: 3}, Ended: func(t *coord.Trace) { ended <- t }}
-		if _, err := coordinator.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
+		if _, err := coordinator.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace}); err != nil {
 			t.Fatal(err)
 		}
 		select {

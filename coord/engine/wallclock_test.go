@@ -32,7 +32,7 @@ func TestWrongClockIsCorrected(t *testing.T) {
 				put(t, e, "before", "v", coord.Quorum)
 				off.Store(int64(wrong))
 				put(t, e, "k", "new", coord.Quorum)
-				if _, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "brief", Value: []byte("v"), TTL: time.Minute}); err != nil {
+				if _, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "brief", Value: []byte("v"), TTL: time.Minute}); err != nil {
 					t.Fatal(err)
 				}
 				for name, reader := range map[string]*engine.Coordinator{"wrong": e, "right": right} {
@@ -75,7 +75,7 @@ func TestMostStorageNodesAreBehind(t *testing.T) {
 		key := 0
 		eventually(t, "writes are accepted", func() bool {
 			key++
-			_, err := e.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(key), Value: []byte("v")})
+			_, err := e.KV.Write(t.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(key), Value: []byte("v")})
 			return err == nil
 		})
 		if n := e.Status(t.Context()).Nodes[2]; (n.ClockOffset - time.Hour).Abs() > time.Second {

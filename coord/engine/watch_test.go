@@ -31,7 +31,7 @@ func watch(t testing.TB, e *engine.Coordinator, req coord.WatchRequest) *watcher
 	w := &watcher{t: t, updates: make(chan coord.WatchUpdate), ended: make(chan error, 1), stop: stop, values: map[string]string{}, late: time.After(20 * time.Second)}
 	req.Tenant = cluster.Tenant
 	go func() {
-		w.ended <- e.Watch(ctx, req, func(u coord.WatchUpdate) error {
+		w.ended <- e.Watches.Watch(ctx, req, func(u coord.WatchUpdate) error {
 			select {
 			case w.updates <- u:
 				return nil
@@ -119,10 +119,10 @@ func TestWatch(t *testing.T) {
 		later.sees(map[string]string{"d": "4"})
 		later.end()
 
-		if err := first.Watch(t.Context(), coord.WatchRequest{Tenant: cluster.Tenant, Token: []byte("?")}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+		if err := first.Watches.Watch(t.Context(), coord.WatchRequest{Tenant: cluster.Tenant, Token: []byte("?")}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 			t.Errorf("with a malformed token: %v", err)
 		}
-		if err := first.Watch(t.Context(), coord.WatchRequest{Tenant: "unknown"}, nil); !errors.Is(err, coord.ErrTenantNotFound) {
+		if err := first.Watches.Watch(t.Context(), coord.WatchRequest{Tenant: "unknown"}, nil); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("of an unknown tenant: %v", err)
 		}
 	})

@@ -36,18 +36,18 @@ func TestClusterAdoptsZones(t *testing.T) {
 		}
 		replicas := func(key int) []coord.ExplainedReplica {
 			t.Helper()
-			x, err := e.Explain(t.Context(), cluster.Tenant, fmt.Sprint(key), coord.Quorum)
+			x, err := e.KV.Explain(t.Context(), cluster.Tenant, fmt.Sprint(key), coord.Quorum)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return x.Replicas
 		}
-		if m, err := e.ApplyZones(t.Context()); err != nil || m.ID != "" {
+		if m, err := e.Members.ApplyZones(t.Context()); err != nil || m.ID != "" {
 			t.Fatalf("without zones: %+v, %v", m, err)
 		}
 		for i, n := range c.Nodes() {
 			n.Zone = string("abc"[i%3])
-			if m, err := e.AddNode(t.Context(), n.Registration()); err != nil || m.ID != "" {
+			if m, err := e.Members.AddNode(t.Context(), n.Registration()); err != nil || m.ID != "" {
 				t.Fatalf("record a zone: %+v, %v", m, err)
 			}
 		}
@@ -55,15 +55,15 @@ func TestClusterAdoptsZones(t *testing.T) {
 		if recorded["n3"] != "c" || placed["n3"] != "" {
 			t.Errorf("recorded %v, placed %v", recorded, placed)
 		}
-		plan, err := e.Plan(t.Context(), coord.PlanRequest{Zones: true})
+		plan, err := e.Members.Plan(t.Context(), coord.PlanRequest{Zones: true})
 		if err != nil || plan.Keys == 0 || plan.Keys > 2*keys {
 			t.Errorf("plan %+v, %v", plan, err)
 		}
-		m, err := e.ApplyZones(t.Context())
+		m, err := e.Members.ApplyZones(t.Context())
 		if err != nil || m.Kind.Type() != "zone_change" {
 			t.Fatalf("%+v, %v", m, err)
 		}
-		if _, err := e.ApplyZones(t.Context()); !errors.Is(err, coord.ErrMigrationConflict) {
+		if _, err := e.Members.ApplyZones(t.Context()); !errors.Is(err, coord.ErrMigrationConflict) {
 			t.Errorf("twice: %v", err)
 		}
 		completed(t, e, m)
@@ -85,7 +85,7 @@ func TestClusterAdoptsZones(t *testing.T) {
 			if len(seen) != 3 {
 				t.Errorf("key %d is in zones %v", i, seen)
 			}
-			if got, err := e.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All}); err != nil || string(got.Value) != "value" {
+			if got, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All}); err != nil || string(got.Value) != "value" {
 				t.Errorf("key %d: %q, %v", i, got.Value, err)
 			}
 		}
@@ -113,7 +113,7 @@ func TestClusterAdoptsZones(t *testing.T) {
 			c.Node(id).SetReach(cluster.Up)
 		}
 		// A restart without the flag keeps the zone.
-		if _, err := e.AddNode(t.Context(), coord.StorageNode{ID: "n3", Host: "n3", Port: 1, VirtualNodes: 32}); err != nil {
+		if _, err := e.Members.AddNode(t.Context(), coord.StorageNode{ID: "n3", Host: "n3", Port: 1, VirtualNodes: 32}); err != nil {
 			t.Fatal(err)
 		}
 		if recorded, _ := zonesOf(t, e); recorded["n3"] != "c" {
@@ -133,11 +133,11 @@ func TestLostZoneIsRemoved(t *testing.T) {
 		}
 		for i, n := range c.Nodes() {
 			n.Zone = string("abc"[i%3])
-			if _, err := e.AddNode(t.Context(), n.Registration()); err != nil {
+			if _, err := e.Members.AddNode(t.Context(), n.Registration()); err != nil {
 				t.Fatal(err)
 			}
 		}
-		m, err := e.ApplyZones(t.Context())
+		m, err := e.Members.ApplyZones(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -147,13 +147,13 @@ func TestLostZoneIsRemoved(t *testing.T) {
 			c.Node(id).SetReach(cluster.Rejected)
 		}
 		for _, id := range lost {
-			if m, err = e.RemoveNode(t.Context(), id, coord.Removal{Force: true}); err != nil {
+			if m, err = e.Members.RemoveNode(t.Context(), id, coord.Removal{Force: true}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		completed(t, e, m)
 		for i := range 50 {
-			if got, err := e.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All}); err != nil || string(got.Value) != "value" {
+			if got, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All}); err != nil || string(got.Value) != "value" {
 				t.Errorf("key %d: %q, %v", i, got.Value, err)
 			}
 		}

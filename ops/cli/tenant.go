@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
 // tenantCommands are the subcommands of "tenant".
@@ -40,7 +40,7 @@ func (g *tenantCommands) command() *cli.Command {
 func (g *tenantCommands) createCommand() *cli.Command {
 	return &cli.Command{
 		Name: "create", ArgsUsage: "ID", Usage: "Create a tenant",
-		Flags: g.conn.flags("", &cli.Int32Flag{Name: "rf", Destination: &g.replicationFactor, DefaultText: strconv.Itoa(entry.DefaultReplicationFactor), Usage: "replication `FACTOR`: number of storage nodes that store each key",
+		Flags: g.conn.flags("", &cli.Int32Flag{Name: "rf", Destination: &g.replicationFactor, DefaultText: strconv.Itoa(admin.DefaultReplicationFactor), Usage: "replication `FACTOR`: number of storage nodes that store each key",
 			Validator: func(n int32) error {
 				if n < 1 {
 					return errors.New("a key needs at least 1 replica")

@@ -33,6 +33,7 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -106,7 +107,7 @@ type tokenKind struct {
 // countingEngine counts its calls. It reports that metadata is unavailable, and panics
 // for other calls, which the server survives.
 type countingEngine struct {
-	entry.Engine
+	fakeengine.Engine
 	reached atomic.Int64
 }
 
@@ -141,7 +142,7 @@ func (e *countingEngine) Watch(context.Context, coord.WatchRequest, func(coord.W
 func (e *countingEngine) BeginBackup(context.Context, *coord.BackupMark) (coord.BackupStart, error) {
 	return coord.BackupStart{}, e.note()
 }
-func (e *countingEngine) RecordBackup(context.Context, string, time.Duration) error { return e.note() }
+func (e *countingEngine) Record(context.Context, string, time.Duration) error { return e.note() }
 func (e *countingEngine) Export(context.Context, coord.ExportRequest, func(coord.ExportPage) error) error {
 	return e.note()
 }
@@ -431,11 +432,11 @@ func TestAccessMatrix(t *testing.T) {
 	}
 
 	e := new(countingEngine)
-	gate, err := entry.New(entry.Options{Engine: e, Auth: g.Tokens})
+	gate, err := entry.New(entry.Options{Engine: fakeengine.Parts(e), Auth: g.Tokens})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := api.New(api.Options{Gate: gate, TLS: g.Clients})
+	s, err := api.New(api.Options{Gate: gate, Admin: fakeengine.Admin(gate, fakeengine.Parts(e)), TLS: g.Clients})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ type controls struct{ c *coordinator }
 func (d controls) with(f func(*core) error) error {
 	d.c.replacing.Lock()
 	defer d.c.replacing.Unlock()
-	if err := d.c.gate.Closed(); err != nil {
+	if err := d.c.gate.Traffic.Closed(); err != nil {
 		return err
 	}
 	return f(d.c.core.Load())

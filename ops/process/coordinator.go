@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
@@ -37,6 +38,7 @@ type coordinator struct {
 	requests           *requestLog
 	traces             *tracing.Tracing // Nothing is traced if traces is nil.
 	gate               *entry.Gate      // gate rejects requests until the engine is ready.
+	admin              *admin.Service
 	console            *console.Console
 	server             *api.Server
 	stopOthers         func(context.Context) error
@@ -141,6 +143,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {
 		return err
 	}
+	c.admin = admin.New(c.gate, func() *admin.Engine { return c.core.Load().admin })
 	var stopped func() map[string]bool
 	if c.dev {
 		stopped = controls{c}.stopped
@@ -239,7 +242,7 @@ func (c *coordinator) opsOptions() opsOptions {
 // is ready, so that clients learn at once why the coordinator cannot serve yet.
 func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
-	o := api.Options{Gate: c.gate, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: connections}
+	o := api.Options{Gate: c.gate, Admin: c.admin, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: connections}
 	if c.traces != nil {
 		o.Spans = c.traces.Handler()
 	}

@@ -8,8 +8,10 @@ import (
 	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/faults"
-	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
 // core holds the stateful components of a coordinator: the stores, the embedded storage nodes and the engine.
@@ -22,6 +24,7 @@ type core struct {
 	stores backends.Stores
 	nodes  embedded
 	engine *engine.Coordinator
+	admin  *admin.Engine
 }
 
 // newCore returns a core in which nothing is open yet. The core will keep files in the data directory of cfg.
@@ -48,14 +51,22 @@ func (c *coordinator) openStores(ctx context.Context, k *core, opening func(stor
 
 // use directs requests, the console and the metrics to the core k, whose engine must have started.
 func (c *coordinator) use(k *core) {
-	c.core.Store(k)
-	c.console.Attach(k.engine)
-	var served entry.Engine = k.engine
+	served := wiring.Gate(k.engine)
 	if k.faults != nil {
 		served = k.faults.Engine(served)
 		k.onClose("faults", func() error { k.faults.Close(); return nil })
 	}
+	k.admin = wiring.Admin(k.engine, served)
+	c.core.Store(k)
+	c.attachConsole(k.engine)
 	c.gate.Open(served)
+}
+
+func (c *coordinator) attachConsole(e *engine.Coordinator) {
+	c.console.Attach(&console.Engine{
+		Status: e, Replicas: e.KV, Cluster: e.Cluster, Migrations: e.Members,
+		Read: e.Transactions.Read, Keys: e.Keys, Watch: e.Watches.Watch, Tenants: e.Tenants.Tenants,
+	})
 }
 
 // closeCore waits for a reset in progress, and closes the current core.

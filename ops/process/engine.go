@@ -47,7 +47,7 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 		return err
 	}
 	k.onCloseWithin(c.cfg.ShutdownTimeout, "engine", k.engine.Close)
-	k.watch(k.engine.Failed())
+	k.watch(k.engine.Cluster.Failed())
 	return nil
 }
 
@@ -62,12 +62,12 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 	c.metrics.ReportStatus(func() coord.Status { return c.core.Load().engine.Status(context.Background()) })
 	c.metrics.Engine(func() coord.Counters { return c.core.Load().engine.Counters() })
 	c.metrics.Migrations(c.runningMigrations)
-	c.console.Attach(k.engine)
+	c.attachConsole(k.engine)
 	register := func() (struct{}, error) { return struct{}{}, c.register(ctx, k) }
 	if _, err := backends.Retry(ctx, waitingFor(c.health, c.log), "register storage nodes", register); err != nil {
 		return err
 	}
-	k.engine.AwaitNodes(ctx)
+	k.engine.Cluster.AwaitNodes(ctx)
 	c.use(k)
 	c.health.RingLoaded()
 	return nil
@@ -115,7 +115,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 
 // runningMigrations returns the topology change in progress, if any. The engine must have started.
 func (c *coordinator) runningMigrations() []metrics.Migration {
-	m, ok := c.core.Load().engine.RunningMigration()
+	m, ok := c.core.Load().engine.Members.RunningMigration()
 	if !ok {
 		return nil
 	}
@@ -130,10 +130,10 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
 	}
 	for _, n := range embedded {
-		_, err := k.engine.AddNode(ctx, n)
+		_, err := k.engine.Members.AddNode(ctx, n)
 		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // An operator cannot run "recover" for embedded nodes.
-			if _, failed := k.engine.Recover(ctx, embedded, false); failed == nil {
-				_, err = k.engine.AddNode(ctx, n)
+			if _, failed := k.engine.Cluster.Recover(ctx, embedded, false); failed == nil {
+				_, err = k.engine.Members.AddNode(ctx, n)
 			}
 		}
 		if err != nil {
@@ -141,12 +141,12 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 		}
 	}
 	if c.dev && !c.inMemory && len(k.nodes) > 0 { // In dev mode, the data directory may be a copy.
-		if _, err := k.engine.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil {
+		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
 		}
 	}
 	for _, n := range c.cfg.StorageNodes {
-		member, err := k.engine.RegisterNode(ctx, n)
+		member, err := k.engine.Members.RegisterNode(ctx, n)
 		if errors.Is(err, coord.ErrDiverged) { // The start continues, because "recover" needs a running coordinator.
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 			break

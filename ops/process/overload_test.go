@@ -22,6 +22,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -159,14 +160,14 @@ func startLoadTest(t *testing.T) *loadTest {
 	})
 	fail(err)
 	for i := range 3 {
-		_, err := coordinator.AddNode(ctx, coord.StorageNode{ID: fmt.Sprint("n", i), Host: "h", Port: i + 1, VirtualNodes: 150})
+		_, err := coordinator.Members.AddNode(ctx, coord.StorageNode{ID: fmt.Sprint("n", i), Host: "h", Port: i + 1, VirtualNodes: 150})
 		fail(err)
 	}
 	for _, tenant := range []string{"good", "noisy"} {
-		_, err := coordinator.CreateTenant(ctx, tenant, 3)
+		_, err := coordinator.Tenants.CreateTenant(ctx, tenant, 3)
 		fail(err)
 	}
-	gate, err := entry.New(entry.Options{Engine: coordinator})
+	gate, err := entry.New(entry.Options{Engine: wiring.Gate(coordinator)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -63,7 +64,7 @@ func withToken(t testing.TB, ctx context.Context, ends time.Duration, claims jwt
 func TestBothLogsNameARequestAlike(t *testing.T) {
 	var observed, audited string
 	engine := &script{create: func(id string, rf int) (coord.Tenant, error) { return coord.Tenant{}, coord.ErrMetadataUnavailable }}
-	_, conn := start(t, entry.Options{Engine: engine, Observe: func(c *entry.Call) { observed = c.RequestID() }, Audit: func(a *entry.Admin) { audited = a.RequestID() }})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { observed = c.RequestID() }, Audit: func(a *entry.Admin) { audited = a.RequestID() }})
 	_, err := coordinatorpb.NewCoordinatorServiceClient(conn).CreateTenant(testContext(t), &coordinatorpb.CreateTenantRequest{TenantId: "shop"})
 	if err == nil || observed == "" || observed != audited {
 		t.Errorf("observed as %q, audited as %q, %v", observed, audited, err)
@@ -80,7 +81,7 @@ func TestAudit(t *testing.T) {
 		tenants: func(string, int) ([]coord.Tenant, error) { return nil, nil },
 		imports: func(string, []coord.KeyVersion) (coord.ImportResult, error) { return coord.ImportResult{}, nil },
 	}
-	_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t), Audit: func(a *entry.Admin) {
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t), Audit: func(a *entry.Admin) {
 		got = append(got, fmt.Sprint(a.Subject, " ", a.KeyID, " ", a.Method.Name, " ", a.Target, " ", a.Outcome()))
 		if a.RequestID() != "mine" || a.Peer == "" {
 			t.Errorf("request id %q from %q", a.RequestID(), a.Peer)
@@ -139,7 +140,7 @@ func TestResponseStreamsAreReported(t *testing.T) {
 		keys:   func(coord.KeysRequest) (coord.KeysPage, error) { return coord.KeysPage{Keys: []string{"k"}}, nil },
 	}
 	var detail error
-	_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t),
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t),
 		Audit: func(a *entry.Admin) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -202,7 +203,7 @@ func TestScanEndsWithItsToken(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}, nil
 		}}
-		_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t)})
+		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t)})
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		scan, err := coordinatorpb.NewCoordinatorServiceClient(conn).ScanKeys(
@@ -223,7 +224,7 @@ func TestPipelineEndsWithItsToken(t *testing.T) {
 			wrote.Add(1)
 			return coord.WriteResult{Level: coord.Quorum}, nil
 		}}
-		_, conn := start(t, entry.Options{Engine: engine, Auth: testVerifier(t)})
+		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t)})
 		client := coordinatorpb.NewCoordinatorServiceClient(conn)
 		ctx := testContext(t)
 		stream, err := client.Pipeline(withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}))

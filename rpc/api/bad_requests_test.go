@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -392,7 +393,7 @@ func rejectToken(context.Context, coord.WatchRequest, func(coord.WatchUpdate) er
 }
 
 func TestBadRequests(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{watch: rejectToken}})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{watch: rejectToken})})
 	ctx := testContext(t)
 	all := badRequests()
 	for _, b := range all {

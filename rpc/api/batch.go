@@ -135,7 +135,7 @@ func (s *service) checkBatch(tenant, consistency string, items int) error {
 	if items == 0 {
 		return fmt.Errorf("%w: the batch is empty, want 1 to %d items", coord.ErrInvalidRequest, entry.MaxBatchItems)
 	}
-	return s.gate.CheckBatch(tenant, consistency)
+	return s.gate.Checker.Batch(tenant, consistency)
 }
 
 // batch is the operations of one request. Only the handler of the request uses it.

@@ -15,12 +15,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 func TestBatches(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 			if r.Key == "fails" {
 				return coord.WriteResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
@@ -40,7 +41,7 @@ func TestBatches(t *testing.T) {
 			}
 			return coord.ReadResult{Value: []byte("value of " + r.Key), Clock: clockOf("c1"), UpdatedAt: time.UnixMilli(5)}, nil
 		},
-	}})
+	})})
 	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
 	req := &pb.BatchWriteRequest{TenantId: "acme", Consistency: "all", Items: []*pb.BatchWriteItem{
 		{Key: "a", Value: []byte("value of a"), IdempotencyKey: "i"},
@@ -130,7 +131,7 @@ func TestInvalidBatches(t *testing.T) {
 func TestBatchReadOfLargeValues(t *testing.T) {
 	value := bytes.Repeat([]byte("v"), 3<<20)
 	var underWay, most atomic.Int64
-	_, conn := start(t, entry.Options{Engine: &script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		for n := underWay.Add(1); ; {
 			if seen := most.Load(); n <= seen || most.CompareAndSwap(seen, n) {
 				break
@@ -138,7 +139,7 @@ func TestBatchReadOfLargeValues(t *testing.T) {
 		}
 		defer underWay.Add(-1)
 		return coord.ReadResult{Value: value}, nil
-	}}})
+	}})})
 	req := &pb.BatchReadRequest{TenantId: "t"}
 	for i := range 200 {
 		req.Keys = append(req.Keys, fmt.Sprint(i))
@@ -167,10 +168,10 @@ func TestBatchReadOfLargeValues(t *testing.T) {
 // A client with gRPC's default limits can read all keys, whatever the sizes of their
 // values. Only a value that no such client can receive is an error, which says what to do.
 func TestBatchReadWithDefaultLimits(t *testing.T) {
-	server, _ := start(t, entry.Options{Engine: &script{read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
+	server, _ := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 		size, err := strconv.Atoi(strings.TrimLeft(r.Key, "k"))
 		return coord.ReadResult{Value: make([]byte, size), Clock: clockOf("c1")}, err
-	}}})
+	}})})
 	lis := listen(t)
 	go server.Serve(lis)
 	conn, err := grpc.NewClient(lis.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -215,11 +216,11 @@ func TestBatchReadWithDefaultLimits(t *testing.T) {
 
 func TestBatchOfAClientThatGoesAway(t *testing.T) {
 	entered, leave := make(chan struct{}, 1), make(chan struct{})
-	server, conn := start(t, entry.Options{Engine: &script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		entered <- struct{}{}
 		<-leave
 		return coord.ReadResult{}, nil
-	}}})
+	}})})
 	defer close(leave)
 	ctx, cancel := context.WithCancel(testContext(t))
 	go func() {
@@ -229,5 +230,5 @@ func TestBatchOfAClientThatGoesAway(t *testing.T) {
 	if _, err := pb.NewCoordinatorServiceClient(conn).BatchRead(ctx, &pb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}}); err == nil {
 		t.Error("the batch succeeded")
 	}
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.InFlight() == 0 })
+	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -213,9 +214,9 @@ func newer[M proto.Message](m M) M {
 }
 
 func TestChangesWithUnknownFieldsAreRejected(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		return coord.ReadResult{}, nil
-	}}})
+	}})})
 	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
 	rejected := func(what string, err error) {
 		t.Helper()
@@ -243,9 +244,9 @@ func TestChangesWithUnknownFieldsAreRejected(t *testing.T) {
 }
 
 func TestPipelinedFieldsAreNotIgnored(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		return coord.ReadResult{}, nil
-	}}})
+	}})})
 	p := openPipe(t, testContext(t), conn)
 	type operation = coordinatorpb.PipelineOperation
 	const write, remove, read, increment = 1, 2, 3, 4

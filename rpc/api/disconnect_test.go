@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -75,7 +76,7 @@ func TestClientThatLeaves(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			endless, reached, once = c.endless, make(chan struct{}), new(sync.Once)
-			_, conn := start(t, entry.Options{Engine: engine, Observe: func(c *entry.Call) { codes <- c.Code }})
+			_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { codes <- c.Code }})
 			ctx, cancel := context.WithCancel(t.Context())
 			if c.leave == nil {
 				ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
@@ -101,7 +102,7 @@ func TestClientThatLeaves(t *testing.T) {
 // Only a stream that the coordinator ends has the second empty message.
 func TestEmptyMessagesFrameAPipeline(t *testing.T) {
 	for age, want := range map[time.Duration]int{time.Millisecond: 2, time.Hour: 1} {
-		_, conn := start(t, entry.Options{Engine: &held{}}, Options{MaxPipelineAge: age})
+		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&held{})}, Options{MaxPipelineAge: age})
 		p := openPipe(t, metadata.AppendToOutgoingContext(testContext(t), "pairdb-expect", "accept"), conn)
 		if want == 1 {
 			_ = p.stream.CloseSend() // Recv reports errors

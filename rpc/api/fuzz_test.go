@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
@@ -59,7 +60,7 @@ func willing() *script {
 // Whatever bytes a request contains, it is either served or rejected as invalid. It never
 // causes an internal error.
 func FuzzRequest(f *testing.F) {
-	_, conn := start(f, entry.Options{Engine: willing()})
+	_, conn := start(f, entry.Options{Engine: fakeengine.Parts(willing())})
 	methods := methodNames()
 	slices.Sort(methods)
 	for i, method := range methods {

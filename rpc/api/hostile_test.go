@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -50,14 +51,14 @@ type victim struct {
 
 func startVictim(t *testing.T, requests entry.Options, opts Options) *victim {
 	t.Helper()
-	requests.Engine = &script{
+	requests.Engine = fakeengine.Parts(&script{
 		write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 			return coord.WriteResult{Level: coord.Quorum}, nil
 		},
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 			return coord.ReadResult{Value: make([]byte, largeValue1M)}, nil
 		},
-	}
+	})
 	server := newServer(t, requests, opts)
 	lis := listen(t)
 	served := make(chan error, 1)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -28,7 +29,7 @@ func TestRateLimit(t *testing.T) {
 			return coord.TenantLimits{OperationsPerSecond: 1, BytesPerSecond: coord.NoLimit}, tenant == "small"
 		},
 	}
-	_, conn := start(t, entry.Options{Engine: engine, TenantLimits: coord.TenantLimits{BytesPerSecond: 10}})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10}})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	write := func(tenant string, bytes int) error {
@@ -92,7 +93,7 @@ func TestQuotaExceeded(t *testing.T) {
 		read:   func(context.Context, coord.ReadRequest) (coord.ReadResult, error) { return coord.ReadResult{}, nil },
 		limits: func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, true },
 	}
-	_, conn := start(t, entry.Options{Engine: engine, TenantLimits: coord.TenantLimits{StoredBytes: 100}})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{StoredBytes: 100}})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	var err error
@@ -123,7 +124,7 @@ func TestOverload(t *testing.T) {
 		<-leave
 		return coord.WriteResult{Level: coord.Quorum}, nil
 	}}
-	server, conn := start(t, entry.Options{Engine: engine, MaxInFlight: 8})
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), MaxInFlight: 8})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	done := make(chan error, 8)
@@ -162,7 +163,7 @@ func TestSetTenantLimits(t *testing.T) {
 			return tenant, nil
 		},
 	}
-	_, conn := start(t, entry.Options{Engine: engine, TenantLimits: coord.TenantLimits{BytesPerSecond: 1000, Concurrency: 9}})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 1000, Concurrency: 9}})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	number := func(n int64) *int64 { return &n }
@@ -219,7 +220,7 @@ func handlerOf(tb testing.TB, server *Server, name string) grpc.MethodHandler {
 
 // unaryCall returns a function that handles an encoded request and encodes the response.
 func unaryCall(tb testing.TB, name string, request codec.Message) func() {
-	server := newServer(tb, entry.Options{Engine: &instant{value: make([]byte, 100)}, Observe: func(*entry.Call) {}})
+	server := newServer(tb, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, 100)}), Observe: func(*entry.Call) {}})
 	tb.Cleanup(server.grpc.Stop)
 	raw := make([]byte, request.SizeVT())
 	if _, err := request.MarshalToSizedBufferVT(raw); err != nil {
@@ -265,7 +266,7 @@ func TestAllocationBudget(t *testing.T) {
 	const batch = 64
 	for _, kind := range []pb.PipelineOperation_Kind{kindWrite, kindDelete, kindRead} {
 		raw := pipelineMessage(t, kind, batch)
-		server := newServer(t, entry.Options{Engine: &instant{value: make([]byte, 100)}, Observe: func(*entry.Call) {}})
+		server := newServer(t, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, 100)}), Observe: func(*entry.Call) {}})
 		const messages = 100
 		n := testing.AllocsPerRun(10, func() {
 			if err := newPipeline(server.service, &endless{raw: raw, left: messages}).run(); err != nil {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -33,7 +34,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// script is an entry.Engine that calls the functions of a test. A call without a
+// script is an fakeengine.Engine that calls the functions of a test. A call without a
 // function makes the test fail.
 type script struct {
 	write      func(context.Context, coord.WriteRequest) (coord.WriteResult, error)
@@ -177,7 +178,7 @@ func (s *script) CancelMigration(_ context.Context, id string) error { return s.
 func (s *script) BeginBackup(_ context.Context, previous *coord.BackupMark) (coord.BackupStart, error) {
 	return s.mark(previous)
 }
-func (s *script) RecordBackup(context.Context, string, time.Duration) error { return nil }
+func (s *script) Record(context.Context, string, time.Duration) error { return nil }
 func (s *script) Export(_ context.Context, r coord.ExportRequest, send func(coord.ExportPage) error) error {
 	return s.export(r, send)
 }
@@ -212,7 +213,7 @@ func newServer(t testing.TB, requests entry.Options, opts ...Options) *Server {
 		t.Fatal(err)
 	}
 	o := append(opts, Options{})[0]
-	o.Gate = gate
+	o.Gate, o.Admin = gate, fakeengine.Admin(gate, requests.Engine)
 	server, err := New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -253,7 +254,7 @@ func dial(t testing.TB, target string, opts ...grpc.DialOption) *grpc.ClientConn
 
 func startClient(t testing.TB, engine *script) coordinatorpb.CoordinatorServiceClient {
 	t.Helper()
-	_, conn := start(t, entry.Options{Engine: engine})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	return coordinatorpb.NewCoordinatorServiceClient(conn)
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 func (s *service) GetMigrationStatus(ctx context.Context, req *coordinatorpb.GetMigrationStatusRequest) (*coordinatorpb.GetMigrationStatusResponse, error) {
-	m, err := s.gate.Migration(ctx, req.MigrationId)
+	m, err := s.admin.Migration(ctx, req.MigrationId)
 	if err != nil {
 		return nil, err
 	}
@@ -19,7 +19,7 @@ func (s *service) GetMigrationStatus(ctx context.Context, req *coordinatorpb.Get
 }
 
 func (s *service) ListMigrations(ctx context.Context, _ *coordinatorpb.ListMigrationsRequest) (*coordinatorpb.ListMigrationsResponse, error) {
-	all, err := s.gate.Migrations(ctx)
+	all, err := s.admin.Engine().Migrations.Migrations(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +31,7 @@ func (s *service) ListMigrations(ctx context.Context, _ *coordinatorpb.ListMigra
 }
 
 func (s *service) CancelMigration(ctx context.Context, req *coordinatorpb.CancelMigrationRequest) (*coordinatorpb.CancelMigrationResponse, error) {
-	if err := s.gate.CancelMigration(ctx, req.MigrationId); err != nil {
+	if err := s.admin.CancelMigration(ctx, req.MigrationId); err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.CancelMigrationResponse{Success: true}, nil
@@ -79,7 +79,7 @@ func (s *service) RepairReplicas(req *coordinatorpb.RepairReplicasRequest, strea
 	defer cancel()
 	var last coord.RepairProgress
 	var sent time.Time
-	err := s.gate.Repair(ctx, req.TenantId, req.FirstToken, req.LastToken, func(p coord.RepairProgress) {
+	err := s.admin.Repair(ctx, req.TenantId, req.FirstToken, req.LastToken, func(p coord.RepairProgress) {
 		last = p
 		if time.Since(sent) >= repairInterval {
 			sent = time.Now()

@@ -6,11 +6,11 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
 func (s *service) AddStorageNode(ctx context.Context, req *coordinatorpb.AddStorageNodeRequest) (*coordinatorpb.AddStorageNodeResponse, error) {
-	migration, message, err := s.gate.AddNode(ctx, *nodeToAdd(req))
+	migration, message, err := s.admin.AddNode(ctx, *nodeToAdd(req))
 	if err != nil {
 		return nil, err
 	}
@@ -18,7 +18,7 @@ func (s *service) AddStorageNode(ctx context.Context, req *coordinatorpb.AddStor
 }
 
 func (s *service) RemoveStorageNode(ctx context.Context, req *coordinatorpb.RemoveStorageNodeRequest) (*coordinatorpb.RemoveStorageNodeResponse, error) {
-	migration, message, err := s.gate.RemoveNode(ctx, *nodeToRemove(req))
+	migration, message, err := s.admin.RemoveNode(ctx, *nodeToRemove(req))
 	if err != nil {
 		return nil, err
 	}
@@ -26,7 +26,7 @@ func (s *service) RemoveStorageNode(ctx context.Context, req *coordinatorpb.Remo
 }
 
 func (s *service) AcceptOlderDisks(ctx context.Context, req *coordinatorpb.AcceptOlderDisksRequest) (*coordinatorpb.AcceptOlderDisksResponse, error) {
-	accepted, err := s.gate.AcceptOlder(ctx, req.NodeIds)
+	accepted, err := s.admin.AcceptOlder(ctx, req.NodeIds)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (s *service) RecoverMetadata(ctx context.Context, req *coordinatorpb.Recove
 	for _, n := range req.Nodes {
 		nodes = append(nodes, coord.StorageNode{Host: n.GetHost(), Port: int(n.GetPort())})
 	}
-	r, err := s.gate.Recover(ctx, nodes, req.Plan)
+	r, err := s.admin.Recover(ctx, nodes, req.Plan)
 	if err != nil {
 		return nil, err
 	}
@@ -52,15 +52,15 @@ func (s *service) RecoverMetadata(ctx context.Context, req *coordinatorpb.Recove
 }
 
 func (s *service) ApplyZones(ctx context.Context, _ *coordinatorpb.ApplyZonesRequest) (*coordinatorpb.ApplyZonesResponse, error) {
-	migration, err := s.gate.ApplyZones(ctx)
+	migration, err := s.admin.Engine().Members.ApplyZones(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.ApplyZonesResponse{MigrationId: migration}, nil
+	return &coordinatorpb.ApplyZonesResponse{MigrationId: migration.ID}, nil
 }
 
 func (s *service) PlanNodeChange(ctx context.Context, req *coordinatorpb.PlanNodeChangeRequest) (*coordinatorpb.PlanNodeChangeResponse, error) {
-	plan, err := s.gate.Plan(ctx, entry.ChangeToPlan{Add: nodeToAdd(req.Add), Remove: nodeToRemove(req.Remove), Zones: req.Zones})
+	plan, err := s.admin.Plan(ctx, admin.ChangeToPlan{Add: nodeToAdd(req.Add), Remove: nodeToRemove(req.Remove), Zones: req.Zones})
 	if err != nil {
 		return nil, err
 	}
@@ -78,22 +78,22 @@ func (s *service) PlanNodeChange(ctx context.Context, req *coordinatorpb.PlanNod
 	return resp, nil
 }
 
-func nodeToAdd(req *coordinatorpb.AddStorageNodeRequest) *entry.NodeToAdd {
+func nodeToAdd(req *coordinatorpb.AddStorageNodeRequest) *admin.NodeToAdd {
 	if req == nil {
 		return nil
 	}
-	return &entry.NodeToAdd{ID: req.NodeId, Host: req.Host, Port: req.Port, VirtualNodes: req.VirtualNodes, Zone: req.Zone, AcceptDataLoss: req.AcceptDataLoss}
+	return &admin.NodeToAdd{ID: req.NodeId, Host: req.Host, Port: req.Port, VirtualNodes: req.VirtualNodes, Zone: req.Zone, AcceptDataLoss: req.AcceptDataLoss}
 }
 
-func nodeToRemove(req *coordinatorpb.RemoveStorageNodeRequest) *entry.NodeToRemove {
+func nodeToRemove(req *coordinatorpb.RemoveStorageNodeRequest) *admin.NodeToRemove {
 	if req == nil {
 		return nil
 	}
-	return &entry.NodeToRemove{ID: req.NodeId, Force: req.Force, AcceptDataLoss: req.AcceptDataLoss}
+	return &admin.NodeToRemove{ID: req.NodeId, Force: req.Force, AcceptDataLoss: req.AcceptDataLoss}
 }
 
 func (s *service) ListStorageNodes(ctx context.Context, _ *coordinatorpb.ListStorageNodesRequest) (*coordinatorpb.ListStorageNodesResponse, error) {
-	nodes, err := s.gate.Nodes(ctx)
+	nodes, err := s.admin.Engine().Status.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +105,8 @@ func (s *service) ListStorageNodes(ctx context.Context, _ *coordinatorpb.ListSto
 }
 
 func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusRequest) (*coordinatorpb.GetStatusResponse, error) {
-	status, nodes, err := s.gate.Status(ctx)
+	nodes, err := s.admin.Engine().Status.Nodes(ctx)
+	status := s.admin.Engine().Status.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +140,7 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 }
 
 func (s *service) ListCoordinators(ctx context.Context, _ *coordinatorpb.ListCoordinatorsRequest) (*coordinatorpb.ListCoordinatorsResponse, error) {
-	running, err := s.gate.Coordinators(ctx)
+	running, err := s.admin.Engine().Cluster.Coordinators(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +154,7 @@ func (s *service) ListCoordinators(ctx context.Context, _ *coordinatorpb.ListCoo
 }
 
 func (s *service) GetUpgradeStatus(ctx context.Context, _ *coordinatorpb.GetUpgradeStatusRequest) (*coordinatorpb.GetUpgradeStatusResponse, error) {
-	u, err := s.gate.Upgrade(ctx)
+	u, err := s.admin.Engine().Status.Upgrade(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +172,7 @@ func (s *service) GetUpgradeStatus(ctx context.Context, _ *coordinatorpb.GetUpgr
 }
 
 func (s *service) FinishUpgrade(ctx context.Context, _ *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error) {
-	u, raised, err := s.gate.FinishUpgrade(ctx)
+	u, raised, err := s.admin.Engine().Status.FinishUpgrade(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -77,8 +77,8 @@ func newPipeline(s *service, stream grpc.ServerStream) *pipeline {
 // Clients rely on this when they retry.
 func (p *pipeline) run() (err error) {
 	gate := p.service.gate
-	defer gate.CloseStream()
-	if err := gate.OpenStream(); err != nil {
+	defer gate.Traffic.CloseStream()
+	if err := gate.Traffic.OpenStream(); err != nil {
 		return p.reject(err)
 	}
 	if p.caller, err = gate.Authenticate(tokenOf(p.stream.Context())); err != nil {
@@ -96,7 +96,7 @@ func (p *pipeline) run() (err error) {
 	}
 	go func() { received <- p.receive() }()
 	stopped := p.reject(coord.ErrShuttingDown)
-	err = p.flow.Serve(p.stream.Context(), stream.Endings{Received: received, Stopping: gate.Draining(), Stopped: stopped, Expired: age.C}, p.send)
+	err = p.flow.Serve(p.stream.Context(), stream.Endings{Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C}, p.send)
 	if (err == nil || err == stopped) && !p.closed.Load() && expects(p.stream.Context()) {
 		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // the status says the same
 	}
@@ -104,7 +104,7 @@ func (p *pipeline) run() (err error) {
 	for _, o := range unsent {
 		p.release(o)
 	}
-	gate.Leave(len(unsent))
+	gate.Traffic.Leave(len(unsent))
 	return err
 }
 
@@ -143,7 +143,7 @@ func (p *pipeline) receive() error {
 		if !p.flow.Admit(len(message.Operations), bytes) {
 			return nil
 		}
-		rejected := p.service.gate.Enter(len(message.Operations))
+		rejected := p.service.gate.Traffic.Enter(len(message.Operations))
 		for _, op := range message.Operations {
 			o := p.service.pipelined.Get().(*pipelined)
 			o.pipeline, o.id, o.expected = p, op.Id, expectedBytes(op, mean)
@@ -175,7 +175,7 @@ func (p *pipeline) send(operations []*pipelined) error {
 		p.responses.made[i].clear()
 		p.release(o)
 	}
-	p.service.gate.Leave(len(operations))
+	p.service.gate.Traffic.Leave(len(operations))
 	return err
 }
 
@@ -330,7 +330,7 @@ func (o *pipelined) Ended() {
 	}
 	if !p.flow.Finish(o, o.expected, stream.OperationBytes+found, (*pipelined).reject) {
 		p.release(o)
-		p.service.gate.Leave(1)
+		p.service.gate.Traffic.Leave(1)
 	}
 }
 

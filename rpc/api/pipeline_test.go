@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -159,7 +160,7 @@ func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 	updated := time.UnixMilli(1_700_000_000_123)
 	var mu sync.Mutex
 	asked := map[string]coord.WriteRequest{}
-	_, conn := start(t, entry.Options{Engine: &script{
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 			r.Deadline = time.Time{}
 			mu.Lock()
@@ -173,7 +174,7 @@ func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 			}
 			return coord.ReadResult{Value: []byte{0, 0xff}, Clock: clockOf("c1"), UpdatedAt: updated}, nil
 		},
-	}})
+	})})
 	for _, service := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
 		t.Run(service, func(t *testing.T) {
 			stream, err := conn.NewStream(testContext(t), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/"+service+"/Pipeline")
@@ -230,14 +231,14 @@ func TestPipelineRespondsLikeTheRPCs(t *testing.T) {
 
 func TestPipelineRespondsInAnyOrder(t *testing.T) {
 	engine := &held{}
-	server, conn := start(t, entry.Options{Engine: engine})
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	p := openPipe(t, testContext(t), conn)
 	for i := range 10 {
 		p.send(&pb.PipelineOperation{Id: uint64(i), Kind: kindRead, TenantId: "t", Key: fmt.Sprint("k", i)})
 	}
 	eventually(t, "all reads are in flight", func() bool { return engine.waits() == 10 })
-	if server.service.gate.InFlight() != 10 {
-		t.Errorf("%d requests are in flight, want 10", server.service.gate.InFlight())
+	if server.service.gate.Traffic.InFlight() != 10 {
+		t.Errorf("%d requests are in flight, want 10", server.service.gate.Traffic.InFlight())
 	}
 	for i := 9; i >= 0; i-- {
 		engine.answer(fmt.Sprint("k", i), fmt.Sprint("v", i))
@@ -245,7 +246,7 @@ func TestPipelineRespondsInAnyOrder(t *testing.T) {
 			t.Errorf("got the answer %v, want that of %d", a, i)
 		}
 	}
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.InFlight() == 0 })
+	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }
 
 // The status of a failed operation does not depend on the way in which it was sent.
@@ -257,7 +258,7 @@ func TestOneStatusForEachError(t *testing.T) {
 		},
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) { return coord.ReadResult{}, fails },
 	}
-	_, conn := start(t, entry.Options{Engine: engine})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	client := pb.NewCoordinatorServiceClient(conn)
 	ctx := testContext(t)
 	p := openPipe(t, ctx, conn)
@@ -318,7 +319,7 @@ func TestOneStatusForEachError(t *testing.T) {
 }
 
 func TestInvalidOperationsFailAlone(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &instant{}})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&instant{})})
 	client := pb.NewCoordinatorServiceClient(conn)
 	p := openPipe(t, testContext(t), conn)
 	invalid := []*pb.PipelineOperation{
@@ -376,7 +377,7 @@ func TestAMessageThatCannotBeTakenEndsTheStream(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			engine := &held{}
-			_, conn := start(t, entry.Options{Engine: engine})
+			_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 			p := openPipe(t, testContext(t), conn)
 			p.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "k"})
 			if err := p.stream.SendMsg(grpcRaw(t, raw)); err != nil {
@@ -403,7 +404,7 @@ func grpcRaw(t testing.TB, raw []byte) proto.Message {
 
 func TestPipelinedDeadlines(t *testing.T) {
 	left := make(chan time.Duration, 4)
-	_, conn := start(t, entry.Options{ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, Engine: &script{
+	_, conn := start(t, entry.Options{ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, Engine: fakeengine.Parts(&script{
 		write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 			left <- time.Until(r.Deadline)
 			return coord.WriteResult{Level: coord.One}, nil
@@ -412,7 +413,7 @@ func TestPipelinedDeadlines(t *testing.T) {
 			left <- time.Until(r.Deadline)
 			return coord.ReadResult{}, nil
 		},
-	}})
+	})})
 	p := openPipe(t, testContext(t), conn)
 	for _, c := range []struct {
 		op   *pb.PipelineOperation
@@ -434,11 +435,11 @@ func TestPipelinedDeadlines(t *testing.T) {
 
 func TestStopDrainsPipelines(t *testing.T) {
 	engine := &held{}
-	server, conn := start(t, entry.Options{Engine: engine})
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	ctx := testContext(t)
 	busy, idle := openPipe(t, ctx, conn), openPipe(t, ctx, conn)
 	busy.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "k"})
-	eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 && server.service.gate.Streams() == 2 })
+	eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 && server.service.gate.Traffic.Streams() == 2 })
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Stop(ctx) }()
 	failureOf(t, idle.end()).want(t, codes.Unavailable, "SHUTTING_DOWN", "")
@@ -463,7 +464,7 @@ func TestStopDrainsPipelines(t *testing.T) {
 
 func TestStopCutsPipelinesOff(t *testing.T) {
 	engine := &held{}
-	server, conn := start(t, entry.Options{Engine: engine})
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	p := openPipe(t, testContext(t), conn)
 	p.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "k"})
 	eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
@@ -476,14 +477,14 @@ func TestStopCutsPipelinesOff(t *testing.T) {
 		t.Errorf("the stream ended with %v", err)
 	}
 	engine.answer("k", "too late")
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.InFlight() == 0 })
+	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }
 
 // A stream that has reached its age limit accepts nothing more, answers what it has
 // accepted, and ends with OK.
 func TestPipelinesEndGracefullyWithAge(t *testing.T) {
 	engine := &held{}
-	_, conn := start(t, entry.Options{Engine: engine}, Options{MaxPipelineAge: 50 * time.Millisecond})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)}, Options{MaxPipelineAge: 50 * time.Millisecond})
 	p := openPipe(t, testContext(t), conn)
 	const slow = 1
 	p.send(&pb.PipelineOperation{Id: slow, Kind: kindRead, TenantId: "t", Key: "k"})
@@ -514,7 +515,7 @@ func TestPipelinesEndGracefullyWithAge(t *testing.T) {
 
 func TestAClientThatGoesAway(t *testing.T) {
 	engine := &held{}
-	server, conn := start(t, entry.Options{Engine: engine})
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	ctx, cancel := context.WithCancel(testContext(t))
 	p := openPipe(t, ctx, conn)
 	for i := range 100 {
@@ -522,11 +523,11 @@ func TestAClientThatGoesAway(t *testing.T) {
 	}
 	eventually(t, "all reads are in flight", func() bool { return engine.waits() == 100 })
 	cancel()
-	eventually(t, "the stream has ended", func() bool { return server.service.gate.Streams() == 0 })
+	eventually(t, "the stream has ended", func() bool { return server.service.gate.Traffic.Streams() == 0 })
 	for i := range 100 {
 		engine.answer(fmt.Sprint(i), "v")
 	}
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.InFlight() == 0 })
+	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 }
 
 func TestPipelinedValuesOf10MiBOverTCP(t *testing.T) {
@@ -534,7 +535,7 @@ func TestPipelinedValuesOf10MiBOverTCP(t *testing.T) {
 	engine := &instant{value: value}
 	var got [][]byte
 	var mu sync.Mutex
-	server := newServer(t, entry.Options{Engine: &script{
+	server := newServer(t, entry.Options{Engine: fakeengine.Parts(&script{
 		write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 			mu.Lock()
 			got = append(got, r.Value)
@@ -542,7 +543,7 @@ func TestPipelinedValuesOf10MiBOverTCP(t *testing.T) {
 			return coord.WriteResult{Level: coord.Quorum}, nil
 		},
 		read: engine.Read,
-	}})
+	})})
 	lis := listen(t)
 	go server.Serve(lis)
 	defer server.Stop(testContext(t))
@@ -627,7 +628,7 @@ func TestAClientThatDoesNotReadHoldsBoundedMemory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
-				server := newServer(t, entry.Options{Engine: &instant{value: make([]byte, size)}}, Options{MaxPipelineBytes: most, MaxPipelineOperations: 200})
+				server := newServer(t, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, size)})}, Options{MaxPipelineBytes: most, MaxPipelineOperations: 200})
 				stream := &unread{ctx: t.Context(), op: op, count: count, let: make(chan struct{}), answered: map[string]int{}}
 				p := newPipeline(server.service, stream)
 				over := make(chan error, 1)
@@ -647,8 +648,8 @@ func TestAClientThatDoesNotReadHoldsBoundedMemory(t *testing.T) {
 				if stream.answered[reason] != count {
 					t.Errorf("answered %v, want %d of %q", stream.answered, count, reason)
 				}
-				if server.service.gate.InFlight() != 0 {
-					t.Errorf("%d requests are in flight at the end", server.service.gate.InFlight())
+				if server.service.gate.Traffic.InFlight() != 0 {
+					t.Errorf("%d requests are in flight at the end", server.service.gate.Traffic.InFlight())
 				}
 				server.grpc.Stop()
 			})
@@ -662,7 +663,7 @@ func TestPipelinedReadsThatFindTooMuch(t *testing.T) {
 	const size, most, count = 100_000, 1 << 20, 150
 	virtualtime.Test(t, func(t *testing.T) {
 		engine := &heldAll{}
-		server := newServer(t, entry.Options{Engine: engine}, Options{MaxPipelineBytes: most})
+		server := newServer(t, entry.Options{Engine: fakeengine.Parts(engine)}, Options{MaxPipelineBytes: most})
 		stream := &unread{ctx: t.Context(), op: &pb.PipelineOperation{Kind: kindRead, TenantId: "t", Key: "k"}, count: count,
 			let: make(chan struct{}), answered: map[string]int{}}
 		p := newPipeline(server.service, stream)
@@ -702,14 +703,14 @@ func TestPipelinedOperationsAreObserved(t *testing.T) {
 	var got []string
 	var ids []string
 	_, conn := start(t, entry.Options{
-		Engine: &script{
+		Engine: fakeengine.Parts(&script{
 			write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 				return coord.WriteResult{Level: coord.Quorum}, nil
 			},
 			read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 				return coord.ReadResult{}, errUnexpected
 			},
-		},
+		}),
 		Observe: func(c *entry.Call) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -770,7 +771,7 @@ func FuzzPipelineRequest(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		recorder := &recorder{}
-		server := newServer(t, entry.Options{Engine: recorder})
+		server := newServer(t, entry.Options{Engine: fakeengine.Parts(recorder)})
 		defer server.grpc.Stop()
 		stream := &oneMessage{ctx: t.Context(), raw: raw}
 		err := newPipeline(server.service, stream).run()
@@ -907,7 +908,7 @@ func pipelineMessage(tb testing.TB, kind pb.PipelineOperation_Kind, n int) []byt
 
 func benchmarkPipeline(b *testing.B, kind pb.PipelineOperation_Kind) {
 	const batch = 32
-	server := newServer(b, entry.Options{Engine: &instant{value: make([]byte, 100)}})
+	server := newServer(b, entry.Options{Engine: fakeengine.Parts(&instant{value: make([]byte, 100)})})
 	defer server.grpc.Stop()
 	b.ReportAllocs()
 	stream := &endless{raw: pipelineMessage(b, kind, batch), left: b.N/batch + 1}

@@ -22,6 +22,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -37,8 +38,10 @@ const stopGrace = time.Second
 
 // Options configure a Server. A zero field takes the default in brackets.
 type Options struct {
-	Gate    *entry.Gate // required
-	Version string      // of the software, for GetStatus
+	Gate *entry.Gate // required
+	// Admin serves the administrative requests. Without Admin, such requests fail as internal errors.
+	Admin   *admin.Service
+	Version string // of the software, for GetStatus
 	// Stores returns the state of the stores, for GetStatus. May be nil.
 	Stores func() []*coordinatorpb.StoreStatus
 
@@ -127,6 +130,7 @@ type Server struct {
 type service struct {
 	opts      Options
 	gate      *entry.Gate
+	admin     *admin.Service
 	pipelined sync.Pool // of *pipelined
 }
 
@@ -139,7 +143,7 @@ func New(opts Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		service: &service{opts: opts, gate: opts.Gate, pipelined: sync.Pool{New: func() any { return new(pipelined) }}},
+		service: &service{opts: opts, gate: opts.Gate, admin: opts.Admin, pipelined: sync.Pool{New: func() any { return new(pipelined) }}},
 		health:  health.NewServer(),
 	}
 	s.connections = &grpcconn.Connections{
@@ -229,7 +233,7 @@ func (s *Server) Connections() int { return s.connections.Open() }
 // cut off, and Stop returns an error that says how many.
 func (s *Server) Stop(ctx context.Context) error {
 	s.health.Shutdown()
-	err := s.service.gate.Drain(ctx)
+	err := s.service.gate.Traffic.Drain(ctx)
 	s.end()
 	ctx, cancel := context.WithTimeout(ctx, stopGrace)
 	defer cancel()

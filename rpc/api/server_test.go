@@ -27,6 +27,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -103,12 +104,12 @@ func TestWriteDeleteRead(t *testing.T) {
 
 func TestDefaultLevel(t *testing.T) {
 	var level coord.Level
-	_, conn := start(t, entry.Options{DefaultLevel: coord.All, Engine: &script{
+	_, conn := start(t, entry.Options{DefaultLevel: coord.All, Engine: fakeengine.Parts(&script{
 		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 			level = r.Level
 			return coord.ReadResult{}, nil
 		},
-	}})
+	})})
 	client := coordinatorpb.NewCoordinatorServiceClient(conn)
 	for name, want := range map[string]coord.Level{"": coord.All, "one": coord.One} {
 		if _, err := client.ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k", Consistency: name}); err != nil {
@@ -173,7 +174,7 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
 func (rawCodec) Unmarshal(mem.BufferSlice, any) error { return nil }
 
 func TestWhatTheCodecLetsThrough(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{}})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{})})
 	for name, message := range map[string][]byte{
 		"invalid UTF-8":     {0x0a, 1, 0xff, 0x12, 1, 'k'},
 		"a broken message":  {0x0a, 200, 'x'},
@@ -186,7 +187,7 @@ func TestWhatTheCodecLetsThrough(t *testing.T) {
 
 func TestValueOf10MiBOverTCP(t *testing.T) {
 	var got []byte
-	server := newServer(t, entry.Options{Engine: &script{
+	server := newServer(t, entry.Options{Engine: fakeengine.Parts(&script{
 		write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 			got = r.Value
 			return coord.WriteResult{Level: coord.Quorum}, nil
@@ -194,7 +195,7 @@ func TestValueOf10MiBOverTCP(t *testing.T) {
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 			return coord.ReadResult{Value: got}, nil
 		},
-	}})
+	})})
 	lis := listen(t)
 	go server.Serve(lis)
 	defer server.Stop(testContext(t))
@@ -309,7 +310,7 @@ func TestNodesAndStatus(t *testing.T) {
 		StorageNode: coord.StorageNode{ID: "s1", Host: "::1", Port: 7, VirtualNodes: 150, Status: coord.NodeActive},
 		Keys:        5, DiskUsedFraction: 0.25, Unavailable: errors.New("down"), Latency: 1500 * time.Microsecond,
 	}
-	_, conn := start(t, entry.Options{Engine: &script{
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		addNode: func(n coord.StorageNode) (coord.Migration, error) {
 			added = n
 			return coord.Migration{ID: "m8", Kind: coord.MigrationAdd}, nil
@@ -320,7 +321,7 @@ func TestNodesAndStatus(t *testing.T) {
 		nodes: func() ([]coord.NodeState, error) { return []coord.NodeState{state}, nil },
 		status: coord.Status{NodeID: "c1", Incarnation: 4, Epoch: 2, StartedAt: time.Unix(1_700_000_000, 0), InFlight: 3,
 			Nodes: []coord.NodeState{state}},
-	}}, Options{Version: "v1.2.3"})
+	})}, Options{Version: "v1.2.3"})
 	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
 	a, err := client.AddStorageNode(ctx, &coordinatorpb.AddStorageNodeRequest{NodeId: "s1", Host: "::1", Port: 7})
 	if err != nil || !a.Success || a.NodeId != "s1" || a.MigrationId != "m8" {
@@ -495,11 +496,11 @@ func TestScanKeys(t *testing.T) {
 }
 
 func TestBothServiceNames(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 			return coord.ReadResult{Value: []byte("v")}, nil
 		},
-	}})
+	})})
 	for _, service := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
 		var resp coordinatorpb.ReadKeyValueResponse
 		req := &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"}
@@ -514,7 +515,7 @@ func TestBothServiceNames(t *testing.T) {
 }
 
 func TestReflection(t *testing.T) {
-	_, conn := start(t, entry.Options{Engine: &script{}})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{})})
 	stream, err := grpc_reflection_v1.NewServerReflectionClient(conn).ServerReflectionInfo(testContext(t))
 	if err != nil {
 		t.Fatal(err)
@@ -556,7 +557,7 @@ func TestReflection(t *testing.T) {
 
 func TestTimeoutsBoundTheWholeRequest(t *testing.T) {
 	const readTime, writeTime = 30 * time.Millisecond, time.Minute
-	_, conn := start(t, entry.Options{ReadTimeout: readTime, WriteTimeout: writeTime, Engine: &script{
+	_, conn := start(t, entry.Options{ReadTimeout: readTime, WriteTimeout: writeTime, Engine: fakeengine.Parts(&script{
 		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 			if left := time.Until(r.Deadline); left > readTime {
 				return coord.ReadResult{}, fmt.Errorf("deadline in %v", left)
@@ -569,7 +570,7 @@ func TestTimeoutsBoundTheWholeRequest(t *testing.T) {
 			}
 			return coord.WriteResult{Level: coord.One}, nil
 		},
-	}})
+	})})
 	client := coordinatorpb.NewCoordinatorServiceClient(conn)
 	_, err := client.ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
 	failureOf(t, err).want(t, codes.DeadlineExceeded, "DEADLINE_EXCEEDED", "")
@@ -580,13 +581,13 @@ func TestTimeoutsBoundTheWholeRequest(t *testing.T) {
 
 func TestStopDrains(t *testing.T) {
 	entered, leave := make(chan struct{}), make(chan struct{})
-	server, conn := start(t, entry.Options{Engine: &script{
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 			close(entered)
 			<-leave
 			return coord.ReadResult{Value: []byte("v")}, nil
 		},
-	}})
+	})})
 	client, ctx := coordinatorpb.NewCoordinatorServiceClient(conn), testContext(t)
 	watch, err := grpc_health_v1.NewHealthClient(conn).Watch(ctx, &grpc_health_v1.HealthCheckRequest{})
 	if err != nil {
@@ -612,7 +613,7 @@ func TestStopDrains(t *testing.T) {
 	}
 	eventually(t, "new requests are turned away", func() bool {
 		select {
-		case <-server.service.gate.Draining():
+		case <-server.service.gate.Traffic.Draining():
 			return true
 		default:
 			return false
@@ -631,13 +632,13 @@ func TestStopDrains(t *testing.T) {
 
 func TestStopIsBounded(t *testing.T) {
 	entered, leave := make(chan struct{}), make(chan struct{})
-	server, conn := start(t, entry.Options{Engine: &script{
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 			close(entered)
 			<-leave
 			return coord.ReadResult{}, nil
 		},
-	}})
+	})})
 	defer close(leave)
 	go coordinatorpb.NewCoordinatorServiceClient(conn).ReadKeyValue(testContext(t), &coordinatorpb.ReadKeyValueRequest{TenantId: "t", Key: "k"})
 	<-entered
@@ -650,7 +651,7 @@ func TestStopIsBounded(t *testing.T) {
 
 func TestStopClosesSilentConnections(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		server, lis := newServer(t, entry.Options{Engine: &script{}}, Options{}), bufconn.Listen(1<<10)
+		server, lis := newServer(t, entry.Options{Engine: fakeengine.Parts(&script{})}, Options{}), bufconn.Listen(1<<10)
 		go server.Serve(lis)
 		silent, err := lis.Dial()
 		if err != nil {
@@ -666,7 +667,7 @@ func TestStopClosesSilentConnections(t *testing.T) {
 }
 
 func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
-	server := newServer(t, entry.Options{Engine: &script{}}, Options{MaxConnections: 2})
+	server := newServer(t, entry.Options{Engine: fakeengine.Parts(&script{})}, Options{MaxConnections: 2})
 	lis := listen(t)
 	go server.Serve(lis)
 	defer server.Stop(testContext(t))
@@ -696,7 +697,7 @@ func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
 // TestKeepalivePings sends pings like a client without streams. The server accepts them,
 // but not a flood of them.
 func TestKeepalivePings(t *testing.T) {
-	server := newServer(t, entry.Options{Engine: &script{}})
+	server := newServer(t, entry.Options{Engine: fakeengine.Parts(&script{})})
 	lis := listen(t)
 	go server.Serve(lis)
 	defer server.Stop(testContext(t))
@@ -748,9 +749,9 @@ func TestCallsAreObserved(t *testing.T) {
 	var mu sync.Mutex
 	var calls []entry.Call
 	_, conn := start(t, entry.Options{
-		Engine: &script{write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
+		Engine: fakeengine.Parts(&script{write: func(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 			return coord.WriteResult{Level: coord.Quorum}, nil
-		}},
+		}}),
 		Observe: func(c *entry.Call) {
 			mu.Lock()
 			c.RequestID()
@@ -793,11 +794,11 @@ func TestFaultyOptions(t *testing.T) {
 // BenchmarkWrite measures a client and the server over a connection in memory, with an
 // engine that does nothing.
 func BenchmarkWrite(b *testing.B) {
-	_, conn := start(b, entry.Options{Engine: &script{
+	_, conn := start(b, entry.Options{Engine: fakeengine.Parts(&script{
 		write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 			return coord.WriteResult{Clock: coord.Clock{{ID: "c1", Counter: 1}}, Replicas: 2, Level: coord.Quorum}, nil
 		},
-	}})
+	})})
 	client := coordinatorpb.NewCoordinatorServiceClient(conn)
 	value := make([]byte, 100)
 	b.ReportAllocs()

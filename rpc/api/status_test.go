@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -82,7 +83,7 @@ func TestErrorsOverTheWire(t *testing.T) {
 
 // Trailers repeat the reason and the outcome, for libraries that do not decode details.
 func TestTrailers(t *testing.T) {
-	server, conn := start(t, entry.Options{Engine: &script{
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(&script{
 		write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 			return coord.WriteResult{}, &coord.WriteError{Outcome: coord.InDoubt, Err: coord.ErrNoQuorum}
 		},
@@ -90,7 +91,7 @@ func TestTrailers(t *testing.T) {
 			return coord.ReadResult{}, coord.ErrKeyNotFound
 		},
 		keys: func(coord.KeysRequest) (coord.KeysPage, error) { return coord.KeysPage{}, coord.ErrOverloaded },
-	}})
+	})})
 	client, ctx := pb.NewCoordinatorServiceClient(conn), testContext(t)
 	var trailer metadata.MD
 	check := func(what string, err error, reason, outcome string) {
@@ -119,7 +120,7 @@ func TestTrailers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the stream is open", func() bool { return server.service.gate.Streams() == 1 })
+	eventually(t, "the stream is open", func() bool { return server.service.gate.Traffic.Streams() == 1 })
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Stop(ctx) }()
 	_, err = pipeline.Recv()
@@ -144,12 +145,12 @@ func TestInternalErrorsStayInside(t *testing.T) {
 	var mu sync.Mutex
 	var seen []entry.Call
 	_, conn := start(t, entry.Options{
-		Engine: &script{read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
+		Engine: fakeengine.Parts(&script{read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 			if r.Key == "panic" {
 				panic("a secret")
 			}
 			return coord.ReadResult{}, errUnexpected
-		}},
+		}}),
 		Observe: func(c *entry.Call) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -213,9 +214,9 @@ func TestServerWithoutEngine(t *testing.T) {
 		rejected(s.StreamName, stream.RecvMsg(new(pb.GetStatusResponse)))
 	}
 
-	server.service.gate.Open(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
+	server.service.gate.Open(fakeengine.Parts(&script{read: func(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 		return coord.ReadResult{Value: []byte("v")}, nil
-	}})
+	}}))
 	server.Ready()
 	serving(grpc_health_v1.HealthCheckResponse_SERVING)
 	if r, err := pb.NewCoordinatorServiceClient(conn).ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "k"}); err != nil || string(r.Value) != "v" {

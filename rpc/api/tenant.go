@@ -8,7 +8,7 @@ import (
 )
 
 func (s *service) CreateTenant(ctx context.Context, req *coordinatorpb.CreateTenantRequest) (*coordinatorpb.CreateTenantResponse, error) {
-	tenant, err := s.gate.CreateTenant(ctx, req.TenantId, req.ReplicationFactor)
+	tenant, err := s.admin.CreateTenant(ctx, req.TenantId, req.ReplicationFactor)
 	if err != nil {
 		return nil, err
 	}
@@ -21,7 +21,7 @@ func (s *service) CreateTenant(ctx context.Context, req *coordinatorpb.CreateTen
 }
 
 func (s *service) UpdateReplicationFactor(ctx context.Context, req *coordinatorpb.UpdateReplicationFactorRequest) (*coordinatorpb.UpdateReplicationFactorResponse, error) {
-	before, migration, err := s.gate.SetReplicationFactor(ctx, req.TenantId, req.NewReplicationFactor)
+	before, migration, err := s.admin.SetReplicationFactor(ctx, req.TenantId, req.NewReplicationFactor)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func (s *service) UpdateReplicationFactor(ctx context.Context, req *coordinatorp
 }
 
 func (s *service) GetTenant(ctx context.Context, req *coordinatorpb.GetTenantRequest) (*coordinatorpb.GetTenantResponse, error) {
-	tenant, err := s.gate.Tenant(ctx, req.TenantId)
+	tenant, err := s.admin.Tenant(ctx, req.TenantId)
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (s *service) GetTenant(ctx context.Context, req *coordinatorpb.GetTenantReq
 }
 
 func (s *service) ListTenants(ctx context.Context, req *coordinatorpb.ListTenantsRequest) (*coordinatorpb.ListTenantsResponse, error) {
-	tenants, next, err := s.gate.Tenants(ctx, req.PageSize, req.PageToken)
+	tenants, next, err := s.admin.Tenants(ctx, req.PageSize, req.PageToken)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (s *service) ListTenants(ctx context.Context, req *coordinatorpb.ListTenant
 }
 
 func (s *service) DeleteTenant(ctx context.Context, req *coordinatorpb.DeleteTenantRequest) (*coordinatorpb.DeleteTenantResponse, error) {
-	if err := s.gate.DeleteTenant(ctx, req.TenantId); err != nil {
+	if err := s.admin.DeleteTenant(ctx, req.TenantId); err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.DeleteTenantResponse{Success: true}, nil
@@ -74,28 +74,28 @@ func tenantMessage(t *coord.Tenant) *coordinatorpb.GetTenantResponse {
 }
 
 func (s *service) GetTenantLimits(ctx context.Context, req *coordinatorpb.GetTenantLimitsRequest) (*coordinatorpb.GetTenantLimitsResponse, error) {
-	t, err := s.gate.Tenant(ctx, req.TenantId)
+	t, err := s.admin.Tenant(ctx, req.TenantId)
 	if err != nil {
 		return nil, err
 	}
 	resp := &coordinatorpb.GetTenantLimitsResponse{
-		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits), InForce: limitsMessage(s.gate.LimitsInForce(t.Limits)),
+		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits), InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
 	}
-	if stored, err := s.gate.StoredBytes(ctx, t); err == nil {
-		resp.StoredBytes = &stored
+	if stored, err := s.admin.Engine().Cluster.StoredSizes(ctx, []coord.Tenant{t}); err == nil {
+		resp.StoredBytes = &stored.Bytes[0]
 	}
 	return resp, nil
 }
 
 func (s *service) SetTenantLimits(ctx context.Context, req *coordinatorpb.SetTenantLimitsRequest) (*coordinatorpb.SetTenantLimitsResponse, error) {
-	t, err := s.gate.SetTenantLimits(ctx, req.TenantId, coord.LimitsChange{
+	t, err := s.admin.SetTenantLimits(ctx, req.TenantId, coord.LimitsChange{
 		OperationsPerSecond: req.OperationsPerSecond, BytesPerSecond: req.BytesPerSecond, Concurrency: req.Concurrency, StoredBytes: req.StoredBytes,
 	})
 	if err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.SetTenantLimitsResponse{
-		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits), InForce: limitsMessage(s.gate.LimitsInForce(t.Limits)),
+		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits), InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
 	}, nil
 }
 

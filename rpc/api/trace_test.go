@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -117,7 +118,7 @@ func TestExplain(t *testing.T) {
 // number of operations in flight with a trace is limited.
 func TestPipelinedOperationsAreTraced(t *testing.T) {
 	engine := &held{instant: instant{}}
-	server, conn := start(t, entry.Options{Engine: engine})
+	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	p := openPipe(t, testContext(t), conn)
 	read := func(id uint64, trace bool) *pb.PipelineOperation {
 		return &pb.PipelineOperation{Id: id, Kind: kindRead, TenantId: "t", Key: fmt.Sprint(id), Trace: trace}
@@ -139,7 +140,7 @@ func TestPipelinedOperationsAreTraced(t *testing.T) {
 	}
 	// Operations make room for others when their responses have been sent. The client may
 	// have a response before the server knows that.
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.InFlight() == 0 })
+	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 	p.send(read(500, true))
 	eventually(t, "it is in flight", func() bool { return engine.waits() == 1 })
 	engine.answer("500", "v")
@@ -196,7 +197,7 @@ func TestOperationsAreSpans(t *testing.T) {
 			return coord.WriteResult{}, nil
 		},
 	}
-	_, conn := start(t, entry.Options{Engine: engine, Tracing: tracing})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Tracing: tracing})
 	ctx := testContext(t)
 	p := openPipe(t, ctx, conn)
 	p.send(&pb.PipelineOperation{Id: 1, Kind: kindRead, TenantId: "t", Key: "sampled", Traceparent: "parent", Consistency: "one"},

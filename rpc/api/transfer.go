@@ -11,12 +11,12 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
 // BeginBackup returns a mark for the next backup.
 func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
-	mark, start, err := s.gate.BeginBackup(ctx, req.PreviousMark)
+	mark, start, err := s.admin.BeginBackup(ctx, req.PreviousMark)
 	if err != nil {
 		return nil, err
 	}
@@ -25,7 +25,7 @@ func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBacku
 
 // RecordBackup records a verified backup.
 func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBackupRequest) (*coordinatorpb.RecordBackupResponse, error) {
-	if err := s.gate.RecordBackup(ctx, req.ClusterId, time.Duration(req.AgeSeconds)*time.Second); err != nil {
+	if err := s.admin.RecordBackup(ctx, req.ClusterId, time.Duration(req.AgeSeconds)*time.Second); err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.RecordBackupResponse{}, nil
@@ -35,10 +35,10 @@ func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBac
 // as the client receives them.
 func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, stream grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error {
 	limit := responseLimit(req.MaxResponseBytes)
-	export := entry.ExportRequest{
+	export := admin.ExportRequest{
 		Tenant: req.TenantId, Token: req.ResumeToken, Since: req.Since, Cluster: req.ClusterId, Keyspace: req.Keyspace, AcceptLoss: req.AcceptDataLoss,
 	}
-	return s.gate.Export(stream.Context(), export, func(part []coord.KeyVersion, next string, missing []string) error {
+	return s.admin.Export(stream.Context(), export, func(part []coord.KeyVersion, next string, missing []string) error {
 		m := &coordinatorpb.ExportVersionsResponse{ResumeToken: next, MissingNodes: missing}
 		for i := range part {
 			v := &part[i]
@@ -62,7 +62,7 @@ func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportV
 		versions[i] = coord.KeyVersion{Key: m.Key, Version: coord.Version{Head: head, Value: m.Value}}
 	}
 	if req.AsNew {
-		result, err := s.gate.Rewrite(ctx, req.TenantId, versions, entry.RewriteOptions{Plan: req.Plan, OnlyAbsent: req.OnlyAbsent})
+		result, err := s.admin.Rewrite(ctx, req.TenantId, versions, admin.RewriteOptions{Plan: req.Plan, OnlyAbsent: req.OnlyAbsent})
 		if err != nil {
 			return nil, err
 		}
@@ -75,7 +75,7 @@ func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportV
 	if req.Plan || req.OnlyAbsent {
 		return nil, fmt.Errorf("%w: plan and only_absent need as_new", coord.ErrInvalidRequest)
 	}
-	result, err := s.gate.Import(ctx, req.TenantId, versions)
+	result, err := s.admin.Import(ctx, req.TenantId, versions)
 	if err != nil {
 		return nil, err
 	}

@@ -28,12 +28,14 @@ var (
 	errForbidden       = errors.New("forbidden")
 
 	errOtherTenant = fmt.Errorf("%w: the token does not allow this", errForbidden)
-	errNoAdmin     = fmt.Errorf("%w: the token lacks the role %s", errForbidden, auth.AdminRole)
 	errOtherNode   = fmt.Errorf("%w: the token's claim %s does not name this storage node", errForbidden, auth.NodeClaim)
 	errNoJoin      = fmt.Errorf("%w: the token lacks the role %s or %s", errForbidden, auth.AdminRole, auth.StorageRole)
-	errNoTrace     = fmt.Errorf("%w, which a trace needs because it names storage nodes", errNoAdmin)
+	errNoTrace     = fmt.Errorf("%w, which a trace needs because it names storage nodes", ErrNoAdmin)
 	errNoRule      = errors.New("the method has no access rule")
 )
+
+// ErrNoAdmin rejects a request whose token lacks the role admin.
+var ErrNoAdmin = fmt.Errorf("%w: the token lacks the role %s", errForbidden, auth.AdminRole)
 
 // Caller is the sender of requests. It is nil if requests need no token.
 type Caller struct {
@@ -105,7 +107,7 @@ func (c *Caller) whileValid(ctx context.Context, handle func(context.Context) er
 
 // SignIn fails if a connection may not select a tenant, or the tenant is known not to exist.
 func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
-	if err := c.May(tenant); err != nil || g.Closed() != nil {
+	if err := c.May(tenant); err != nil || g.Traffic.Closed() != nil {
 		return err
 	}
 	if err := g.learnTenant(ctx, tenant); errors.Is(err, coord.ErrTenantNotFound) {
@@ -136,7 +138,7 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 		if c.principal.Admin() {
 			return nil
 		}
-		return errNoAdmin
+		return ErrNoAdmin
 	case accessTenantOrAdmin:
 		if c.principal.Admin() {
 			return nil
@@ -150,6 +152,13 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 
 // callerKey is the key of the *Caller in the context of a request with accessJoin.
 type callerKey struct{}
+
+// IsAdmin reports whether the caller of AddStorageNode has the role admin, or needs no token.
+// The context must come from the Serve call of that request.
+func IsAdmin(ctx context.Context) bool {
+	caller, _ := ctx.Value(callerKey{}).(*Caller)
+	return caller.admin()
+}
 
 // admin reports whether the caller has the role admin, or needs none.
 func (c *Caller) admin() bool { return c == nil || c.principal.Admin() }
@@ -174,7 +183,7 @@ func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
 func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(context.Context)) *Failure {
 	caller, err := g.Authenticate(token)
 	if err == nil && !caller.admin() {
-		err = errNoAdmin
+		err = ErrNoAdmin
 	}
 	switch {
 	case err != nil:

@@ -92,7 +92,7 @@ func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(cont
 	if err := g.serve(ctx, c, token, handle); err != nil {
 		failure = c.fail(err)
 		gone := left(ctx) || c.Code == Unavailable // the context of a closed connection may end a moment later
-		if (c.Code == DeadlineExceeded || failure.Broken != nil) && gone && g.Closed() == nil {
+		if (c.Code == DeadlineExceeded || failure.Broken != nil) && gone && g.Traffic.Closed() == nil {
 			c.Code = Canceled
 		}
 		if g.opts.Tracing != nil {
@@ -132,12 +132,12 @@ func catch(err *error) {
 func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(context.Context) error) (err error) {
 	defer catch(&err)
 	if c.Method.long {
-		if err := g.Closed(); err != nil {
+		if err := g.Traffic.Closed(); err != nil {
 			return err
 		}
 	} else {
-		defer g.Leave(1)
-		if err := g.Enter(1); err != nil {
+		defer g.Traffic.Leave(1)
+		if err := g.Traffic.Enter(1); err != nil {
 			return err
 		}
 	}

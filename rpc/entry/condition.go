@@ -48,9 +48,9 @@ func (r *KeyRequest) conditional() bool {
 	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0 || r.Type != ""
 }
 
-// checkConditional returns a conditional write or delete as the engine takes it.
-func (g *Gate) checkConditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
-	write, err := g.checkWrite(r, began)
+// conditional returns a conditional write or delete as the engine takes it.
+func (c *Checker) conditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
+	write, err := c.write(r, began)
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
@@ -58,11 +58,11 @@ func (g *Gate) checkConditional(r *KeyRequest, began time.Time) (coord.UpdateReq
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	t, err := g.checkType(r)
+	t, err := c.valueType(r)
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	return g.updateRequest(r, &write, writeIf(condition, &write, t, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt, t)
+	return c.updateRequest(r, &write, writeIf(condition, &write, t, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt, t)
 }
 
 func checkCondition(r *KeyRequest) (c condition, err error) {

@@ -2,15 +2,18 @@ package entry
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
 )
 
-// traffic counts the requests and streams in flight, so that a process can stop without cutting
+// Traffic counts the requests and streams in flight, so that a process can stop without cutting
 // requests off.
-type traffic struct {
+type Traffic struct {
+	opened   atomic.Bool
+	starting func() string // starting is Options.Starting.
 	requests atomic.Int64
 	streams  atomic.Int64 // that carry many requests each
 	draining atomic.Bool
@@ -19,41 +22,42 @@ type traffic struct {
 	idle     chan struct{} // holds a token if nothing was in flight at some time since draining began
 }
 
-func (t *traffic) open() {
+func newTraffic(starting func() string) *Traffic {
+	t := &Traffic{starting: starting, idle: make(chan struct{}, 1)}
 	t.serving, t.drain = context.WithCancel(context.Background())
-	t.idle = make(chan struct{}, 1)
+	return t
 }
 
 // Enter counts n requests as in flight. Each must Leave, even if Enter fails.
 // Enter fails before Open, and with coord.ErrShuttingDown while the gate is draining.
-func (g *Gate) Enter(n int) error {
-	g.traffic.requests.Add(int64(n))
-	return g.Closed()
+func (t *Traffic) Enter(n int) error {
+	t.requests.Add(int64(n))
+	return t.Closed()
 }
 
 // Leave counts n requests as completed.
-func (g *Gate) Leave(n int) {
-	if g.traffic.requests.Add(-int64(n)) == 0 {
-		g.traffic.wake()
+func (t *Traffic) Leave(n int) {
+	if t.requests.Add(-int64(n)) == 0 {
+		t.wake()
 	}
 }
 
 // OpenStream registers a connection or stream that carries many requests. Drain
 // waits for CloseStream, which must be called even if OpenStream fails.
 // OpenStream fails like Enter.
-func (g *Gate) OpenStream() error {
-	g.traffic.streams.Add(1)
-	return g.Closed()
+func (t *Traffic) OpenStream() error {
+	t.streams.Add(1)
+	return t.Closed()
 }
 
 // CloseStream is called when a stream has completed the operations that it accepted.
-func (g *Gate) CloseStream() {
-	if g.traffic.streams.Add(-1) == 0 {
-		g.traffic.wake()
+func (t *Traffic) CloseStream() {
+	if t.streams.Add(-1) == 0 {
+		t.wake()
 	}
 }
 
-func (t *traffic) wake() {
+func (t *Traffic) wake() {
 	if !t.draining.Load() {
 		return
 	}
@@ -64,22 +68,22 @@ func (t *traffic) wake() {
 }
 
 // InFlight returns how many requests are in flight.
-func (g *Gate) InFlight() int { return int(g.traffic.requests.Load()) }
+func (t *Traffic) InFlight() int { return int(t.requests.Load()) }
 
 // Streams returns how many streams are open.
-func (g *Gate) Streams() int { return int(g.traffic.streams.Load()) }
+func (t *Traffic) Streams() int { return int(t.streams.Load()) }
 
 // Draining returns a channel that is closed when the gate begins to drain.
-func (g *Gate) Draining() <-chan struct{} { return g.traffic.serving.Done() }
+func (t *Traffic) Draining() <-chan struct{} { return t.serving.Done() }
 
 // Closed returns why requests are rejected, nil if they are accepted. Requests with
 // long responses call it from time to time, because Drain does not wait for them.
-func (g *Gate) Closed() error {
+func (t *Traffic) Closed() error {
 	switch {
-	case g.traffic.draining.Load():
+	case t.draining.Load():
 		return coord.ErrShuttingDown
-	case !g.IsOpen():
-		return fmt.Errorf("%w: %s", errStarting, g.opts.Starting())
+	case !t.opened.Load():
+		return fmt.Errorf("%w: %s", errStarting, t.starting())
 	}
 	return nil
 }
@@ -87,8 +91,7 @@ func (g *Gate) Closed() error {
 // Drain rejects new requests with coord.ErrShuttingDown, and waits until those
 // in flight have completed and streams have ended. If ctx ends first, Drain returns
 // an error that says how many requests were still in flight.
-func (g *Gate) Drain(ctx context.Context) error {
-	t := &g.traffic
+func (t *Traffic) Drain(ctx context.Context) error {
 	t.draining.Store(true)
 	t.drain()
 	for t.requests.Load() > 0 || t.streams.Load() > 0 {
@@ -103,4 +106,17 @@ func (g *Gate) Drain(ctx context.Context) error {
 	}
 	t.wake() // another Drain
 	return nil
+}
+
+// UntilDrain calls run with a context that also ends when draining begins. If run fails after that point,
+// UntilDrain returns coord.ErrShuttingDown.
+func (t *Traffic) UntilDrain(ctx context.Context, run func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(t.serving, func() { cancel(coord.ErrShuttingDown) })()
+	err := run(ctx)
+	if cause := context.Cause(ctx); err != nil && errors.Is(cause, coord.ErrShuttingDown) {
+		return cause
+	}
+	return err
 }

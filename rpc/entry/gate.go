@@ -26,7 +26,7 @@ const (
 // Options configure a Gate. A zero field takes the default in brackets.
 type Options struct {
 	// Engine executes the requests. If it is nil, all requests are rejected until Open.
-	Engine Engine
+	Engine *Engine
 	// Starting returns why requests are rejected before Open, in words for clients.
 	// It is required without Engine.
 	Starting func() string
@@ -100,16 +100,16 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// Gate checks, admits and reports client requests. Its methods are safe for
-// concurrent use.
+// Gate checks, admits and reports client requests. A Gate is safe for concurrent use.
 type Gate struct {
-	learning  singleflight.Group // of tenants that are not cached
-	opts      Options
-	opened    atomic.Pointer[Engine] // by Open
-	limiter   *limit.Limiter
-	traffic   traffic
-	audit     audit
-	transfers transfers
+	Traffic *Traffic
+	Checker *Checker
+
+	opts          Options
+	opened        atomic.Pointer[Engine]
+	limiter       *limit.Limiter
+	tenantLookups singleflight.Group
+	audit         audit
 }
 
 // New returns a Gate.
@@ -118,22 +118,21 @@ func New(opts Options) (*Gate, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Gate{opts: opts}
+	g := &Gate{opts: opts, Traffic: newTraffic(opts.Starting)}
 	g.limiter = limit.New(limit.Options{
 		MaxInFlight: opts.MaxInFlight, MaxBytes: opts.MaxHeldBytes, Tenant: opts.TenantLimits, MaxTenants: opts.MaxTenants,
 		Of: func(id string) (coord.TenantLimits, bool) {
-			t, known := g.engine().KnownTenant(id)
+			t, known := g.engine().Tenants.KnownTenant(id)
 			return t.Limits, known
 		},
 		Reload: func(ctx context.Context, id string) error {
-			_, err := g.engine().Cached(ctx, id, 0)
+			_, err := g.engine().Tenants.Cached(ctx, id, 0)
 			return err
 		},
 		Stored: g.storedSizes,
 	})
-	g.traffic.open()
+	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.audit.open(opts.Audit)
-	g.transfers.open()
 	if opts.Engine != nil {
 		g.Open(opts.Engine)
 	}
@@ -141,15 +140,16 @@ func New(opts Options) (*Gate, error) {
 }
 
 // Open lets requests pass to an engine. Another call replaces it, and forgets the limits of its tenants.
-func (g *Gate) Open(e Engine) {
-	g.opened.Store(&e)
+func (g *Gate) Open(e *Engine) {
+	g.opened.Store(e)
 	g.limiter.Forget()
+	g.Traffic.opened.Store(true)
 }
 
 // IsOpen reports whether there is an engine.
 func (g *Gate) IsOpen() bool { return g.opened.Load() != nil }
 
-func (g *Gate) engine() Engine { return *g.opened.Load() }
+func (g *Gate) engine() *Engine { return g.opened.Load() }
 
 // Now returns the time by which keys expire, or that of the process while there is no engine.
 func (g *Gate) Now() time.Time {

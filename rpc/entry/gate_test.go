@@ -17,7 +17,8 @@ import (
 
 // instant is an engine that answers reads immediately.
 type instant struct {
-	Engine
+	Transactions
+	Tenants
 	value []byte
 	err   error
 }
@@ -50,7 +51,7 @@ func TestFaultyOptions(t *testing.T) {
 func TestOperations(t *testing.T) {
 	engine := &instant{value: make([]byte, 100)}
 	var observed []Call
-	g, err := New(Options{Engine: engine, Observe: func(c *Call) { observed = append(observed, *c) }})
+	g, err := New(Options{Engine: &Engine{Transactions: engine, Tenants: engine}, Observe: func(c *Call) { observed = append(observed, *c) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,43 +102,43 @@ func TestGateWithoutEngine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range []error{g.Enter(1), g.OpenStream()} {
+	for _, err := range []error{g.Traffic.Enter(1), g.Traffic.OpenStream()} {
 		f := Explain(err, "")
 		if f.Code != Unavailable || f.Reason != "STARTING" || !strings.Contains(f.Message, "the store is away") {
 			t.Errorf("before there is an engine: %+v", f)
 		}
 	}
-	g.Open(&instant{})
-	if err := errors.Join(g.Enter(1), g.OpenStream()); err != nil {
+	g.Open(&Engine{})
+	if err := errors.Join(g.Traffic.Enter(1), g.Traffic.OpenStream()); err != nil {
 		t.Errorf("with an engine: %v", err)
 	}
 }
 
 func TestDrain(t *testing.T) {
-	g, err := New(Options{Engine: &instant{}})
+	g, err := New(Options{Engine: &Engine{}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(g.Enter(2), g.OpenStream()); err != nil {
+	if err := errors.Join(g.Traffic.Enter(2), g.Traffic.OpenStream()); err != nil {
 		t.Fatal(err)
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := g.Drain(ended); err == nil || !strings.Contains(err.Error(), "2 requests were cut off") {
+	if err := g.Traffic.Drain(ended); err == nil || !strings.Contains(err.Error(), "2 requests were cut off") {
 		t.Errorf("with requests in flight: %v", err)
 	}
-	if err := g.Enter(1); !errors.Is(err, coord.ErrShuttingDown) {
+	if err := g.Traffic.Enter(1); !errors.Is(err, coord.ErrShuttingDown) {
 		t.Errorf("a new request: %v", err)
 	}
-	g.Leave(1)
+	g.Traffic.Leave(1)
 
 	// Each protocol drains the gate when it stops.
 	drained := make(chan error)
 	for range 2 {
-		go func() { drained <- g.Drain(t.Context()) }()
+		go func() { drained <- g.Traffic.Drain(t.Context()) }()
 	}
-	g.Leave(2)
-	g.CloseStream()
+	g.Traffic.Leave(2)
+	g.Traffic.CloseStream()
 	for range 2 {
 		if err := <-drained; err != nil {
 			t.Error(err)
@@ -146,7 +147,7 @@ func TestDrain(t *testing.T) {
 }
 
 func TestRejectionsAreCounted(t *testing.T) {
-	g, err := New(Options{Engine: &instant{}})
+	g, err := New(Options{Engine: &Engine{}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +180,7 @@ func (e *silentStore) Tenant(context.Context, string) (coord.Tenant, error) {
 func TestRequestsShareTheLookupOfATenant(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		engine := &silentStore{respond: make(chan struct{})}
-		g, err := New(Options{Engine: engine})
+		g, err := New(Options{Engine: &Engine{Transactions: engine, Tenants: engine}})
 		if err != nil {
 			t.Fatal(err)
 		}

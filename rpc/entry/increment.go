@@ -20,12 +20,12 @@ type Increment struct {
 // StartIncrement starts an increment like StartWrite. The result is o.Number.
 func (g *Gate) StartIncrement(ctx context.Context, o *Operation, r *KeyRequest, by *Increment, parent string, w Waiter) {
 	o.Method = IncrementKey
-	update, err := g.checkIncrement(r, by, o.Began)
+	update, err := g.Checker.increment(r, by, o.Began)
 	g.startUpdate(ctx, o, r, update, parent, w, err)
 }
 
-func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (coord.UpdateRequest, error) {
-	write, err := g.checkWrite(r, began)
+func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coord.UpdateRequest, error) {
+	write, err := c.write(r, began)
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
@@ -34,7 +34,7 @@ func (g *Gate) checkIncrement(r *KeyRequest, by *Increment, began time.Time) (co
 	}
 	// If the quota rejected the result, an idempotency record would make that final.
 	r.resultBytes = longestNumber
-	update, err := g.updateRequest(r, &write, increment(*by, write.TTL), by)
+	update, err := c.updateRequest(r, &write, increment(*by, write.TTL), by)
 	update.NeedsValue = true
 	return update, err
 }

@@ -57,11 +57,11 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 		o.Method = DeleteKey
 	}
 	if r.conditional() {
-		update, err := g.checkConditional(r, o.Began)
+		update, err := g.Checker.conditional(r, o.Began)
 		g.startUpdate(ctx, o, r, update, parent, w, err)
 		return
 	}
-	write, err := g.checkWrite(r, o.Began)
+	write, err := g.Checker.write(r, o.Began)
 	if g.start(ctx, o, r, write.Level, &write.Deadline, parent, w, err) {
 		write.Trace = o.Trace
 		g.engine().StartWrite(o.context(), write, o)
@@ -72,10 +72,10 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 // largest value that the client accepts, 0 if there is no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
-	read, err := g.checkRead(r, o.Began)
+	read, err := g.Checker.read(r, o.Began)
 	if g.start(ctx, o, r, read.Level, &read.Deadline, parent, w, err) {
 		read.Trace = o.Trace
-		g.engine().StartRead(o.context(), read, o)
+		g.engine().Transactions.StartRead(o.context(), read, o)
 	}
 }
 

@@ -30,10 +30,10 @@ type StepError struct {
 func (e *StepError) Error() string { return fmt.Sprintf("step %d: %v", e.Index, e.Err) }
 func (e *StepError) Unwrap() error { return e.Err }
 
-// CheckStep returns the function that a write, a delete or an increment is in a transaction. By is nil
+// Step returns the function that a write, a delete or an increment is in a transaction. By is nil
 // except for an increment. The response of the function is an error, the new number, or nil.
-func (g *Gate) CheckStep(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
-	write, err := g.checkWrite(r, time.Time{})
+func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
+	write, err := c.write(r, time.Time{})
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	defer grant.Release()
 	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t, grant: grant}
 	req.Run = meter.run
-	result, err := g.engine().Transact(ctx, req)
+	result, err := g.engine().Transactions.Transact(ctx, req)
 	g.limiter.Leave(pass, meter.found, err)
 	if err == nil && len(t.Writes) == 0 && !g.limiter.AccountOf(pass).MayKeep(meter.found) {
 		return coord.TransactionResult{}, ErrNoMemory

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -58,47 +57,6 @@ func currentOf(found *coord.State) *Current {
 	return c
 }
 
-// updateRequest returns write as a conditional operation. Arguments are the parameters of
-// update other than Value, Delete and the TTL.
-func (g *Gate) updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
-	if r.Consistency == coord.One.String() {
-		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
-	}
-	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: g.withinLimits(r.Tenant, r.Key, r.stores(), update),
-		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
-	}
-	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)
-}
-
-// withinLimits applies the size limit of values and the tenant's quota to what update stores,
-// which only its result shows. If they do not permit it, the key stays as it is and the response
-// is the error. They permit every change that needs no more space. Admitted is how many bytes the
-// quota has counted for the request already.
-func (g *Gate) withinLimits(tenant, key string, admitted int, update coord.UpdateFunc) coord.UpdateFunc {
-	return func(found coord.State, now time.Time) (coord.Mutation, any) {
-		next, response := update(found, now)
-		more := len(next.Value) - len(found.Value)
-		if !found.Exists {
-			more += len(key)
-		}
-		if next.Kind != coord.MutationSet || more <= 0 {
-			return next, response
-		}
-		if len(next.Value) > g.opts.MaxValue {
-			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), g.opts.MaxValue)
-			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
-		}
-		if more > admitted {
-			if err := g.limiter.Store(tenant, more-admitted); err != nil {
-				return coord.Mutation{}, err
-			}
-			admitted = more // the function may run again
-		}
-		return next, response
-	}
-}
-
 // StartUpdate starts a conditional operation like StartWrite. The response of the UpdateFunc is
 // o.Response. The function does not get the value if r.Delete is set. The quota counts
 // what the function stores, whatever r.Value is.
@@ -108,10 +66,10 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 		o.Method = DeleteKey
 	}
 	r.Frees = true
-	write, err := g.checkWrite(r, o.Began)
+	write, err := g.Checker.write(r, o.Began)
 	var request coord.UpdateRequest
 	if err == nil {
-		request, err = g.updateRequest(r, &write, update)
+		request, err = g.Checker.updateRequest(r, &write, update)
 		request.NeedsValue = !r.Delete
 	}
 	g.startUpdate(ctx, o, r, request, parent, w, err)
@@ -121,7 +79,7 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
 	if g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) {
 		update.Trace = o.Trace
-		g.engine().StartUpdate(o.context(), update, o.updated)
+		g.engine().Transactions.StartUpdate(o.context(), update, o.updated)
 	}
 }
 

@@ -54,21 +54,3 @@ func showPage(page *coord.KeysPage) {
 	}
 	page.Values = shown
 }
-
-// checkType returns the type of the value that a request writes.
-func (g *Gate) checkType(r *KeyRequest) (coord.ValueType, error) {
-	if r.Type == "" {
-		return coord.TypeString, nil
-	}
-	if !r.Raw || r.Delete {
-		return 0, fmt.Errorf("%w: type is set, want it only for a write with raw", coord.ErrInvalidRequest)
-	}
-	t, err := collection.ParseType(r.Type)
-	if err == nil {
-		err = collection.Validate(t, r.Value, g.opts.MaxMembers)
-	}
-	if err != nil {
-		return 0, fmt.Errorf("%w: %w", coord.ErrInvalidRequest, err)
-	}
-	return t, nil
-}

@@ -3,7 +3,6 @@ package entry
 import (
 	"context"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"time"
 
@@ -63,22 +62,16 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 			return fmt.Errorf("%w: invalid resume_token, want one from an earlier update", coord.ErrInvalidRequest)
 		}
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(g.traffic.serving, func() { cancel(coord.ErrShuttingDown) })()
-	err := g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
+	forward := func(u coord.WatchUpdate) error {
 		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
-			return ErrNoMemory // the client continues later
+			return ErrNoMemory // The client resumes later.
 		}
 		account.Hold(bytes)
 		defer account.Hold(-bytes)
 		return within(watchSendTimeout, func() error { return send(watchUpdate(&u, req.IncludeValues)) })
-	})
-	if cause := context.Cause(ctx); errors.Is(cause, coord.ErrShuttingDown) {
-		return cause
 	}
-	return err
+	return g.Traffic.UntilDrain(ctx, func(ctx context.Context) error { return g.engine().Watch(ctx, r, forward) })
 }
 
 // within returns what send returns, or an error if the client does not receive the update in time.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -22,7 +23,7 @@ type limited struct {
 }
 
 func serveLimited(t *testing.T, connections int) *limited {
-	gate, err := entry.New(entry.Options{Engine: new(keeping), MaxHeldBytes: 4 << 20})
+	gate, err := entry.New(entry.Options{Engine: fakeengine.Parts(new(keeping)), MaxHeldBytes: 4 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/web"
@@ -22,8 +23,10 @@ import (
 
 // Options configure a Server. A zero field takes the default in brackets.
 type Options struct {
-	Gate    *entry.Gate // required
-	Version string      // of the software
+	Gate *entry.Gate // required
+	// Admin serves the administrative requests. Without Admin, such requests fail as internal errors.
+	Admin   *admin.Service
+	Version string // of the software
 	// Secure adds TLS to an accepted connection. If it is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
 	// Hosts are the names of the server besides localhost and IP addresses; see web.Policy. They
@@ -59,6 +62,7 @@ type Server struct {
 // service has a handler for each route.
 type service struct {
 	gate         *entry.Gate
+	admin        *admin.Service
 	eventTimeout time.Duration
 }
 
@@ -92,7 +96,7 @@ func New(opts Options) (*Server, error) {
 	// Some clients, like curl, send JSON as something else.
 	format := huma.Format{Marshal: huma.DefaultJSONFormat.Marshal, Unmarshal: unmarshal}
 	config.Formats = map[string]huma.Format{"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format}
-	s := &service{opts.Gate, opts.EventTimeout}
+	s := &service{opts.Gate, opts.Admin, opts.EventTimeout}
 	api := humago.New(mux, config)
 	api.UseMiddleware(checkSafeguards)
 	s.keyValue(api)

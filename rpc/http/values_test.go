@@ -9,13 +9,14 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
 // keeping is an engine that keeps the values of writes, as one does for a slow replica.
 type keeping struct {
-	entry.Engine
+	fakeengine.Engine
 	values [][]byte
 }
 
@@ -28,7 +29,7 @@ func (k *keeping) StartWrite(_ context.Context, r coord.WriteRequest, w coord.Wa
 
 func TestValuesDoNotChangeAfterTheResponse(t *testing.T) {
 	engine := new(keeping)
-	gate, err := entry.New(entry.Options{Engine: engine})
+	gate, err := entry.New(entry.Options{Engine: fakeengine.Parts(engine)})
 	if err != nil {
 		t.Fatal(err)
 	}

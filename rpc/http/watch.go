@@ -61,7 +61,7 @@ func (s *service) watches(api huma.API) {
 }
 
 func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) {
-	stream := &eventStream{w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Draining()}
+	stream := &eventStream{w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Traffic.Draining()}
 	defer stream.hurry()()
 	listing := in.LastEventID == "" // the existing keys are being sent
 	err := s.serveCall(r.Context(), &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant}, func(ctx context.Context, call *entry.Call) error {

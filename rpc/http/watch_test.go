@@ -17,13 +17,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // scripted is an engine with one watch.
 type scripted struct {
-	entry.Engine
+	fakeengine.Engine
 	watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
 }
 
@@ -42,7 +43,7 @@ type watched struct {
 // for the default.
 func serveWatch(t *testing.T, timeout, responses time.Duration, watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error) *watched {
 	t.Helper()
-	gate, err := entry.New(entry.Options{Engine: &scripted{watch: watch}})
+	gate, err := entry.New(entry.Options{Engine: fakeengine.Parts(&scripted{watch: watch})})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +62,7 @@ func serveWatch(t *testing.T, timeout, responses time.Duration, watch func(conte
 	w.stop = func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
-		if err := gate.Drain(ctx); err != nil {
+		if err := gate.Traffic.Drain(ctx); err != nil {
 			t.Error(err)
 		}
 		if err := server.Stop(ctx); err != nil { // a stream has not ended

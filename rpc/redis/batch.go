@@ -183,7 +183,7 @@ func (c *connection) startNext(j *job, otherKeys []string) {
 	o := c.server.operations.Get().(*entry.Operation)
 	o.Caller, o.Source, o.Began, o.Group = c.caller, c, time.Now(), j.group
 	c.round.add(runningStep{s, j, o}, otherKeys)
-	_ = c.server.opts.Gate.Enter(1) // A shutdown waits for the commands that were already accepted.
+	_ = c.server.opts.Gate.Traffic.Enter(1) // A shutdown waits for the commands that were already accepted.
 	c.start(o, s.Key, s.Op)
 }
 
@@ -236,7 +236,7 @@ func (c *connection) finishRound() {
 		}
 	}
 	if n := len(r.steps); n > 0 {
-		c.server.opts.Gate.Leave(n)
+		c.server.opts.Gate.Traffic.Leave(n)
 		r.limit = max(min(roundBytes/max(bytes/n, 1), max(r.limit, 2*n), maxRound), 1)
 	}
 	clear(r.steps)

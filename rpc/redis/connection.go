@@ -108,7 +108,7 @@ func (c *connection) receive() {
 		return
 	}
 	if c.closed == nil || !within {
-		c.closed = c.server.opts.Gate.Closed()
+		c.closed = c.server.opts.Gate.Traffic.Closed()
 	}
 	if c.denied == nil {
 		c.deny(c.caller.StillValid())

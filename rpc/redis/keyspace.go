@@ -142,7 +142,7 @@ func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit 
 	var page coord.KeysPage
 	gate := c.server.opts.Gate
 	next := func() error {
-		if err := gate.Closed(); err != nil {
+		if err := gate.Traffic.Closed(); err != nil {
 			return err
 		}
 		listed, err := gate.KeysFrom(ctx, c.tenant, db, prefix, page.Next, check.MaxPageSize)

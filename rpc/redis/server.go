@@ -76,7 +76,7 @@ func (s *Server) Serve(l net.Listener) error {
 	defer close(ended)
 	go func() {
 		select {
-		case <-s.opts.Gate.Draining():
+		case <-s.opts.Gate.Traffic.Draining():
 			_ = l.Close()
 			s.interrupt()
 		case <-ended:
@@ -118,9 +118,9 @@ func (s *Server) run(c *connection) {
 		delete(s.open, c)
 		s.mu.Unlock()
 		_ = c.conn.Close()
-		s.opts.Gate.CloseStream()
+		s.opts.Gate.Traffic.CloseStream()
 	}()
-	_ = s.opts.Gate.OpenStream() // A closed gate also rejects every command, with the reason.
+	_ = s.opts.Gate.Traffic.OpenStream() // A closed gate also rejects every command, with the reason.
 	var cancel context.CancelFunc
 	c.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 // serveChanges sends an event at the beginning, and two after a change of a key, because the last
 // replica may store it later than the others. The page then reads the key again. There is at
 // most one event per interval.
-func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine Engine) {
+func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine *Engine) {
 	q, ok := c.question(w, r, false)
 	if !ok {
 		return

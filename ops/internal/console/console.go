@@ -32,18 +32,38 @@ const (
 	keyTimeout = 5 * time.Second
 )
 
-// Engine is the source of the console's data. *engine.Coordinator implements it.
-type Engine interface {
+// Engine holds the parts of the engine from which the console reads.
+type Engine struct {
+	Status     Status
+	Replicas   Replicas
+	Cluster    Cluster
+	Migrations Migrations
+	Read       func(context.Context, coord.ReadRequest) (coord.ReadResult, error)
+	Keys       func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
+	Watch      func(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
+	Tenants    func(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
+}
+
+// Status reports the state of this coordinator without I/O.
+type Status interface {
 	Status(context.Context) coord.Status
 	Counters() coord.Counters
+}
+
+// Replicas shows where a key is stored, and what each replica holds.
+type Replicas interface {
 	Explain(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error)
-	Read(context.Context, coord.ReadRequest) (coord.ReadResult, error)
 	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
-	Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error)
-	Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
-	Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
+}
+
+// Cluster collects facts from the other processes of the cluster.
+type Cluster interface {
 	StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error)
 	Coordinators(context.Context) ([]coord.RunningCoordinator, error)
+}
+
+// Migrations reports the progress of topology changes.
+type Migrations interface {
 	RunningMigration() (coord.MigrationState, bool)
 	Migration(ctx context.Context, id string) (coord.MigrationState, error)
 }
@@ -95,15 +115,7 @@ type Console struct {
 }
 
 // Attach sets the engine. Before that, the page shows only whether the process is ready.
-func (c *Console) Attach(e Engine) { c.engine.Store(&e) }
-
-// attached returns the engine, or nil before Attach.
-func (c *Console) attached() Engine {
-	if engine := c.engine.Load(); engine != nil {
-		return *engine
-	}
-	return nil
-}
+func (c *Console) Attach(e *Engine) { c.engine.Store(e) }
 
 //go:embed page
 var page embed.FS
@@ -129,7 +141,7 @@ var contentTypes = map[string]string{".html": "text/html; charset=utf-8", ".js":
 // New returns a console without an engine. It watches the process until it is closed.
 func New(o Options) *Console {
 	c := &Console{options: o, mux: http.NewServeMux(), streams: make(chan struct{}, maxStreams), closed: make(chan struct{})}
-	c.watcher = watcher{options: &c.options, engine: c.attached, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
+	c.watcher = watcher{options: &c.options, engine: c.engine.Load, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
 	for path, file := range files {
 		c.mux.HandleFunc("GET "+path, serveFile(file))
 	}
@@ -184,9 +196,9 @@ func acceptsGzip(r *http.Request) bool {
 }
 
 // withEngine calls h if there is an engine.
-func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, Engine)) http.HandlerFunc {
+func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, *Engine)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		engine := c.attached()
+		engine := c.engine.Load()
 		if engine == nil {
 			_, reason := c.options.Health.Ready()
 			writeError(w, http.StatusServiceUnavailable, reason)

@@ -136,7 +136,7 @@ func serve(t *testing.T, o Options, e *engine) (base string, c *Console) {
 	t.Helper()
 	c = New(o)
 	if e != nil {
-		c.Attach(e)
+		c.Attach(e.parts())
 	}
 	server := httptest.NewServer(c)
 	t.Cleanup(func() {
@@ -443,7 +443,7 @@ func TestBeforeThereIsAnEngine(t *testing.T) {
 	if s := next(); len(s.Stores) != 1 || s.Stores[0].Up || s.Nodes != nil || len(s.Findings) != 1 || !strings.Contains(s.Findings[0].Do, "connection refused") {
 		t.Errorf("it shows %+v", s)
 	}
-	c.Attach(threeNodes())
+	c.Attach(threeNodes().parts())
 	if s := next(); len(s.Nodes) != 3 {
 		t.Errorf("with an engine it shows %+v", s)
 	}
@@ -565,4 +565,8 @@ func TestStreamReportsRejections(t *testing.T) {
 	if got := follow(t, base, "")().Rejections; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
+}
+
+func (e *engine) parts() *Engine {
+	return &Engine{Status: e, Replicas: e, Cluster: e, Migrations: e, Read: e.Read, Keys: e.Keys, Watch: e.Watch, Tenants: e.Tenants}
 }

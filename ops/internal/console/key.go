@@ -96,7 +96,7 @@ func writeJSON(w http.ResponseWriter, a any) {
 }
 
 // serveKey reads one key from all its replicas.
-func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine Engine) {
+func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine *Engine) {
 	q, ok := c.question(w, r, false)
 	if !ok {
 		return
@@ -108,16 +108,16 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine Engine
 		writeEngineError(w, err)
 		return
 	}
-	found.Ring = draw(engine.Status(ctx))
+	found.Ring = draw(engine.Status.Status(ctx))
 	writeJSON(w, found)
 }
 
-func inspectKey(ctx context.Context, engine Engine, q keyRequest) (keyResponse, error) {
-	e, err := engine.Explain(ctx, q.Tenant, q.Key, coord.LevelDefault)
+func inspectKey(ctx context.Context, engine *Engine, q keyRequest) (keyResponse, error) {
+	e, err := engine.Replicas.Explain(ctx, q.Tenant, q.Key, coord.LevelDefault)
 	if err != nil {
 		return keyResponse{}, err
 	}
-	copies, err := engine.Inspect(ctx, q.Tenant, q.Key)
+	copies, err := engine.Replicas.Inspect(ctx, q.Tenant, q.Key)
 	if err != nil {
 		return keyResponse{}, err
 	}

@@ -22,7 +22,7 @@ type keyList struct {
 }
 
 // serveKeys lists keys that begin with the question's key.
-func (c *Console) serveKeys(w http.ResponseWriter, r *http.Request, engine Engine) {
+func (c *Console) serveKeys(w http.ResponseWriter, r *http.Request, engine *Engine) {
 	q, ok := c.question(w, r, true)
 	if !ok {
 		return
@@ -39,7 +39,7 @@ func (c *Console) serveKeys(w http.ResponseWriter, r *http.Request, engine Engin
 
 // listKeys returns the first keys of a tenant, sorted. Pages may be empty before the
 // end of the keys. If ctx ends first, the list contains what was found by then.
-func listKeys(ctx context.Context, engine Engine, req coord.KeysRequest) (keyList, error) {
+func listKeys(ctx context.Context, engine *Engine, req coord.KeysRequest) (keyList, error) {
 	list := keyList{Keys: []string{}}
 	for list.More = true; list.More && len(list.Keys) < maxKeys; {
 		page, err := engine.Keys(ctx, req)

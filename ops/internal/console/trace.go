@@ -34,7 +34,7 @@ type traceRow struct {
 }
 
 // serveTrace reads a key like a client and returns the steps of the read.
-func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine Engine) {
+func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Engine) {
 	q, ok := c.question(w, r, false)
 	if !ok {
 		return

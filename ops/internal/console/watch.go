@@ -30,7 +30,7 @@ const (
 // that is opened after a failure shows how it began.
 type watcher struct {
 	options *Options
-	engine  func() Engine // nil before Attach
+	engine  func() *Engine // nil before Attach
 
 	mu      sync.Mutex
 	samples []*sample // of the window, oldest first
@@ -76,11 +76,11 @@ func (w *watcher) readCatalogue(closed <-chan struct{}) {
 			next := w.known()
 			if tenants, err := engine.Tenants(ctx, "", maxTenants); err == nil {
 				next.tenants, next.stored = tenants, nil
-				if sizes, err := engine.StoredSizes(ctx, tenants); err == nil {
+				if sizes, err := engine.Cluster.StoredSizes(ctx, tenants); err == nil {
 					next.stored = sizes.Bytes
 				}
 			}
-			if running, err := engine.Coordinators(ctx); err == nil {
+			if running, err := engine.Cluster.Coordinators(ctx); err == nil {
 				next.coordinators = running
 			}
 			cancel()
@@ -143,7 +143,7 @@ func (s span) point() point {
 }
 
 // take takes a sample. It takes a second if a dependency does not respond.
-func (w *watcher) take(engine Engine, now time.Time) *sample {
+func (w *watcher) take(engine *Engine, now time.Time) *sample {
 	o := w.options
 	s := &sample{at: now, counted: o.Metrics.Snapshot(), tenants: o.Metrics.Tenants()}
 	f := &s.facts
@@ -153,8 +153,8 @@ func (w *watcher) take(engine Engine, now time.Time) *sample {
 	if engine == nil {
 		return s
 	}
-	f.Running, f.Status, s.counters = true, engine.Status(context.Background()), engine.Counters()
-	if m, ok := engine.RunningMigration(); ok {
+	f.Running, f.Status, s.counters = true, engine.Status.Status(context.Background()), engine.Status.Counters()
+	if m, ok := engine.Migrations.RunningMigration(); ok {
 		f.Migration = &m
 	}
 	for _, t := range w.known().tenants {
@@ -169,13 +169,13 @@ func (w *watcher) take(engine Engine, now time.Time) *sample {
 }
 
 // outcome returns the migration that was in progress, if it has ended.
-func outcome(engine Engine, before, after *coord.MigrationState) *coord.MigrationState {
+func outcome(engine *Engine, before, after *coord.MigrationState) *coord.MigrationState {
 	if before == nil || after != nil && after.ID == before.ID {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), catalogueTimeout)
 	defer cancel()
-	m, err := engine.Migration(ctx, before.ID)
+	m, err := engine.Migrations.Migration(ctx, before.ID)
 	if err != nil {
 		return before // the metadata store does not respond
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 func newWatcher(o Options, e *engine) *watcher {
-	return &watcher{options: &o, engine: func() Engine { return e }, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
+	return &watcher{options: &o, engine: e.parts, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
 }
 
 // The charts have a past when a page is opened, and it is bounded.

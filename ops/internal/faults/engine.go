@@ -10,11 +10,16 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Engine wraps an engine, so that it loses responses.
-func (f *Injector) Engine(e entry.Engine) entry.Engine { return &engine{e, f} }
+// Engine returns a copy of e that loses responses on request, and whose watches end with Close.
+func (f *Injector) Engine(e *entry.Engine) *entry.Engine {
+	wrapper, faulty := &engine{e.Transactions, e, f}, *e
+	faulty.StartWrite, faulty.Transactions, faulty.Watch = wrapper.StartWrite, wrapper, wrapper.Watch
+	return &faulty
+}
 
 type engine struct {
-	entry.Engine
+	entry.Transactions
+	inner  *entry.Engine
 	faults *Injector
 }
 
@@ -31,20 +36,11 @@ func (f *Injector) lose() error {
 	}
 }
 
-func (f *Injector) written(result coord.WriteResult, err error) (coord.WriteResult, error) {
-	if err == nil {
-		if lost := f.lose(); lost != nil {
-			return coord.WriteResult{}, lost
-		}
-	}
-	return result, err
-}
-
 func (e *engine) StartWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
 	if e.faults.losses.Load() > 0 {
 		w = &waiter{w, e.faults}
 	}
-	e.Engine.StartWrite(ctx, req, w)
+	e.inner.StartWrite(ctx, req, w)
 }
 
 type waiter struct {
@@ -53,37 +49,37 @@ type waiter struct {
 }
 
 func (w *waiter) Written(result coord.WriteResult, err error) {
-	w.Waiter.Written(w.faults.written(result, err))
+	if err == nil {
+		if err = w.faults.lose(); err != nil {
+			result = coord.WriteResult{}
+		}
+	}
+	w.Waiter.Written(result, err)
 }
 
-// observe changes an update so that its result can be lost. An update that changes nothing keeps its
-// response, and so does one of a lease, which clients renew in the background at any time.
-func (f *Injector) observe(req *coord.UpdateRequest) func(coord.UpdateResult, error) (coord.UpdateResult, error) {
+// StartUpdate loses only the responses of updates that change a key. Leases are exempt, because clients
+// renew leases in the background at any time.
+func (e *engine) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	var changes atomic.Bool
-	update, exempt := req.Update, req.Lease
+	update := req.Update
 	req.Update = func(found coord.State, now time.Time) (coord.Mutation, any) {
 		mutation, response := update(found, now)
 		changes.Store(mutation.Kind != coord.MutationNone)
 		return mutation, response
 	}
-	return func(result coord.UpdateResult, err error) (coord.UpdateResult, error) {
+	e.Transactions.StartUpdate(ctx, req, func(result coord.UpdateResult, err error) {
 		_, rejected := result.Response.(error)
-		if err == nil && !exempt && !rejected && (changes.Load() || result.Duplicate) {
-			if lost := f.lose(); lost != nil {
-				return coord.UpdateResult{}, lost
+		if err == nil && !req.Lease && !rejected && (changes.Load() || result.Duplicate) {
+			if err = e.faults.lose(); err != nil {
+				result = coord.UpdateResult{}
 			}
 		}
-		return result, err
-	}
-}
-
-func (e *engine) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	updated := e.faults.observe(&req)
-	e.Engine.StartUpdate(ctx, req, func(result coord.UpdateResult, err error) { callback(updated(result, err)) })
+		callback(result, err)
+	})
 }
 
 func (e *engine) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
-	result, err := e.Engine.Transact(ctx, req)
+	result, err := e.Transactions.Transact(ctx, req)
 	if _, rejected := result.Response.(error); !rejected && (result.Committed || result.Duplicate) {
 		if lost := e.faults.lose(); lost != nil {
 			return coord.TransactionResult{}, lost
@@ -96,7 +92,7 @@ func (e *engine) Watch(ctx context.Context, req coord.WatchRequest, send func(co
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(e.faults.life, cancel)()
-	err := e.Engine.Watch(ctx, req, send)
+	err := e.inner.Watch(ctx, req, send)
 	if e.faults.life.Err() != nil {
 		return coord.ErrShuttingDown
 	}

@@ -41,8 +41,8 @@ func TestIncrementalBackupAndRestore(t *testing.T) {
 		c.Await(c.Add(c.NewNode()))
 		expect(c, "a backup after a migration is incremental", take(third).Incremental, false)
 
-		c.Must(e.DeleteTenant(ctx, cluster.Tenant))
-		_, err := e.CreateTenant(ctx, cluster.Tenant, 3)
+		c.Must(e.Tenants.DeleteTenant(ctx, cluster.Tenant))
+		_, err := e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
 		c.Must(err)
 		c.Put("k2", "newer")
 		result, err := third.Restore(ctx, e, cluster.Tenant)
@@ -58,7 +58,7 @@ func TestIncrementalBackupAndRestore(t *testing.T) {
 // salvage exports without a quorum. It returns the live values, and the nodes that were missing.
 func salvage(c *cluster.Cluster) (values map[string]string, missing string, err error) {
 	values = map[string]string{}
-	err = c.Engine().Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant, AcceptLoss: true}, func(page coord.ExportPage) error {
+	err = c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant, AcceptLoss: true}, func(page coord.ExportPage) error {
 		for _, k := range page.Versions {
 			if !k.Version.Tombstone {
 				values[k.Key] = string(k.Version.Value)
@@ -189,12 +189,12 @@ func TestSalvageIgnoresFormerOwners(t *testing.T) { salvageIgnoresFormerOwners.r
 
 func TestExportIsOfOneCluster(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		start, err := c.Engine().BeginBackup(c.Context(), nil)
+		start, err := c.Engine().Backups.BeginBackup(c.Context(), nil)
 		c.Must(err)
 		expect(c, "the cluster is named", start.Cluster != "", true)
 		export := func(req coord.ExportRequest) error {
 			req.Tenant = cluster.Tenant
-			return c.Engine().Export(c.Context(), req, func(coord.ExportPage) error { return nil })
+			return c.Engine().Backups.Export(c.Context(), req, func(coord.ExportPage) error { return nil })
 		}
 		c.Must(export(coord.ExportRequest{Cluster: start.Cluster}))
 		expectError(c, "export of another cluster", export(coord.ExportRequest{Cluster: "other"}), coord.ErrInvalidRequest)
@@ -206,14 +206,14 @@ func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		e, id := c.Engine(), c.Topology().Cluster
 		other := c.AddCoordinator(nil).Engine()
-		expectError(c, "backup of another cluster", e.RecordBackup(c.Context(), "other", 0), coord.ErrInvalidRequest)
+		expectError(c, "backup of another cluster", e.Backups.Record(c.Context(), "other", 0), coord.ErrInvalidRequest)
 		expect(c, "last backup", e.Counters().LastBackup, 0)
 		began := time.Now().Add(-time.Hour).Unix()
-		c.Must(e.RecordBackup(c.Context(), id, time.Hour))
+		c.Must(e.Backups.Record(c.Context(), id, time.Hour))
 		last := e.Counters().LastBackup
 		expect(c, "it is dated by its beginning", last >= began-2 && last <= began+2, true)
 		c.Until("the other coordinator knows it", func() bool { return other.Counters().LastBackup == last })
-		c.Must(other.RecordBackup(c.Context(), id, 2*time.Hour))
+		c.Must(other.Backups.Record(c.Context(), id, 2*time.Hour))
 		expect(c, "last backup after a slower one", other.Counters().LastBackup, last)
 	}}.run(t)
 }
@@ -238,13 +238,13 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 		}
 		n3.Crash()
 		for key, kind := range map[string]coord.ValueType{hinted: coord.TypeHash, repaired: coord.TypeList, "replaced": coord.TypeSet} {
-			_, err := e.Update(ctx, coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: func(coord.State, time.Time) (coord.Mutation, any) {
+			_, err := e.Transactions.Update(ctx, coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("members"), Type: kind}, nil
 			}})
 			c.Must(err)
 		}
 		c.Put("replaced", "v")
-		_, err := e.Transact(ctx, coord.TransactionRequest{
+		_, err := e.Transactions.Transact(ctx, coord.TransactionRequest{
 			Tenant: cluster.Tenant, Writes: []string{hinted, joint}, // the first is only locked
 			Run: func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
 				found, _ := get(hinted)
@@ -272,12 +272,12 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 
 		backup, err := cluster.TakeBackup(ctx, e, nil)
 		c.Must(err)
-		_, err = e.CreateTenant(ctx, "copy", 3)
+		_, err = e.Tenants.CreateTenant(ctx, "copy", 3)
 		c.Must(err)
 		_, err = backup.Restore(ctx, e, "copy")
 		c.Must(err)
 		for key, kind := range want {
-			found, err := e.Read(ctx, coord.ReadRequest{Tenant: "copy", Key: key})
+			found, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: "copy", Key: key})
 			c.Must(err)
 			expect(c, "restored type", found.Type, kind)
 		}

@@ -27,7 +27,7 @@ func TakeBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*
 	if previous != nil {
 		since = &previous.mark
 	}
-	start, err := e.BeginBackup(ctx, since)
+	start, err := e.Backups.BeginBackup(ctx, since)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func TakeBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*
 	if b.Incremental {
 		req.Since, b.Versions = since, maps.Clone(previous.Versions)
 	}
-	err = e.Export(ctx, req, func(page coord.ExportPage) error {
+	err = e.Backups.Export(ctx, req, func(page coord.ExportPage) error {
 		for _, k := range page.Versions {
 			b.Versions[k.Key] = k.Version
 			b.Exported++
@@ -44,7 +44,7 @@ func TakeBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*
 		return nil
 	})
 	if err == nil && b.Incremental {
-		if start, err = e.BeginBackup(ctx, since); err == nil && start.Full != "" {
+		if start, err = e.Backups.BeginBackup(ctx, since); err == nil && start.Full != "" {
 			err = errors.New(start.Full)
 		}
 	}
@@ -60,7 +60,7 @@ func (b *Backup) Restore(ctx context.Context, e *engine.Coordinator, tenant stri
 	for key, v := range b.Versions {
 		versions = append(versions, coord.KeyVersion{Key: key, Version: v})
 	}
-	return e.Import(ctx, tenant, versions)
+	return e.Backups.Import(ctx, tenant, versions)
 }
 
 // Backups takes a chain of backups. Each counts as a read of the keys of
@@ -98,7 +98,7 @@ func Backups() Workload {
 func (c *Cluster) checkRestore(b *Backup) {
 	const tenant = "restored"
 	e := c.Engine()
-	_, err := e.CreateTenant(c.ctx, tenant, 1)
+	_, err := e.Tenants.CreateTenant(c.ctx, tenant, 1)
 	c.Must(err)
 	_, err = b.Restore(c.ctx, e, tenant)
 	c.Must(err)
@@ -107,7 +107,7 @@ func (c *Cluster) checkRestore(b *Backup) {
 	keys = slices.AppendSeq(keys, maps.Keys(b.Versions))
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		got, err := e.Read(c.ctx, coord.ReadRequest{Tenant: tenant, Key: key})
+		got, err := e.Transactions.Read(c.ctx, coord.ReadRequest{Tenant: tenant, Key: key})
 		if !errors.Is(err, coord.ErrKeyNotFound) {
 			c.Must(err)
 		}

@@ -59,7 +59,7 @@ func TestBulkWorkNeedsNoReads(t *testing.T) {
 		n1 := c.Node("n1")
 		before := lookups(n1)
 		var versions []coord.KeyVersion
-		c.Must(c.Engine().Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(page coord.ExportPage) error {
+		c.Must(c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: cluster.Tenant}, func(page coord.ExportPage) error {
 			versions = append(versions, page.Versions...)
 			return nil
 		}))
@@ -72,11 +72,11 @@ func TestBulkWorkNeedsNoReads(t *testing.T) {
 		expect(c, "calls to n1", lookups(n1)-before, 0)
 
 		c.Refresh()
-		_, err = c.Engine().CreateTenant(c.Context(), "copy", 3)
+		_, err = c.Engine().Tenants.CreateTenant(c.Context(), "copy", 3)
 		c.Must(err)
 		for _, want := range []coord.ImportResult{{Written: keys}, {Kept: keys}} {
 			before = lookups(n1)
-			result, err := c.Engine().Import(c.Context(), "copy", versions)
+			result, err := c.Engine().Backups.Import(c.Context(), "copy", versions)
 			c.Must(err)
 			expect(c, "result", result, want)
 			expect(c, "calls to n1 for a restore", lookups(n1)-before, keys)

@@ -28,12 +28,12 @@ func restartOn(c *cluster.Cluster, fault func()) {
 }
 
 func putInto(c *cluster.Cluster, tenant, value string) {
-	_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: tenant, Key: "k", Value: []byte(value)})
+	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: tenant, Key: "k", Value: []byte(value)})
 	c.Must(err)
 }
 
 func getFrom(c *cluster.Cluster, tenant string) string {
-	found, err := c.Engine().Read(c.Context(), coord.ReadRequest{Tenant: tenant, Key: "k"})
+	found, err := c.Engine().Transactions.Read(c.Context(), coord.ReadRequest{Tenant: tenant, Key: "k"})
 	if err != nil {
 		return err.Error()
 	}
@@ -41,7 +41,7 @@ func getFrom(c *cluster.Cluster, tenant string) string {
 }
 
 func createTenant(c *cluster.Cluster, id string, replicationFactor int) {
-	_, err := c.Engine().CreateTenant(c.Context(), id, replicationFactor)
+	_, err := c.Engine().Tenants.CreateTenant(c.Context(), id, replicationFactor)
 	c.Must(err)
 	putInto(c, id, "v")
 }
@@ -55,8 +55,8 @@ func changeEverything(c *cluster.Cluster) cluster.Dump {
 	c.Fill("k", 30, "old")
 	dump := c.DumpMetadata()
 	createTenant(c, "new", 1)
-	_, err := c.Engine().SetTenantLimits(c.Context(), "new", coord.LimitsChange{Concurrency: new(int64(7))})
-	c.Must(errors.Join(err, c.Engine().DeleteTenant(c.Context(), "deleted"), c.Engine().DeleteTenant(c.Context(), "again")))
+	_, err := c.Engine().Tenants.SetTenantLimits(c.Context(), "new", coord.LimitsChange{Concurrency: new(int64(7))})
+	c.Must(errors.Join(err, c.Engine().Tenants.DeleteTenant(c.Context(), "deleted"), c.Engine().Tenants.DeleteTenant(c.Context(), "again")))
 	createTenant(c, "again", 3)
 	putInto(c, "again", "second")
 	c.Await(c.Add(c.NewNode()))
@@ -69,7 +69,7 @@ func expectEverything(c *cluster.Cluster) {
 	expect(c, "a tenant that was created again", getFrom(c, "again"), "second")
 	expect(c, "a new tenant", getFrom(c, "new"), "v")
 	expect(c, "a deleted tenant is gone", strings.Contains(getFrom(c, "deleted"), "tenant not found"), true)
-	limited, err := c.Engine().Tenant(c.Context(), "new")
+	limited, err := c.Engine().Tenants.Tenant(c.Context(), "new")
 	c.Must(err)
 	expect(c, "limit", limited.Limits.Concurrency, 7)
 	c.Await(c.Add(c.NewNode()))
@@ -111,7 +111,7 @@ func TestQueuedMigrationIsRestored(t *testing.T) {
 			holder := c.LeaseHolder()
 			other := c.Coordinators[1-slices.Index(c.Coordinators, holder)]
 			holder.Metadata.Set(cluster.Rejected)
-			m, err := other.Engine().AddNode(c.Context(), c.NewNode().Registration())
+			m, err := other.Engine().Members.AddNode(c.Context(), c.NewNode().Registration())
 			c.Must(err)
 			other.Metadata.Set(cluster.Rejected)
 			for _, n := range c.Members() {
@@ -122,7 +122,7 @@ func TestQueuedMigrationIsRestored(t *testing.T) {
 			c.Until("the store is restored", func() bool { return restorations(holder.Engine()) > 0 })
 			c.Heal()
 			c.Converge()
-			_, err = other.Engine().Migration(c.Context(), m.ID)
+			_, err = other.Engine().Members.Migration(c.Context(), m.ID)
 			expectError(c, "look up the migration", err, want)
 		}}.run)
 	}
@@ -133,22 +133,22 @@ func TestRecoverFillsAnEmptyStore(t *testing.T) {
 		changeEverything(c)
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
 		e, n1 := c.Engine(), c.Node("n1")
-		_, err := e.AddNode(c.Context(), n1.Registration())
+		_, err := e.Members.AddNode(c.Context(), n1.Registration())
 		expect(c, "joining names the way out", strings.Contains(fmt.Sprint(err), "coordinator recover n1:1"), true)
 		// A node from the configuration starts another cluster.
-		_, err = e.RegisterNode(c.Context(), n1.Registration())
+		_, err = e.Members.RegisterNode(c.Context(), n1.Registration())
 		c.Must(err)
-		_, err = e.CreateTenant(c.Context(), cluster.Tenant, 1)
+		_, err = e.Tenants.CreateTenant(c.Context(), cluster.Tenant, 1)
 		expectError(c, "create a tenant on the nodes of another cluster", err, coord.ErrNoQuorum)
 
 		nodes, before := []coord.StorageNode{{Host: "n2", Port: 1}}, c.Topology().Version
-		plan, err := e.Recover(c.Context(), nodes, true)
+		plan, err := e.Cluster.Recover(c.Context(), nodes, true)
 		c.Must(err)
 		expect(c, "plan", fmt.Sprint(plan.Needed, plan.Tenants, plan.Deletions, len(plan.Nodes)), "true 3 1 4")
 		expect(c, "version after the plan", c.Topology().Version, before)
-		_, err = e.Recover(c.Context(), nodes, false)
+		_, err = e.Cluster.Recover(c.Context(), nodes, false)
 		c.Must(err)
-		again, err := e.Recover(c.Context(), nodes, false)
+		again, err := e.Cluster.Recover(c.Context(), nodes, false)
 		c.Must(err)
 		expect(c, "a second recovery is needed", again.Needed, false)
 		expectEverything(c)
@@ -167,7 +167,7 @@ func TestChangesWaitForAMajority(t *testing.T) {
 			c.Node("n2").Crash()
 			c.Node("n3").Start()
 		})
-		_, err := c.Engine().CreateTenant(c.Context(), "shop", 1)
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "shop", 1)
 		expectError(c, "create a tenant", err, coord.ErrNoQuorum)
 		joined, epoch := c.Add(c.NewNode()), c.Topology().Epoch
 		time.Sleep(10 * time.Second)
@@ -193,12 +193,12 @@ func TestDivergedCatalogRejectsChanges(t *testing.T) {
 				c.Must(err)
 			}
 		})
-		_, err := c.Engine().CreateTenant(c.Context(), "shop", 3)
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "shop", 3)
 		expectError(c, "create a tenant", err, coord.ErrDiverged)
 		expect(c, "the status names the way out", strings.Contains(fmt.Sprint(c.Engine().Status(c.Context()).Catalog.Diverged), "coordinator recover"), true)
-		_, err = c.Engine().Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
+		_, err = c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
 		expectError(c, "recover from nodes that disagree", err, coord.ErrInvalidRequest)
-		_, err = c.Engine().Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}}, false)
+		_, err = c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}}, false)
 		c.Must(err)
 		createTenant(c, "shop", 3)
 		expectValues(c, keys, "v")
@@ -228,7 +228,7 @@ var unrecordedKeyspaceIsKept = scenario{cluster.Config{}, func(c *cluster.Cluste
 	}
 	createTenant(c, "shop", 3)
 	for _, key := range keys {
-		_, err := c.Engine().Read(c.Context(), coord.ReadRequest{Tenant: "shop", Key: key})
+		_, err := c.Engine().Transactions.Read(c.Context(), coord.ReadRequest{Tenant: "shop", Key: key})
 		c.Must(err)
 	}
 }}
@@ -310,7 +310,7 @@ func TestRecoveryIncludesANodeThatJoinedTheEmptyStore(t *testing.T) {
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
 		n1.LoseDisk()
 		c.Add(n1)
-		_, err := c.Engine().Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
+		_, err := c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n1", Port: 1}, {Host: "n2", Port: 1}}, false)
 		c.Must(err)
 		c.Await(c.Add(n1))
 		c.Node("n2").Crash()
@@ -336,7 +336,7 @@ func TestRemovalOfADyingNodeCanBeForced(t *testing.T) {
 func TestNodeOfTheConfigurationIsIdentifiedAtOnce(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		n := c.NewNode()
-		_, err := c.Engine().RegisterNode(c.Context(), n.Registration())
+		_, err := c.Engine().Members.RegisterNode(c.Context(), n.Registration())
 		c.Must(err)
 		time.Sleep(2 * time.Second)
 		topology := c.Topology()

@@ -173,7 +173,7 @@ func (c *Cluster) Bootstrap() {
 	for _, n := range c.Nodes() {
 		c.Await(c.Add(n))
 	}
-	_, err := c.Engine().CreateTenant(c.ctx, Tenant, c.config.ReplicationFactor)
+	_, err := c.Engine().Tenants.CreateTenant(c.ctx, Tenant, c.config.ReplicationFactor)
 	c.Must(err)
 	c.Refresh()
 	// Requests need the first heartbeats, and the first generations of the disks.

@@ -46,7 +46,7 @@ func (c *Cluster) diverged() error {
 		}
 	}
 	for key, held := range copies {
-		placement, err := c.Engine().Explain(c.ctx, coord.TenantOfKeyspace(key.Keyspace), key.Key, coord.All)
+		placement, err := c.Engine().KV.Explain(c.ctx, coord.TenantOfKeyspace(key.Keyspace), key.Key, coord.All)
 		if err != nil {
 			return fmt.Errorf("key %q of keyspace %q: %w", key.Key, key.Keyspace, err)
 		}

@@ -89,7 +89,7 @@ func (co *Coordinator) Start() {
 		c.Must(errors.Join(err, identity.Release()))
 	}
 	co.running.Store(&coordinatorProcess{p, e})
-	e.AwaitNodes(c.ctx)
+	e.Cluster.AwaitNodes(c.ctx)
 }
 
 // Crash kills the coordinator: it sends nothing more, so it loses the hints in

@@ -135,11 +135,11 @@ func (n *Node) Pad(count int) map[string]string {
 		req := coord.WriteRequest{Tenant: Tenant, Key: fmt.Sprint("pad", i), Value: make([]byte, 800), Level: coord.All}
 		_, _ = rand.Read(req.Value) // it never fails
 		c.Eventually("write "+req.Key, func() error {
-			x, err := c.Engine().Explain(c.ctx, Tenant, req.Key, coord.All)
+			x, err := c.Engine().KV.Explain(c.ctx, Tenant, req.Key, coord.All)
 			for _, r := range x.Replicas {
 				if r.Node.ID == n.ID {
 					values[req.Key] = string(req.Value)
-					_, err = c.Engine().Write(c.ctx, req)
+					_, err = c.Engine().KV.Write(c.ctx, req)
 				}
 			}
 			return err

@@ -35,7 +35,7 @@ var rebuildWaitsForIntactReplica = scenario{cluster.Config{Options: withoutHeali
 	m := c.Add(n1)
 	time.Sleep(10 * time.Second)
 	expectNoStaleRead(c, keys)
-	state, err := c.LeaseHolder().Engine().Migration(c.Context(), m.ID)
+	state, err := c.LeaseHolder().Engine().Members.Migration(c.Context(), m.ID)
 	c.Must(err)
 	expect(c, "status of the rebuild", state.Status, coord.MigrationInProgress)
 	expect(c, "the rebuild says what it waits for", strings.Contains(state.Waiting, n2.ID), true)
@@ -95,7 +95,7 @@ func TestOlderMajorityNeedsOperator(t *testing.T) {
 		expect(c, "older disks that the two coordinators know of", total(c, olderDisks), 4)
 		expectNoStaleRead(c, keys)
 		expect(c, "keys that n1 keeps", len(n1.Contents()), 3)
-		accepted, err := c.Engine().AcceptOlder(c.Context(), []string{"n1", "n2", "n3"})
+		accepted, err := c.Engine().Members.AcceptOlder(c.Context(), []string{"n1", "n2", "n3"})
 		c.Must(err)
 		expect(c, "accepted nodes", fmt.Sprint(accepted), "[n1 n2]")
 		expectValues(c, keys, "v")
@@ -127,7 +127,7 @@ func TestCrashLosesOnlyUnacknowledgedWrites(t *testing.T) {
 		for _, n := range c.Nodes() {
 			n.StallDisk()
 		}
-		_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("unsynced")})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("unsynced")})
 		expectOutcome(c, err, coord.InDoubt)
 		for _, n := range c.Nodes() {
 			n.Restart()
@@ -176,7 +176,7 @@ func TestClearedDiskIsRebuiltAfterARestart(t *testing.T) {
 // awaitWayOut waits until a migration names a command.
 func awaitWayOut(c *cluster.Cluster, m coord.Migration, command string) {
 	c.Until("the migration names "+command, func() bool {
-		state, err := c.LeaseHolder().Engine().Migration(c.Context(), m.ID)
+		state, err := c.LeaseHolder().Engine().Members.Migration(c.Context(), m.ID)
 		return err == nil && strings.Contains(state.Waiting, command)
 	})
 }
@@ -190,7 +190,7 @@ var lostDisksAreRebuiltTogether = scenario{cluster.Config{Nodes: 4}, func(c *clu
 	first, second := c.Add(n1), c.Add(n2)
 	expect(c, "the migration of a repeated addition", c.Add(n2).ID, second.ID)
 	awaitWayOut(c, first, "coordinator node add -accept-data-loss n1 n1:1")
-	_, err := c.Engine().AcceptLostDisks(c.Context(), "n2")
+	_, err := c.Engine().Members.AcceptLostDisks(c.Context(), "n2")
 	c.Must(err)
 	t := c.Topology()
 	expect(c, "rebuilds that were taken over", len(t.Migration(first.ID).AlsoLost)+len(t.Migration(second.ID).AlsoLost), 1)
@@ -211,7 +211,7 @@ func TestRebuildCanDoWithoutADeadSource(t *testing.T) {
 		c.Node("n1").LoseDisk()
 		m := c.Add(c.Node("n1"))
 		awaitWayOut(c, m, "coordinator node add -accept-data-loss")
-		_, err := c.Engine().AcceptLostDisks(c.Context(), "n1")
+		_, err := c.Engine().Members.AcceptLostDisks(c.Context(), "n1")
 		c.Must(err)
 		c.Await(m)
 		expectValues(c, keys, "v")
@@ -262,12 +262,12 @@ func TestShortLogsCanBeAccepted(t *testing.T) {
 		n1.LoseLogEnd()
 		n2.LoseLogEnd()
 		c.Until("both coordinators know of both disks", func() bool { return total(c, olderDisks) == 4 })
-		_, err := c.Engine().AcceptOlder(c.Context(), []string{"n1", "n2"})
+		_, err := c.Engine().Members.AcceptOlder(c.Context(), []string{"n1", "n2"})
 		c.Must(err)
 		n1.Restart()
 		n2.Restart()
 		c.Until("the disks vote", func() bool { return total(c, olderDisks) == 0 })
-		_, err = c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[0], Value: []byte("w"), Level: coord.All})
+		_, err = c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: keys[0], Value: []byte("w"), Level: coord.All})
 		c.Must(err)
 	}}.run(t)
 }
@@ -397,7 +397,7 @@ func TestSameDamageOnTwoNodesNeedsConsent(t *testing.T) {
 		c.Heal()
 		time.Sleep(20 * time.Second)
 		expect(c, "damaged tables of n1", n1.Store().Stats().DamagedTables, 1)
-		_, err := c.Engine().AcceptLostDisks(c.Context(), "n1")
+		_, err := c.Engine().Members.AcceptLostDisks(c.Context(), "n1")
 		c.Must(err)
 		c.AwaitHealthy()
 		c.Converge()
@@ -416,7 +416,7 @@ func TestDamageDoesNotStopARebuildForGood(t *testing.T) {
 			c.Must(err)
 			m := c.Add(n1)
 			awaitWayOut(c, m, "damaged ranges: coordinator node add -accept-data-loss n1 n1:1")
-			_, err = c.Engine().AcceptLostDisks(c.Context(), "n1")
+			_, err = c.Engine().Members.AcceptLostDisks(c.Context(), "n1")
 			c.Must(err)
 			c.Await(m)
 			c.AwaitHealthy()

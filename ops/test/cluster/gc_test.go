@@ -40,7 +40,7 @@ func TestTombstonesWaitForAllReplicas(t *testing.T) { tombstonesWaitForAllReplic
 
 func TestExpiredValuesAreCollected(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 10 * time.Second, Level: coord.All})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 10 * time.Second, Level: coord.All})
 		c.Must(err)
 		expect(c, "value before its expiry", c.Get("k"), "v")
 		time.Sleep(10 * time.Second)
@@ -114,10 +114,10 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 		c.Fill("k", 20, "v")
 		c.Converge()
 		c.Node("n3").Crash()
-		c.Must(e.DeleteTenant(ctx, cluster.Tenant))
+		c.Must(e.Tenants.DeleteTenant(ctx, cluster.Tenant))
 		_, err := readKey(c, "k0")
 		expectError(c, "read of a deleted tenant", err, coord.ErrTenantNotFound)
-		_, err = e.CreateTenant(ctx, cluster.Tenant, 3)
+		_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
 		c.Must(err)
 		expect(c, "key of the former tenant", c.Get("k0"), "")
 		awaitEmpty(c, c.Node("n1"), c.Node("n2"))
@@ -134,13 +134,13 @@ func TestDeletedTenantIsPurged(t *testing.T) {
 }
 
 func putFor(c *cluster.Cluster, key string, value []byte, ttl time.Duration) error {
-	_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: value, TTL: ttl, Level: coord.All})
+	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: value, TTL: ttl, Level: coord.All})
 	return err
 }
 
 // acquire returns the fencing token, or 0 if another holder has the lease.
 func acquire(c *cluster.Cluster, name, holder string, ttl time.Duration) int64 {
-	result, err := c.Engine().Update(c.Context(), coord.UpdateRequest{
+	result, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: name, Lease: true, NeedsValue: true, Update: coord.AcquireLease(holder, ttl),
 	})
 	c.Must(err)
@@ -153,7 +153,7 @@ func acquire(c *cluster.Cluster, name, holder string, ttl time.Duration) int64 {
 func storedSize(c *cluster.Cluster) int64 {
 	tenant, err := c.Metadata.Tenant(c.Context(), cluster.Tenant)
 	c.Must(err)
-	sizes, err := c.Engine().StoredSizes(c.Context(), []coord.Tenant{tenant})
+	sizes, err := c.Engine().Cluster.StoredSizes(c.Context(), []coord.Tenant{tenant})
 	c.Must(err)
 	return sizes.Bytes[0]
 }
@@ -222,7 +222,7 @@ var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			c.Must(err)
 			expect(c, "bytes that a read finds", len(got.Value), len(value))
 		}
-		_, err = c.Engine().Update(c.Context(), coord.UpdateRequest{
+		_, err = c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: key, NeedsValue: true,
 			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 				if found.Exists {
@@ -242,7 +242,7 @@ func TestStrippedVersionReplacesOlderValue(t *testing.T) {
 	scenario{cluster.Config{Options: func(o *engine.Options) { o.Hints = nil }}, func(c *cluster.Cluster) {
 		c.Must(putFor(c, "k", []byte("older"), 0))
 		c.Node("n3").Crash()
-		_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: time.Second})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: time.Second})
 		c.Must(err)
 		c.Until("the value is stripped", func() bool { return c.Node("n1").Head("k").Stripped && c.Node("n2").Head("k").Stripped })
 		c.Verify()

@@ -25,13 +25,13 @@ func TestInspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
 		}
 
 		c.Heal()
-		copies, err := e.Inspect(ctx, cluster.Tenant, "k0")
+		copies, err := e.KV.Inspect(ctx, cluster.Tenant, "k0")
 		c.Must(err)
 		expect(c, "copies", len(copies), 3)
 		for _, held := range copies {
 			expect(c, held.Node+" has the newest version", held.Highest, held.Node != n3.ID)
 		}
-		coordinators, err := e.Coordinators(ctx)
+		coordinators, err := e.Cluster.Coordinators(ctx)
 		c.Must(err)
 		expect(c, "coordinators", len(coordinators), 2)
 	}}.run(t)
@@ -42,19 +42,19 @@ func TestTenantSizesAndLimits(t *testing.T) {
 		ctx, e := c.Context(), c.Engine()
 		c.Fill("k", 10, "12345678")
 		c.Converge()
-		tenants, err := e.Tenants(ctx, "", 10)
+		tenants, err := e.Tenants.Tenants(ctx, "", 10)
 		c.Must(err)
 		c.Node("n3").Crash()
-		sizes, err := e.StoredSizes(ctx, tenants)
+		sizes, err := e.Cluster.StoredSizes(ctx, tenants)
 		c.Must(err)
 		expect(c, "bytes of keys and values", fmt.Sprint(sizes.Bytes), "[100]")
 
-		_, err = e.SetTenantLimits(ctx, cluster.Tenant, coord.LimitsChange{Concurrency: new(int64(7))})
+		_, err = e.Tenants.SetTenantLimits(ctx, cluster.Tenant, coord.LimitsChange{Concurrency: new(int64(7))})
 		c.Must(err)
-		tenant, err := c.Coordinators[1].Engine().Tenant(ctx, cluster.Tenant)
+		tenant, err := c.Coordinators[1].Engine().Tenants.Tenant(ctx, cluster.Tenant)
 		c.Must(err)
 		expect(c, "limit at the other coordinator", tenant.Limits.Concurrency, 7)
-		_, err = e.CreateTenant(ctx, cluster.Tenant, 3)
+		_, err = e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
 		expectError(c, "second creation", err, coord.ErrTenantExists)
 	}}.run(t)
 }
@@ -64,7 +64,7 @@ func TestTraceShowsSkippedReplica(t *testing.T) {
 		c.Node("n3").Crash()
 		ended := make(chan struct{})
 		trace := &coord.Trace{Ended: func(*coord.Trace) { close(ended) }}
-		_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once", Trace: trace})
+		_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once", Trace: trace})
 		c.Must(err)
 		<-ended
 		steps, _, winner := trace.Steps()

@@ -25,7 +25,7 @@ func (c *Cluster) Members() (members []*Node) {
 func (c *Cluster) Refresh() {
 	for _, co := range c.Coordinators {
 		if p := co.running.Load(); p != nil {
-			c.Must(p.engine.Refresh(c.ctx))
+			c.Must(p.engine.Cluster.Refresh(c.ctx))
 		}
 	}
 }
@@ -37,18 +37,18 @@ func (n *Node) Registration() coord.StorageNode {
 
 // Add starts to add a node, or to rebuild a member that has lost its disk.
 func (c *Cluster) Add(n *Node) coord.Migration {
-	return c.change("add "+n.ID, func() (coord.Migration, error) { return c.Engine().AddNode(c.ctx, n.Registration()) })
+	return c.change("add "+n.ID, func() (coord.Migration, error) { return c.Engine().Members.AddNode(c.ctx, n.Registration()) })
 }
 
 // Remove starts to remove a member.
 func (c *Cluster) Remove(n *Node, how coord.Removal) coord.Migration {
-	return c.change(fmt.Sprintf("remove %s %+v", n.ID, how), func() (coord.Migration, error) { return c.Engine().RemoveNode(c.ctx, n.ID, how) })
+	return c.change(fmt.Sprintf("remove %s %+v", n.ID, how), func() (coord.Migration, error) { return c.Engine().Members.RemoveNode(c.ctx, n.ID, how) })
 }
 
 // Resize starts to change the replication factor of Tenant.
 func (c *Cluster) Resize(replicationFactor int) coord.Migration {
 	return c.change(fmt.Sprint("set the replication factor to ", replicationFactor), func() (coord.Migration, error) {
-		_, m, err := c.Engine().SetReplicationFactor(c.ctx, Tenant, replicationFactor)
+		_, m, err := c.Engine().Members.SetReplicationFactor(c.ctx, Tenant, replicationFactor)
 		return m, err
 	})
 }
@@ -57,7 +57,7 @@ func (c *Cluster) Resize(replicationFactor int) coord.Migration {
 // keep using the old ring until they learn of the new one.
 func (c *Cluster) change(what string, submit func() (coord.Migration, error)) coord.Migration {
 	c.Logf("%s", what)
-	c.Must(c.Engine().Refresh(c.ctx))
+	c.Must(c.Engine().Cluster.Refresh(c.ctx))
 	m, err := submit()
 	if err != nil {
 		c.Fatalf("%s: %v", what, err)
@@ -75,14 +75,14 @@ func (c *Cluster) AwaitStatus(m coord.Migration, want coord.MigrationStatus) {
 		return
 	}
 	c.Eventually(fmt.Sprintf("migration (%s %s) is %s", m.Kind, m.Node, want), func() error {
-		state, err := c.Engine().Migration(c.ctx, m.ID)
+		state, err := c.Engine().Members.Migration(c.ctx, m.ID)
 		if err == nil && state.Status != want {
 			err = fmt.Errorf("it is %s: %s%s", state.Status, state.Waiting, state.Error)
 		}
 		if err != nil {
 			return err
 		}
-		return c.Engine().Refresh(c.ctx)
+		return c.Engine().Cluster.Refresh(c.ctx)
 	})
 	c.Logf("migration (%s %s) is %s", m.Kind, m.Node, want)
 }

@@ -94,11 +94,11 @@ func Tenants() Workload {
 		c.Client(4*time.Second, func() {
 			id := c.uniqueID()
 			c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-				_, err := e.CreateTenant(ctx, id, 3)
+				_, err := e.Tenants.CreateTenant(ctx, id, 3)
 				return err
 			})
 			if c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-				_, err := e.Write(ctx, coord.WriteRequest{Tenant: id, Key: "k", Value: []byte("v")})
+				_, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: id, Key: "k", Value: []byte("v")})
 				return err
 			}).outcome == succeeded {
 				written = append(written, id)
@@ -106,7 +106,7 @@ func Tenants() Workload {
 		})
 		return func() {
 			for _, id := range written {
-				if _, err := c.Engine().Read(c.ctx, coord.ReadRequest{Tenant: id, Key: "k"}); err != nil {
+				if _, err := c.Engine().Transactions.Read(c.ctx, coord.ReadRequest{Tenant: id, Key: "k"}); err != nil {
 					c.Errorf("the key of tenant %s: %v", id, err)
 				}
 			}

@@ -40,7 +40,7 @@ func startSlowCopy(c *cluster.Cluster, n *cluster.Node) coord.Migration {
 	}
 	m := c.Add(n)
 	c.Until("the copy has a checkpoint", func() bool {
-		state, err := observer.Engine().Migration(c.Context(), m.ID)
+		state, err := observer.Engine().Members.Migration(c.Context(), m.ID)
 		return err == nil && state.Status == coord.MigrationInProgress && state.After != nil
 	})
 	return m
@@ -49,18 +49,18 @@ func startSlowCopy(c *cluster.Cluster, n *cluster.Node) coord.Migration {
 var cancelledMigrationStartsAfresh = scenario{cluster.Config{Options: slowCopy}, func(c *cluster.Cluster) {
 	ctx, e, n4 := c.Context(), c.Engine(), c.NewNode()
 	m := startSlowCopy(c, n4)
-	running, ok := c.LeaseHolder().Engine().RunningMigration()
+	running, ok := c.LeaseHolder().Engine().Members.RunningMigration()
 	expect(c, "running migration", ok && running.ID == m.ID, true)
-	_, err := e.RemoveNode(ctx, n4.ID, coord.Removal{})
+	_, err := e.Members.RemoveNode(ctx, n4.ID, coord.Removal{})
 	expectError(c, "removal of a joining node", err, coord.ErrMigrationConflict)
-	c.Must(e.CancelMigration(ctx, m.ID))
+	c.Must(e.Members.CancelMigration(ctx, m.ID))
 	c.AwaitStatus(m, coord.MigrationCancelled)
-	expectError(c, "second cancellation", e.CancelMigration(ctx, m.ID), coord.ErrMigrationConflict)
-	expectError(c, "cancellation of an unknown migration", e.CancelMigration(ctx, "unknown"), coord.ErrMigrationNotFound)
+	expectError(c, "second cancellation", e.Members.CancelMigration(ctx, m.ID), coord.ErrMigrationConflict)
+	expectError(c, "cancellation of an unknown migration", e.Members.CancelMigration(ctx, "unknown"), coord.ErrMigrationNotFound)
 
 	c.Await(c.Add(c.NewNode()))
 	c.Converge()
-	all, err := e.Migrations(ctx)
+	all, err := e.Members.Migrations(ctx)
 	c.Must(err)
 	expect(c, "migrations listed", len(all), 2)
 }}
@@ -82,7 +82,7 @@ var resizeReachesCachedTenants = scenario{cluster.Config{ReplicationFactor: 1, O
 	keys := c.Fill("k", 10, "old")
 	write := func() {
 		for _, key := range keys {
-			_, err := c2.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
+			_, err := c2.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
 			c.Must(err)
 		}
 	}
@@ -91,7 +91,7 @@ var resizeReachesCachedTenants = scenario{cluster.Config{ReplicationFactor: 1, O
 	write()
 	c.Node("n1").Crash()
 	expectValues(c, keys, "new")
-	x, err := c2.Explain(ctx, cluster.Tenant, keys[0], coord.Quorum)
+	x, err := c2.KV.Explain(ctx, cluster.Tenant, keys[0], coord.Quorum)
 	c.Must(err)
 	expect(c, "replication factor at c2", x.ReplicationFactor, 3)
 
@@ -99,7 +99,7 @@ var resizeReachesCachedTenants = scenario{cluster.Config{ReplicationFactor: 1, O
 	c.Await(c.Resize(2))
 	c.Converge()
 	expectValues(c, keys, "new")
-	_, _, err = c2.SetReplicationFactor(ctx, cluster.Tenant, 4)
+	_, _, err = c2.Members.SetReplicationFactor(ctx, cluster.Tenant, 4)
 	expectError(c, "more replicas than nodes", err, coord.ErrInvalidReplicationFactor)
 }}
 
@@ -113,10 +113,10 @@ func TestZonesSurviveTheLossOfOne(t *testing.T) {
 			n.Zone = fmt.Sprint("z", i/2)
 			c.Await(c.Add(n))
 		}
-		plan, err := e.Plan(ctx, coord.PlanRequest{Zones: true})
+		plan, err := e.Members.Plan(ctx, coord.PlanRequest{Zones: true})
 		c.Must(err)
 		expect(c, "the plan moves ranges", plan.Ranges > 0, true)
-		m, err := e.ApplyZones(ctx)
+		m, err := e.Members.ApplyZones(ctx)
 		c.Must(err)
 		expect(c, "kind of migration", m.Kind, coord.MigrationZones)
 		c.Await(m)
@@ -132,16 +132,16 @@ func TestPlanChangesNothing(t *testing.T) {
 		ctx, e := c.Context(), c.Engine()
 		c.Fill("k", 100, "v")
 		epoch, joining := c.Topology().Epoch, c.NewNode().Registration()
-		add, err := e.Plan(ctx, coord.PlanRequest{Add: &joining})
+		add, err := e.Members.Plan(ctx, coord.PlanRequest{Add: &joining})
 		c.Must(err)
 		expect(c, "an addition moves keys", add.Keys > 0 && len(add.Moves) > 0, true)
 		for _, move := range add.Moves {
 			expect(c, "receiver", move.To, joining.ID)
 		}
-		remove, err := e.Plan(ctx, coord.PlanRequest{Remove: "n1"})
+		remove, err := e.Members.Plan(ctx, coord.PlanRequest{Remove: "n1"})
 		c.Must(err)
 		expect(c, "a removal empties n1", remove.Nodes[0].KeysBefore > 0 && remove.Nodes[0].KeysAfter == 0, true)
-		_, err = e.Plan(ctx, coord.PlanRequest{Remove: "unknown"})
+		_, err = e.Members.Plan(ctx, coord.PlanRequest{Remove: "unknown"})
 		expectError(c, "plan for an unknown node", err, coord.ErrNodeNotFound)
 		expect(c, "epoch", c.Topology().Epoch, epoch)
 	}}.run(t)
@@ -152,7 +152,7 @@ func TestRegisteredNodeJoinsWhenItStarts(t *testing.T) {
 		c.Fill("k", 20, "v")
 		n4 := c.NewNode()
 		n4.Crash()
-		registered, err := c.Engine().RegisterNode(c.Context(), n4.Registration())
+		registered, err := c.Engine().Members.RegisterNode(c.Context(), n4.Registration())
 		c.Must(err)
 		expect(c, "registered", registered, true)
 		time.Sleep(3 * time.Second)
@@ -170,13 +170,13 @@ func TestRemovalThatLosesDataNeedsConsent(t *testing.T) {
 		ctx, e := c.Context(), c.Engine()
 		keys := c.Fill("k", 20, "v")
 		c.Converge()
-		_, err := e.RemoveNode(ctx, "n1", coord.Removal{})
+		_, err := e.Members.RemoveNode(ctx, "n1", coord.Removal{})
 		expectError(c, "removal below the replication factor", err, coord.ErrNodeInUse)
 		c.Await(c.Add(c.NewNode()))
 		c.Converge()
 		c.Node("n1").Crash()
 		c.Node("n2").Crash()
-		_, err = e.RemoveNode(ctx, "n1", coord.Removal{Force: true})
+		_, err = e.Members.RemoveNode(ctx, "n1", coord.Removal{Force: true})
 		expectError(c, "forced removal without a quorum", err, coord.ErrNodeInUse)
 		m := c.Remove(c.Node("n1"), coord.Removal{Force: true, AcceptLoss: true})
 		c.AwaitStatus(m, coord.MigrationInProgress)
@@ -191,12 +191,12 @@ func TestRingIsLearnedFromNodesWithoutMetadata(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c2 := c.Coordinators[1]
 		req := coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Level: coord.All}
-		_, err := c2.Engine().Write(c.Context(), req)
+		_, err := c2.Engine().KV.Write(c.Context(), req)
 		c.Must(err)
 		c2.Metadata.Set(cluster.Rejected)
 		c.Await(c.Add(c.NewNode()))
 		c.Eventually("c2 writes with the new ring", func() error {
-			if _, err := c2.Engine().Write(c.Context(), req); err != nil {
+			if _, err := c2.Engine().KV.Write(c.Context(), req); err != nil {
 				return err
 			}
 			if got, want := c2.Engine().Status(c.Context()).Epoch, c.Topology().Epoch; got != want {
@@ -219,13 +219,13 @@ func TestQueuedMigrationsAreCancelledOrFail(t *testing.T) {
 		n4.LoseDisk()
 		rebuild := c.Add(n4)
 		c.AwaitStatus(rebuild, coord.MigrationInProgress)
-		expectError(c, "cancellation of a rebuild", e.CancelMigration(ctx, rebuild.ID), coord.ErrMigrationConflict)
+		expectError(c, "cancellation of a rebuild", e.Members.CancelMigration(ctx, rebuild.ID), coord.ErrMigrationConflict)
 		addition := c.Add(c.NewNode())
 		resize := c.Resize(4)
 		removal := c.Remove(c.Node("n1"), coord.Removal{})
-		_, _, err := e.SetReplicationFactor(ctx, cluster.Tenant, 2)
+		_, _, err := e.Members.SetReplicationFactor(ctx, cluster.Tenant, 2)
 		expectError(c, "second resize", err, coord.ErrMigrationConflict)
-		c.Must(e.CancelMigration(ctx, addition.ID))
+		c.Must(e.Members.CancelMigration(ctx, addition.ID))
 		c.AwaitStatus(addition, coord.MigrationCancelled)
 
 		for _, n := range sources {

@@ -41,7 +41,7 @@ func TestWriteWithoutQuorumIsNotApplied(t *testing.T) {
 		t.Run(string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			c.Node("n1").SetReach(reach)
 			c.Node("n2").SetReach(reach)
-			_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v")})
+			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v")})
 			expectOutcome(c, err, coord.NotApplied)
 			c.Verify()
 			expect(c, "value", c.Get("k"), "")
@@ -52,16 +52,16 @@ func TestWriteWithoutQuorumIsNotApplied(t *testing.T) {
 func TestRetryAtAnotherCoordinatorTakesEffectOnce(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		req := coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("first"), IdempotencyKey: "once"}
-		_, err := c.Engine().Write(c.Context(), req)
+		_, err := c.Engine().KV.Write(c.Context(), req)
 		c.Must(err)
 		c.Coordinators[0].Crash()
 		c.Put("k", "second")
-		result, err := c.Engine().Write(c.Context(), req)
+		result, err := c.Engine().KV.Write(c.Context(), req)
 		c.Must(err)
 		expect(c, "duplicate", result.Duplicate, true)
 		expect(c, "value", c.Get("k"), "second")
 		req.Value = []byte("other")
-		_, err = c.Engine().Write(c.Context(), req)
+		_, err = c.Engine().KV.Write(c.Context(), req)
 		expectError(c, "reuse of the idempotency key", err, coord.ErrIdempotencyConflict)
 	}}.run(t)
 }
@@ -74,7 +74,7 @@ func TestStoreOutagesSparePlainRequests(t *testing.T) {
 			c.Coordinators[0].Idempotency.Set(reach)
 			c.Until("the maintenance lease is given up", func() bool { return !maintenance(c.Engine()).LeaseHolder })
 			c.Put("k", "during")
-			_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once"})
+			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once"})
 			expectError(c, "idempotent write", err, coord.ErrIdempotencyUnavailable)
 			c.Verify()
 			expect(c, "value", c.Get("k"), "during")
@@ -107,7 +107,7 @@ func TestWritesContinueAfterAllClocksJumpBack(t *testing.T) {
 		}
 		for _, key := range []string{"other", "k"} {
 			c.Eventually("a write succeeds", func() error {
-				_, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("after")})
+				_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("after")})
 				return err
 			})
 			expect(c, "value of "+key, c.Get(key), "after")
@@ -121,11 +121,11 @@ func TestWaitForNewerRingIsBounded(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		outdated, request := c.Coordinators[1], coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
 		c.Put("k", "v")
-		_, err := outdated.Engine().Read(c.Context(), request) // caches the tenant
+		_, err := outdated.Engine().Transactions.Read(c.Context(), request) // caches the tenant
 		c.Must(err)
 		outdated.Metadata.Set(cluster.Silent)
 		c.Await(c.Add(c.NewNode()))
-		_, err = outdated.Engine().Read(c.Context(), request)
+		_, err = outdated.Engine().Transactions.Read(c.Context(), request)
 		c.Logf("read with the old ring: %v", err)
 		c.Until("no operation is in flight", func() bool { return outdated.Engine().Status(c.Context()).InFlight == 0 })
 	}}.run(t)
@@ -148,12 +148,12 @@ func forEachKey(send func(context.Context, *engine.Coordinator, string) error) r
 }
 
 func sendRead(ctx context.Context, e *engine.Coordinator, key string) error {
-	_, err := e.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+	_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
 	return err
 }
 
 func sendWrite(ctx context.Context, e *engine.Coordinator, key string) error {
-	_, err := e.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("written")})
+	_, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("written")})
 	return err
 }
 
@@ -168,7 +168,7 @@ func updateOf(key string) coord.UpdateRequest {
 }
 
 func sendUpdate(ctx context.Context, e *engine.Coordinator, key string) error {
-	_, err := e.Update(ctx, updateOf(key))
+	_, err := e.Transactions.Update(ctx, updateOf(key))
 	return err
 }
 
@@ -189,7 +189,7 @@ var requests = map[string]request{
 		}
 	},
 	"export": func(ctx context.Context, e *engine.Coordinator, _ []string) error {
-		return e.Export(ctx, coord.ExportRequest{Tenant: cluster.Tenant}, func(coord.ExportPage) error { return nil })
+		return e.Backups.Export(ctx, coord.ExportRequest{Tenant: cluster.Tenant}, func(coord.ExportPage) error { return nil })
 	},
 	"backup": func(ctx context.Context, e *engine.Coordinator, _ []string) error {
 		_, err := cluster.TakeBackup(ctx, e, nil)
@@ -201,11 +201,11 @@ var requests = map[string]request{
 		for _, key := range keys {
 			versions = append(versions, coord.KeyVersion{Key: key, Version: coord.Version{Head: head, Value: []byte("imported")}})
 		}
-		_, err := e.Import(ctx, cluster.Tenant, versions)
+		_, err := e.Backups.Import(ctx, cluster.Tenant, versions)
 		return err
 	},
 	"new watch": func(ctx context.Context, e *engine.Coordinator, _ []string) error {
-		err := e.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Prefix: "k"}, func(u coord.WatchUpdate) error {
+		err := e.Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Prefix: "k"}, func(u coord.WatchUpdate) error {
 			if u.Resync {
 				return nil
 			}
@@ -217,9 +217,9 @@ var requests = map[string]request{
 		return err
 	},
 	"stored size": func(ctx context.Context, e *engine.Coordinator, _ []string) error {
-		tenant, err := e.Tenant(ctx, cluster.Tenant)
+		tenant, err := e.Tenants.Tenant(ctx, cluster.Tenant)
 		if err == nil {
-			_, err = e.StoredSizes(ctx, []coord.Tenant{tenant})
+			_, err = e.Cluster.StoredSizes(ctx, []coord.Tenant{tenant})
 		}
 		return err
 	},
@@ -363,7 +363,7 @@ func TestUpdatesPassThoseThatWaitForTheIdempotencyStore(t *testing.T) {
 				req := updateOf("k")
 				req.IdempotencyKey = fmt.Sprint(i)
 				for range 2 { // the call that has vanished fails
-					if _, err := co.Engine().Update(c.Context(), req); err == nil {
+					if _, err := co.Engine().Transactions.Update(c.Context(), req); err == nil {
 						applied.Add(1)
 						return
 					}
@@ -387,7 +387,7 @@ func TestMaintenanceDoesNotWaitForSilentNode(t *testing.T) {
 			silences[name].begin(nil, c.Node("n1"))
 			began := time.Now()
 			var progress coord.RepairProgress
-			c.Must(c.Engine().Repair(c.Context(), coord.RepairRequest{Span: ring.Everything()}, func(p coord.RepairProgress) { progress = p }))
+			c.Must(c.Engine().Repairs.Repair(c.Context(), coord.RepairRequest{Span: ring.Everything()}, func(p coord.RepairProgress) { progress = p }))
 			expect(c, "keys are repaired, and the silent node is reported", progress.Keys > 0 && progress.Skipped > 0, true)
 			c.Await(c.Add(c.NewNode()))
 			if took := time.Since(began); took > 10*time.Second {
@@ -408,7 +408,7 @@ func TestRingChangesWhileMetadataStoreIsSilent(t *testing.T) {
 		expectQuick(c, co, "write after a join", requests["write"], keys...)
 		c.Await(c.Resize(4))
 		expectQuick(c, co, "write after a resize", requests["write"], keys...)
-		x, err := co.Engine().Explain(c.Context(), cluster.Tenant, "k0", coord.Quorum)
+		x, err := co.Engine().KV.Explain(c.Context(), cluster.Tenant, "k0", coord.Quorum)
 		c.Must(err)
 		expect(c, "replication factor", x.ReplicationFactor, 4)
 	}}.run(t)

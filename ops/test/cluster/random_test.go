@@ -162,13 +162,13 @@ func (n *nemesis) revertMetadata() {
 	c.Heal()
 	c.Eventually("the metadata store has caught up", func() error {
 		if c.Topology().Epoch >= epoch {
-			return c.Engine().Refresh(c.Context())
+			return c.Engine().Cluster.Refresh(c.Context())
 		}
 		var nodes []coord.StorageNode
 		for _, member := range members {
 			nodes = append(nodes, coord.StorageNode{Host: member.ID, Port: 1})
 		}
-		_, err := c.Engine().Recover(c.Context(), nodes, false)
+		_, err := c.Engine().Cluster.Recover(c.Context(), nodes, false)
 		return cmp.Or(err, errors.New("it was recovered just now"))
 	})
 }

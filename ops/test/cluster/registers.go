@@ -66,7 +66,7 @@ func (c *Cluster) readRegister(key string) operation {
 func (c *Cluster) writeRegister(key, value string) operation {
 	req := coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == "", IdempotencyKey: c.idempotencyKey(c.uniqueID())}
 	a := c.send(req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
-		_, err := e.Write(ctx, req)
+		_, err := e.KV.Write(ctx, req)
 		return err
 	})
 	return operation{attempt: a, kind: opWrite, written: value}
@@ -144,7 +144,7 @@ func Expiries(keys int) Workload {
 			switch c.Rand.IntN(4) {
 			case 0:
 				o = operation{kind: opWrite, written: id, attempt: c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-					_, err := e.Write(ctx, coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(id), TTL: far})
+					_, err := e.KV.Write(ctx, coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(id), TTL: far})
 					return err
 				})}
 			case 1:

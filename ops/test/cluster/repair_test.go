@@ -63,7 +63,7 @@ func TestRepairOnDemand(t *testing.T) {
 		missWrites(c, c.Node("n3"), 30, "v")
 		repair := func() (last coord.RepairProgress) {
 			req := coord.RepairRequest{Tenant: cluster.Tenant, Span: ring.Everything()}
-			c.Must(c.Engine().Repair(c.Context(), req, func(p coord.RepairProgress) { last = p }))
+			c.Must(c.Engine().Repairs.Repair(c.Context(), req, func(p coord.RepairProgress) { last = p }))
 			return last
 		}
 		expect(c, "spans are skipped while n3 is cut off", repair().Skipped > 0, true)

@@ -82,13 +82,13 @@ func backlog(c *cluster.Cluster, n *cluster.Node) coord.HintBacklog {
 }
 
 func explain(c *cluster.Cluster, key string) coord.Explanation {
-	x, err := c.Engine().Explain(c.Context(), cluster.Tenant, key, coord.Quorum)
+	x, err := c.Engine().KV.Explain(c.Context(), cluster.Tenant, key, coord.Quorum)
 	c.Must(err)
 	return x
 }
 
 func readKey(c *cluster.Cluster, key string) (coord.ReadResult, error) {
-	return c.Engine().Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+	return c.Engine().Transactions.Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
 }
 
 // missWrites writes keys while a node is cut off, and leaves it cut off.

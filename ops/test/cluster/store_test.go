@@ -42,14 +42,14 @@ func TestDeleteOutvotesStaleReplica(t *testing.T) { deleteOutvotesStaleReplica.r
 var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1}, func(c *cluster.Cluster) {
 	c.Put("k", "old")
 	outdated, request := c.Coordinators[1], coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
-	_, err := outdated.Engine().Read(c.Context(), request) // caches the tenant
+	_, err := outdated.Engine().Transactions.Read(c.Context(), request) // caches the tenant
 	c.Must(err)
 	outdated.Metadata.Set(cluster.Rejected)
 	c.Await(c.Add(c.NewNode()))
 	c.Await(c.Remove(c.Node("n1"), coord.Removal{}))
-	_, err = c.Coordinators[0].Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("new")})
+	_, err = c.Coordinators[0].Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("new")})
 	c.Must(err)
-	found, err := outdated.Engine().Read(c.Context(), request)
+	found, err := outdated.Engine().Transactions.Read(c.Context(), request)
 	c.Must(err)
 	expect(c, "value", string(found.Value), "new")
 }}
@@ -88,7 +88,7 @@ var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFact
 		var errs [3]error
 		write := func(i int, key string) {
 			requests.Go(func() {
-				_, errs[i] = e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
+				_, errs[i] = e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
 			})
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -96,7 +96,7 @@ var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFact
 		write(0, "other") // occupies the disk
 		write(1, key)
 		requests.Go(func() {
-			_, errs[2] = e.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, NeedsValue: true,
+			_, errs[2] = e.Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, NeedsValue: true,
 				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 					return coord.Mutation{Kind: coord.MutationSet, Value: fmt.Appendf(nil, "%s+", found.Value)}, nil
 				}})
@@ -130,7 +130,7 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 	o.Idempotency = slowAssignment{o.Idempotency, delays[o.Identity.Writer.ID]}
 }}, func(c *cluster.Cluster) {
 	write := func(e *engine.Coordinator, value string) (coord.WriteResult, error) {
-		return e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte(value), IdempotencyKey: "id"})
+		return e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte(value), IdempotencyKey: "id"})
 	}
 	slow, failure := c.Coordinators[0].Engine(), make(chan error, 1)
 	go func() {
@@ -150,11 +150,11 @@ func TestLateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) 
 // keyedRequests are a write and an update with an idempotency key.
 var keyedRequests = map[string]func(c *cluster.Cluster, e *engine.Coordinator) error{
 	"write": func(c *cluster.Cluster, e *engine.Coordinator) error {
-		_, err := e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "id"})
+		_, err := e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "id"})
 		return err
 	},
 	"update": func(c *cluster.Cluster, e *engine.Coordinator) error {
-		_, err := e.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: "id",
+		_, err := e.Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: "id",
 			Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
 			},
@@ -233,7 +233,7 @@ var lostRecordsAreNoticed = scenario{cluster.Config{Coordinators: 1, Latency: ti
 	}).Engine()
 	defer detector.Close()
 	write := func(idempotencyKey string) (duplicate bool) {
-		result, err := e.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: idempotencyKey})
+		result, err := e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", IdempotencyKey: idempotencyKey})
 		c.Must(err)
 		time.Sleep(150 * time.Millisecond)
 		return result.Duplicate
@@ -262,7 +262,7 @@ var restartIssuesOtherVersions = scenario{cluster.Config{Coordinators: 1, Option
 	for i := range versions {
 		c.Coordinators[0].Crash()
 		c.Coordinators[0].Start()
-		result, err := c.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("k", i)})
+		result, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: fmt.Sprint("k", i)})
 		c.Must(err)
 		versions[i] = result.Change
 	}

@@ -85,7 +85,7 @@ func (c *Cluster) transact(req coord.TransactionRequest) (found Values, a attemp
 		}
 	}
 	a = c.sendWithin(timeout, req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
-		result, err := e.Transact(ctx, req)
+		result, err := e.Transactions.Transact(ctx, req)
 		if err != nil {
 			return err
 		}

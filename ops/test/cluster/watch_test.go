@@ -17,7 +17,7 @@ var errEnough = errors.New("the test has seen enough")
 func watchUntil(c *cluster.Cluster, token []byte, what string, enough func(coord.WatchUpdate) bool) []byte {
 	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	defer cancel()
-	err := c.Engine().Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error {
+	err := c.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error {
 		if token = u.Token; enough(u) {
 			return errEnough
 		}
@@ -35,7 +35,7 @@ func currentToken(c *cluster.Cluster) []byte {
 
 var watchSeesUpdates = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	token := currentToken(c)
-	_, err := c.Engine().Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+	_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
 		return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
 	}})
 	c.Must(err)

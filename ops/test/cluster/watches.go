@@ -66,7 +66,7 @@ func Watch() Workload {
 				connection, cancel := context.WithTimeout(ctx, upTo(c.Rand, 8*time.Second))
 				co := pick(c.Rand, c.Coordinators)
 				err := co.Call(connection, func(ctx context.Context, e *engine.Coordinator) error {
-					return e.Watch(ctx, coord.WatchRequest{Tenant: Tenant, Token: m.reconnect()}, func(u coord.WatchUpdate) error {
+					return e.Watches.Watch(ctx, coord.WatchRequest{Tenant: Tenant, Token: m.reconnect()}, func(u coord.WatchUpdate) error {
 						if m.apply(u) {
 							c.Logf("the watch via %s begins a resync", co.ID)
 						}

@@ -179,7 +179,7 @@ func (c *Cluster) update(key, id string, f func(found string) (coord.Mutation, s
 	}
 	responded := false
 	a = c.send(req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
-		result, err := e.Update(ctx, req)
+		result, err := e.Transactions.Update(ctx, req)
 		if err != nil {
 			return err
 		}
@@ -194,7 +194,7 @@ func (c *Cluster) update(key, id string, f func(found string) (coord.Mutation, s
 
 // read returns the value of a key, which is empty if the key does not exist.
 func read(ctx context.Context, e *engine.Coordinator, key string) (string, error) {
-	result, err := e.Read(ctx, coord.ReadRequest{Tenant: Tenant, Key: key})
+	result, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: Tenant, Key: key})
 	if errors.Is(err, coord.ErrKeyNotFound) {
 		return "", nil
 	}
@@ -210,7 +210,7 @@ func (c *Cluster) Get(key string) string {
 
 // Put writes a key of Tenant at quorum. An empty value deletes the key.
 func (c *Cluster) Put(key, value string) {
-	_, err := c.Engine().Write(c.ctx, coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == ""})
+	_, err := c.Engine().KV.Write(c.ctx, coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == ""})
 	c.Must(err)
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
+	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -35,24 +36,26 @@ type pair struct {
 
 // counted counts the operations of streams that reach c1.
 type counted struct {
-	entry.Engine
-	pair *pair
+	entry.Transactions
+	inner *realengine.Coordinator
+	pair  *pair
 }
 
 func (e counted) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
 	e.pair.writes.Add(1)
-	e.Engine.StartWrite(ctx, r, w)
+	e.inner.KV.StartWrite(ctx, r, w)
 }
 
 func (e counted) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	e.pair.reads.Add(1)
-	e.Engine.StartRead(ctx, r, w)
+	e.Transactions.StartRead(ctx, r, w)
 }
 
 func withPair(t *testing.T, test func(*testing.T, *pair)) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		p := &pair{Cluster: cluster.New(t, cluster.Config{Latency: 5 * time.Millisecond}), t: t, listeners: map[string]*bufconn.Listener{}}
-		p.serve("c1", counted{p.AddCoordinator(nil).Engine(), p})
+		first := p.AddCoordinator(nil).Engine()
+		p.serve("c1", counted{first.Transactions, first, p})
 		p.serve("c2", p.AddCoordinator(nil).Engine())
 		p.Bootstrap()
 		p.Put("k", "v")
@@ -61,10 +64,10 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 	})
 }
 
-func (p *pair) serve(name string, e entry.Engine) {
-	gate, err := entry.New(entry.Options{Engine: e})
+func (p *pair) serve(name string, e any) {
+	gate, service, err := newGate(e, entry.Options{})
 	p.Must(err)
-	server, err := api.New(api.Options{Gate: gate})
+	server, err := api.New(api.Options{Gate: gate, Admin: service})
 	p.Must(err)
 	lis, served := bufconn.Listen(1<<20), make(chan error, 1)
 	p.listeners[name] = lis

@@ -29,7 +29,7 @@ func (p *parents) Request(context.Context, string, string, coord.Level) *coord.T
 func TestTraceContext(t *testing.T) {
 	streamed, alone := &parents{seen: make(chan string, 1)}, &headers{name: "traceparent"}
 	address, _ := serve(t, newEngine(t), "", func(o *api.Options) {
-		gate, err := entry.New(entry.Options{Engine: newEngine(t), Tracing: streamed})
+		gate, _, err := newGate(newEngine(t), entry.Options{Tracing: streamed})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -30,12 +30,12 @@ func (e *watched) Watch(ctx context.Context, r coord.WatchRequest, send func(coo
 }
 
 // inMemory returns a client of e without sockets, for synctest.
-func inMemory(t *testing.T, e entry.Engine) *client.Client {
-	gate, err := entry.New(entry.Options{Engine: e})
+func inMemory(t *testing.T, e any) *client.Client {
+	gate, service, err := newGate(e, entry.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := api.New(api.Options{Gate: gate})
+	server, err := api.New(api.Options{Gate: gate, Admin: service})
 	if err != nil {
 		t.Fatal(err)
 	}

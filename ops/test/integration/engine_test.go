@@ -9,8 +9,12 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	realengine "github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/client"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
 // engine is a real engine that counts operations, and can make them fail or wait.
@@ -52,7 +56,7 @@ func inVirtualTime(t *testing.T, test func(*testing.T, *engine, *client.Client))
 // put writes a key without faults, and without counting.
 func (e *engine) put(tb testing.TB, key, value string) {
 	tb.Helper()
-	if _, err := e.Coordinator.Write(tb.Context(), coord.WriteRequest{Tenant: e.tenant, Key: key, Value: []byte(value), Level: coord.All}); err != nil {
+	if _, err := e.Coordinator.KV.Write(tb.Context(), coord.WriteRequest{Tenant: e.tenant, Key: key, Value: []byte(value), Level: coord.All}); err != nil {
 		tb.Fatal(err)
 	}
 }
@@ -91,7 +95,7 @@ func (e *engine) Write(ctx context.Context, r coord.WriteRequest) (coord.WriteRe
 		return coord.WriteResult{}, err
 	}
 	r.Tenant = e.tenant
-	result, err := e.Coordinator.Write(ctx, r)
+	result, err := e.Coordinator.KV.Write(ctx, r)
 	if err != nil {
 		return result, err
 	}
@@ -106,7 +110,7 @@ func (e *engine) Read(ctx context.Context, r coord.ReadRequest) (coord.ReadResul
 		return coord.ReadResult{}, err
 	}
 	r.Tenant = e.tenant
-	return e.Coordinator.Read(ctx, r)
+	return e.Coordinator.Transactions.Read(ctx, r)
 }
 
 func (e *engine) Update(ctx context.Context, r coord.UpdateRequest) (coord.UpdateResult, error) {
@@ -114,7 +118,7 @@ func (e *engine) Update(ctx context.Context, r coord.UpdateRequest) (coord.Updat
 		return coord.UpdateResult{}, err
 	}
 	r.Tenant = e.tenant
-	result, err := e.Coordinator.Update(ctx, r)
+	result, err := e.Coordinator.Transactions.Update(ctx, r)
 	if err != nil {
 		return result, err
 	}
@@ -126,7 +130,7 @@ func (e *engine) Transact(ctx context.Context, r coord.TransactionRequest) (coor
 		return coord.TransactionResult{}, err
 	}
 	r.Tenant = e.tenant
-	result, err := e.Coordinator.Transact(ctx, r)
+	result, err := e.Coordinator.Transactions.Transact(ctx, r)
 	if err != nil {
 		return result, err
 	}
@@ -152,7 +156,7 @@ func (e *engine) Keys(ctx context.Context, r coord.KeysRequest) (coord.KeysPage,
 
 func (e *engine) Watch(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 	r.Tenant = e.tenant
-	return e.Coordinator.Watch(ctx, r, send)
+	return e.Coordinator.Watches.Watch(ctx, r, send)
 }
 
 func (e *engine) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
@@ -183,4 +187,23 @@ func (e *engine) wait(due time.Time) error {
 	case <-time.After(time.Until(due)):
 	}
 	return coord.ErrDeadlineExceeded
+}
+
+// newGate returns a gate and an administrative API on one of the engines of these tests.
+func newGate(e any, o entry.Options) (*entry.Gate, *admin.Service, error) {
+	var inner *realengine.Coordinator
+	switch e := e.(type) {
+	case *realengine.Coordinator:
+		inner, o.Engine = e, wiring.Gate(e)
+	case *engine:
+		inner, o.Engine = e.Coordinator, wiring.Gate(e.Coordinator)
+		o.Engine.StartWrite, o.Engine.Transactions, o.Engine.Keys, o.Engine.Watch = e.StartWrite, e, e.Keys, e.Watch
+	case counted:
+		inner, o.Engine = e.inner, wiring.Gate(e.inner)
+		o.Engine.StartWrite, o.Engine.Transactions = e.StartWrite, e
+	default:
+		o.Engine = fakeengine.Parts(e.(fakeengine.Engine))
+	}
+	gate, err := entry.New(o)
+	return gate, admin.New(gate, func() *admin.Engine { return wiring.Admin(inner, o.Engine) }), err
 }

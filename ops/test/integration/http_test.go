@@ -27,12 +27,12 @@ type httpServer struct {
 
 func serveHTTP(t *testing.T) *httpServer {
 	t.Helper()
-	gate, err := entry.New(entry.Options{Engine: coordinators[0]})
+	gate, service, err := newGate(coordinators[0], entry.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	alive := func(http.ResponseWriter, *http.Request) {}
-	server, err := httpapi.New(httpapi.Options{Gate: gate, Live: alive, Ready: alive})
+	server, err := httpapi.New(httpapi.Options{Gate: gate, Admin: service, Live: alive, Ready: alive})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func (s *httpServer) sendRaw(line, body string, headers []string, breakOff bool)
 // value returns the value of a key, or "absent".
 func (s *httpServer) value(key string) string {
 	s.t.Helper()
-	found, err := coordinators[0].Read(s.t.Context(), coord.ReadRequest{Tenant: s.tenant, Key: key})
+	found, err := coordinators[0].Transactions.Read(s.t.Context(), coord.ReadRequest{Tenant: s.tenant, Key: key})
 	if errors.Is(err, coord.ErrKeyNotFound) {
 		return "absent"
 	}

@@ -80,7 +80,7 @@ func withCluster(run func()) (err error) {
 		}
 		defer keep(func() error { return c.Close(ctx) })
 		for id := range nodes {
-			if _, err := c.AddNode(ctx, coord.StorageNode{ID: id, Host: "127.0.0.1", Port: 1, VirtualNodes: 32}); err != nil {
+			if _, err := c.Members.AddNode(ctx, coord.StorageNode{ID: id, Host: "127.0.0.1", Port: 1, VirtualNodes: 32}); err != nil {
 				return err
 			}
 		}
@@ -98,7 +98,7 @@ func (shared) Close() error { return nil }
 func newTenant(tb testing.TB) string {
 	tb.Helper()
 	id := fmt.Sprint("tenant-", tenants.Add(1))
-	if _, err := coordinators[0].CreateTenant(tb.Context(), id, 3); err != nil {
+	if _, err := coordinators[0].Tenants.CreateTenant(tb.Context(), id, 3); err != nil {
 		tb.Fatal(err)
 	}
 	return id
@@ -117,7 +117,7 @@ func awaitCount(t *testing.T, counter *atomic.Int64, want int64) {
 
 // serve serves e at address until stop is called. An empty address stands for a free
 // port.
-func serve(tb testing.TB, e entry.Engine, address string, change func(*api.Options)) (at string, stop func()) {
+func serve(tb testing.TB, e any, address string, change func(*api.Options)) (at string, stop func()) {
 	tb.Helper()
 	at, end, err := start(e, address, change)
 	if err != nil {
@@ -132,12 +132,12 @@ func serve(tb testing.TB, e entry.Engine, address string, change func(*api.Optio
 	return at, stop
 }
 
-func start(e entry.Engine, address string, change func(*api.Options)) (at string, stop func() error, err error) {
-	gate, err := entry.New(entry.Options{Engine: e})
+func start(e any, address string, change func(*api.Options)) (at string, stop func() error, err error) {
+	gate, service, err := newGate(e, entry.Options{})
 	if err != nil {
 		return "", nil, err
 	}
-	opts := api.Options{Gate: gate}
+	opts := api.Options{Gate: gate, Admin: service}
 	if change != nil {
 		change(&opts)
 	}

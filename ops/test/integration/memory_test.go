@@ -11,20 +11,20 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 )
 
 // memory is an engine without storage nodes, for benchmarks of the client and tests
 // of its cache. These need consecutive timestamps, and keys that vanish unreported.
 type memory struct {
-	entry.Engine // of which no more is used
-	mu           sync.Mutex
-	states       map[string]coord.State
-	counter      int64
-	reads        int
-	changed      []string
-	wake         chan struct{} // closed when a key changes
-	hold         chan struct{} // unless it is nil, reads wait until it is closed
+	fakeengine.Engine // of which no more is used
+	mu                sync.Mutex
+	states            map[string]coord.State
+	counter           int64
+	reads             int
+	changed           []string
+	wake              chan struct{} // closed when a key changes
+	hold              chan struct{} // unless it is nil, reads wait until it is closed
 }
 
 func newMemory() *memory { return &memory{states: map[string]coord.State{}, wake: make(chan struct{})} }

@@ -38,6 +38,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"ops/test", "coord ring rpc backends ops"}, // tests start servers and stores
 		{"ops/process", contract + " coord/engine rpc backends ops/config ops/internal"},
 		{"ops/config", tools + " coord/engine rpc/limit backends"}, // settings are decoded into the options of their users
+		{"ops/internal/wiring", "coord/engine rpc/entry"},
 		{"ops/pairdbtest", "ops/process rpc/client rpc/coordinatorpb"},
 		{"ops/cli", tools + " ops/config ops/cli"},
 		{"ops", tools},

@@ -20,11 +20,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/api"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
-func newGRPCServer(gate *entry.Gate, maxConnections int) (server, error) {
-	return api.New(api.Options{Gate: gate, MaxConnections: maxConnections})
+func newGRPCServer(gate *entry.Gate, service *admin.Service, maxConnections int) (server, error) {
+	return api.New(api.Options{Gate: gate, Admin: service, MaxConnections: maxConnections})
 }
 
 type grpcClient struct {

@@ -15,12 +15,13 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	httpapi "github.com/pairdb/coordinator/rpc/http"
 )
 
-func newHTTPServer(gate *entry.Gate, maxConnections int) (server, error) {
-	return httpapi.New(httpapi.Options{Gate: gate, MaxConnections: maxConnections})
+func newHTTPServer(gate *entry.Gate, service *admin.Service, maxConnections int) (server, error) {
+	return httpapi.New(httpapi.Options{Gate: gate, Admin: service, MaxConnections: maxConnections})
 }
 
 type httpClient struct {

@@ -38,7 +38,7 @@ func TestFlushKeepsWhatIsNotItsOwn(t *testing.T) {
 	var audited []string
 	audit := func(a *entry.Admin) { audited = append(audited, a.Method.Name+" "+a.Target+" "+a.Outcome()) }
 	withRedis(t, settings{Options: entry.Options{Audit: audit}}, func(s *site, c *redisClient) {
-		_, err := s.Engine().CreateTenant(s.Context(), "other", 3)
+		_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
 		must(s.t, err)
 		other := dialRedis(s)
 		other.expect("AUTH other p -> OK", "SET k v -> OK")
@@ -122,12 +122,12 @@ func TestQuotaAndDeletionCoverAllDatabases(t *testing.T) {
 		time.Sleep(time.Second)
 		c.expect("SELECT 0 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED", "SELECT 1 -> OK", "SET k "+value+" -> ERR QUOTA_EXCEEDED")
 
-		_, err := s.Engine().CreateTenant(s.Context(), "other", 3)
+		_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
 		must(s.t, err)
 		c.expect("AUTH other p -> OK", "SELECT 15 -> OK", "HSET h f v -> 1")
-		must(s.t, s.Engine().DeleteTenant(s.Context(), "other"))
+		must(s.t, s.Engine().Tenants.DeleteTenant(s.Context(), "other"))
 		s.Eventually("the name is free", func() error {
-			_, err := s.Engine().CreateTenant(s.Context(), "other", 3)
+			_, err := s.Engine().Tenants.CreateTenant(s.Context(), "other", 3)
 			return err
 		})
 		c.expect("HGETALL h -> []", "DBSIZE -> 0")

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -27,16 +28,16 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 				cluster.InVirtualTime(t, func(t *testing.T) {
 					c := newCluster(t, cluster.Config{}, 1)
 					e, ctx := c.Engine(), t.Context()
-					gate, err := entry.New(entry.Options{Engine: e})
+					gate, err := entry.New(entry.Options{Engine: wiring.Gate(e)})
 					must(t, err)
 					write := func() error {
 						time.Sleep(time.Second)
 						_, err := gate.Write(ctx, &entry.KeyRequest{Tenant: tenant, Key: "k", Value: make([]byte, 100_000)})
 						return err
 					}
-					_, err = e.CreateTenant(ctx, tenant, 3)
+					_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
 					must(t, err)
-					_, err = e.SetTenantLimits(ctx, tenant, limited.change)
+					_, err = e.Tenants.SetTenantLimits(ctx, tenant, limited.change)
 					must(t, err)
 					if err := errors.Join(write(), write(), write()); !errors.Is(err, limited.want) {
 						t.Fatalf("with the limit: %v, want %v", err, limited.want)
@@ -44,12 +45,12 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 					var want error
 					switch end {
 					case "raised":
-						_, err = e.SetTenantLimits(ctx, tenant, coord.LimitsChange{StoredBytes: &none, BytesPerSecond: &none})
+						_, err = e.Tenants.SetTenantLimits(ctx, tenant, coord.LimitsChange{StoredBytes: &none, BytesPerSecond: &none})
 					case "deleted":
-						err, want = e.DeleteTenant(ctx, tenant), coord.ErrTenantNotFound
+						err, want = e.Tenants.DeleteTenant(ctx, tenant), coord.ErrTenantNotFound
 					default:
-						must(t, e.DeleteTenant(ctx, tenant))
-						_, err = e.CreateTenant(ctx, tenant, 3)
+						must(t, e.Tenants.DeleteTenant(ctx, tenant))
+						_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
 					}
 					must(t, err)
 					if err := write(); !errors.Is(err, want) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -86,7 +87,7 @@ func TestCommandsForOneKeyKeepTheirOrder(t *testing.T) {
 func TestCommandThatTheRateNeverPermits(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		// The limit applies to the first request, although the change has removed the tenant from the cache.
-		_, err := s.Engine().SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: new(int64(2))})
+		_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{OperationsPerSecond: new(int64(2))})
 		must(s.t, err)
 		time.Sleep(time.Second)
 		c.expect("MGET"+strings.Repeat(" k", 21)+" -> ERR RATE_LIMIT_EXCEEDED: rate limit exceeded: the request has 21 operations, want at most 20", "GET k -> <nil>")
@@ -173,7 +174,7 @@ func TestRepeatableErrors(t *testing.T) {
 		}
 		fmt.Fprint(c.conn, "INCR a\r\nINC")
 		first := c.reply()
-		s.gate.Open(cl.Engine())
+		s.gate.Open(wiring.Gate(cl.Engine()))
 		fmt.Fprint(c.conn, "R b\r\n")
 		if second := c.reply(); !strings.HasPrefix(fmt.Sprint(first), "LOADING") || !strings.HasPrefix(fmt.Sprint(second), "LOADING") {
 			t.Errorf("a pipeline that arrives during the start: %v, %v", first, second)
@@ -184,7 +185,7 @@ func TestRepeatableErrors(t *testing.T) {
 		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(2))})
 		fmt.Fprint(c.conn, "MSET a 1 b 1 c 1 d 1 e 1\r\n")
 		synctest.Wait()
-		must(t, s.gate.Drain(context.Background()))
+		must(t, s.gate.Traffic.Drain(context.Background()))
 		if reply := c.reply(); reply != "OK" {
 			t.Errorf("MSET during a shutdown: %v", reply)
 		}

@@ -14,11 +14,12 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis"
 )
 
-func newRedisServer(gate *entry.Gate, maxConnections int) (server, error) {
+func newRedisServer(gate *entry.Gate, _ *admin.Service, maxConnections int) (server, error) {
 	return redis.New(redis.Options{Gate: gate, MaxConnections: maxConnections})
 }
 

@@ -15,10 +15,13 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -26,7 +29,7 @@ import (
 type protocol struct {
 	name    rejections.Protocol
 	pkg     string // in rpc
-	server  func(gate *entry.Gate, maxConnections int) (server, error)
+	server  func(gate *entry.Gate, service *admin.Service, maxConnections int) (server, error)
 	connect func(s *site, token string) client
 }
 
@@ -146,7 +149,7 @@ func newCluster(t *testing.T, config cluster.Config, coordinators int) *cluster.
 	return c
 }
 
-func newSite(t *testing.T, c *cluster.Cluster, engine entry.Engine, set settings) *site {
+func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settings) *site {
 	s := &site{Cluster: c, t: t, listeners: map[rejections.Protocol]*bufconn.Listener{}}
 	var err error
 	if set.tokens {
@@ -157,13 +160,17 @@ func newSite(t *testing.T, c *cluster.Cluster, engine entry.Engine, set settings
 		}})
 		must(t, err)
 	}
-	set.Engine, set.Auth, set.Starting = engine, s.verifier, func() string { return "starting" }
+	if e != nil {
+		set.Engine = wiring.Gate(e)
+	}
+	set.Auth, set.Starting = s.verifier, func() string { return "starting" }
 	s.gate, err = entry.New(set.Options)
 	must(t, err)
+	service := admin.New(s.gate, func() *admin.Engine { return wiring.Admin(e, set.Engine) })
 	var serving sync.WaitGroup
 	var servers []server
 	for _, p := range protocols {
-		server, err := p.server(s.gate, set.maxConnections)
+		server, err := p.server(s.gate, service, set.maxConnections)
 		must(t, err)
 		listener := bufconn.Listen(socketBytes)
 		s.listeners[p.name], servers = listener, append(servers, server)
@@ -172,7 +179,7 @@ func newSite(t *testing.T, c *cluster.Cluster, engine entry.Engine, set settings
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		err := s.gate.Drain(ctx)
+		err := s.gate.Traffic.Drain(ctx)
 		for _, server := range servers {
 			err = errors.Join(err, server.Stop(ctx))
 		}
@@ -204,7 +211,7 @@ func (s *site) replaceKey() {
 
 // limit sets the limits of the tenant, and waits until they are in force.
 func (s *site) limit(change coord.LimitsChange) {
-	_, err := s.Engine().SetTenantLimits(s.Context(), cluster.Tenant, change)
+	_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, change)
 	must(s.t, err)
 	s.Refresh()
 	s.Get("warm")

@@ -106,7 +106,7 @@ var commitScenarios = []scenario{
 	{"the receipt is committed with the changes", finds(mutant.ReceiptAfter), func(w *world) {
 		req := keyed(transfer(), "once")
 		w.a.mustTransact(afterCheck(req, func() { w.a.reject(on(coord.ReceiptKey("once"))) }))
-		result, err := w.b.Engine().Transact(w.Context(), req)
+		result, err := w.b.Engine().Transactions.Transact(w.Context(), req)
 		expect(w, "the retry", fmt.Sprint(result, err), "{map[x:10 y:10] false true} <nil>")
 		req.Fingerprint[0]++
 		_, err = w.b.transact(req)
@@ -143,7 +143,7 @@ func (w *world) retryIsDuplicate() (duplicate bool) {
 		key := fmt.Sprint("k", w.Rand.Uint64())
 		req := keyed(writing(values{key: "v"}), key)
 		w.a.mustTransact(req)
-		result, err := w.b.Engine().Transact(w.Context(), req)
+		result, err := w.b.Engine().Transactions.Transact(w.Context(), req)
 		duplicate = result.Duplicate
 		return err
 	})

@@ -17,7 +17,7 @@ func (s *side) watch(token []byte, d time.Duration) (sent []string, next []byte)
 	ctx, cancel := context.WithTimeout(s.w.Context(), d)
 	defer cancel()
 	var mu sync.Mutex
-	_ = s.Engine().Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error { // it ends with ctx
+	_ = s.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token}, func(u coord.WatchUpdate) error { // it ends with ctx
 		mu.Lock()
 		defer mu.Unlock()
 		for _, k := range u.Keys {
@@ -35,7 +35,7 @@ func restoreUnderLock(w *world, die func(coord.TransactionRequest)) coord.Import
 	backup, err := cluster.TakeBackup(w.Context(), w.b.Engine(), nil)
 	w.Must(err)
 	die(transfer())
-	result, err := w.b.Engine().Import(w.Context(), cluster.Tenant, []coord.KeyVersion{{Key: "x", Version: backup.Versions["source"]}})
+	result, err := w.b.Engine().Backups.Import(w.Context(), cluster.Tenant, []coord.KeyVersion{{Key: "x", Version: backup.Versions["source"]}})
 	w.Must(err)
 	return result
 }
@@ -113,16 +113,16 @@ var featureScenarios = []scenario{
 	{"records and receipts do not count as stored", nil, func(w *world) {
 		w.a.mustTransact(keyed(cluster.Transfer("x", "y", 0), "once"))
 		time.Sleep(moment)
-		tenant, err := w.a.Engine().Tenant(w.Context(), cluster.Tenant)
+		tenant, err := w.a.Engine().Tenants.Tenant(w.Context(), cluster.Tenant)
 		w.Must(err)
-		sizes, err := w.a.Engine().StoredSizes(w.Context(), []coord.Tenant{tenant})
+		sizes, err := w.a.Engine().Cluster.StoredSizes(w.Context(), []coord.Tenant{tenant})
 		w.Must(err)
 		expect(w, "stored bytes", sizes.Bytes[0], int64(len("x10y10")))
 		expect(w, "both are measured", w.a.stats().RecordBytes > 0 && w.a.stats().ReceiptBytes > 0, true)
 	}},
 	{"an explanation shows a lock and its record", nil, func(w *world) {
 		describe := func(key string) string {
-			lock, err := w.b.Engine().LockOf(w.Context(), cluster.Tenant, key)
+			lock, err := w.b.Engine().Transactions.LockOf(w.Context(), cluster.Tenant, key)
 			if w.Must(err); lock == nil {
 				return "none"
 			}

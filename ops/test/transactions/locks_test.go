@@ -73,7 +73,7 @@ var lockScenarios = []scenario{
 		w.expectFailure("the first try", w.b.update(req), coord.ErrContention, coord.NotApplied)
 		req.Deadline = time.Time{}
 		for _, duplicate := range []bool{false, true} {
-			result, err := w.b.Engine().Update(w.Context(), req)
+			result, err := w.b.Engine().Transactions.Update(w.Context(), req)
 			expect(w, "the retry", fmt.Sprint(result.Response, result.Duplicate, err), fmt.Sprint("10", duplicate, nil))
 		}
 		w.expectValues(values{"x": "10+"})
@@ -88,7 +88,7 @@ var lockScenarios = []scenario{
 		w.expectValues(values{"x": "plain", "y": "11"})
 	}},
 	{"a write that has failed does not replace a later transaction", nil, func(w *world) {
-		placed, err := w.b.Engine().Explain(w.Context(), cluster.Tenant, "x", coord.Quorum)
+		placed, err := w.b.Engine().KV.Explain(w.Context(), cluster.Tenant, "x", coord.Quorum)
 		w.Must(err)
 		alone, sent := w.Node(placed.Replicas[0].Node.ID), 0
 		w.b.reject(func(c *coord.Call) bool {

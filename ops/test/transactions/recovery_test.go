@@ -100,15 +100,15 @@ var recoveryScenarios = []scenario{
 		time.Sleep(moment)
 		expect(w, "x is locked", w.locked("x"), false)
 		w.dieBeforeCommit(transfer())
-		lock, err := w.b.Engine().LockOf(w.Context(), cluster.Tenant, "x")
+		lock, err := w.b.Engine().Transactions.LockOf(w.Context(), cluster.Tenant, "x")
 		w.Must(err)
 		expect(w, "the next record", lock.Record, "c1/0")
 	}},
 	{"a transaction begins again if its tenant was deleted and created after its check", nil, func(w *world) {
 		e := w.a.Engine()
 		found := w.a.mustTransact(afterCheck(transfer(), func() {
-			w.Must(e.DeleteTenant(w.Context(), cluster.Tenant))
-			_, err := e.CreateTenant(w.Context(), cluster.Tenant, 3)
+			w.Must(e.Tenants.DeleteTenant(w.Context(), cluster.Tenant))
+			_, err := e.Tenants.CreateTenant(w.Context(), cluster.Tenant, 3)
 			w.Must(err)
 		}))
 		expect(w, "what it has found, and left", fmt.Sprintf("%q %q %q", found["x"], w.a.get("x"), w.a.get("y")), `"" "-1" "1"`)

@@ -106,7 +106,7 @@ func start[T any](w *world, f func() T) (await func() T) {
 func (s *side) read(key string, level coord.Level, timeout time.Duration) (coord.ReadResult, error) {
 	ctx, cancel := context.WithTimeout(s.w.Context(), timeout)
 	defer cancel()
-	return s.Engine().Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level})
+	return s.Engine().Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level})
 }
 
 // get returns the value of a key, which is empty if it is absent.
@@ -119,7 +119,7 @@ func (s *side) get(key string) string {
 }
 
 func (s *side) write(key, value string, ttl time.Duration) error {
-	_, err := s.Engine().Write(s.w.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(value), Delete: value == "", TTL: ttl})
+	_, err := s.Engine().KV.Write(s.w.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(value), Delete: value == "", TTL: ttl})
 	return err
 }
 
@@ -133,13 +133,13 @@ func appending(key string) coord.UpdateRequest {
 }
 
 func (s *side) update(req coord.UpdateRequest) error {
-	_, err := s.Engine().Update(s.w.Context(), req)
+	_, err := s.Engine().Transactions.Update(s.w.Context(), req)
 	return err
 }
 
 // transact returns the values that a transaction has found.
 func (s *side) transact(req coord.TransactionRequest) (values, error) {
-	result, err := s.Engine().Transact(s.w.Context(), req)
+	result, err := s.Engine().Transactions.Transact(s.w.Context(), req)
 	found, _ := result.Response.(values)
 	return found, err
 }

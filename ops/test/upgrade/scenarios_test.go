@@ -112,7 +112,7 @@ func (c mixed) availability(id string) error {
 // wantExit waits until a coordinator gives up because it is too old.
 func (c mixed) wantExit(co *cluster.Coordinator) {
 	select {
-	case err := <-co.Engine().Failed():
+	case err := <-co.Engine().Cluster.Failed():
 		c.wantError(err, coord.ErrClusterVersion)
 	case <-time.After(time.Minute):
 		c.Fatalf("%s still runs", co.ID)
@@ -136,7 +136,7 @@ func TestFinishNeedsEveryProcess(t *testing.T) {
 		c.Fill("k", 20, "v")
 		m := c.Add(joining)
 		c.wantBlocked("migration " + m.ID)
-		c.Must(c.Engine().CancelMigration(c.Context(), m.ID))
+		c.Must(c.Engine().Members.CancelMigration(c.Context(), m.ID))
 
 		c.Start(cluster.Registers(3, 2), cluster.Counter(2))
 		time.Sleep(time.Second)
@@ -157,7 +157,7 @@ func TestAnOldCoordinatorThatWasCutOffExits(t *testing.T) {
 		c.Put("k", "kept")
 		old := c.Coordinators[1]
 		write := func() error {
-			_, err := old.Engine().Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("kept")})
+			_, err := old.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("kept")})
 			return err
 		}
 		c.Must(write())
@@ -190,7 +190,7 @@ func TestANodeThatMissedTheFinishCannotServeWithTheOldBuild(t *testing.T) {
 			c.Errorf("the old node has epoch %d and %d keys", who.Epoch, who.Keys)
 		}
 		c.wantError(c.availability("n3"), coord.ErrClusterVersion)
-		_, err = c.Engine().AddNode(c.Context(), c.NewNode().Registration())
+		_, err = c.Engine().Members.AddNode(c.Context(), c.NewNode().Registration())
 		c.wantError(err, coord.ErrClusterVersion, "n4")
 
 		c.install(newBuild, "n3")
@@ -326,11 +326,11 @@ func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
 		c.RevertMetadata(c.EmptyDump())
 		nodes := []coord.StorageNode{c.Node("n1").Registration()}
 		c2.Start()
-		_, err := c2.Engine().Recover(c.Context(), nodes, false)
+		_, err := c2.Engine().Cluster.Recover(c.Context(), nodes, false)
 		c.wantError(err, coord.ErrClusterVersion)
 		c2.Crash()
 		c1.Start()
-		_, err = c1.Engine().Recover(c.Context(), nodes, false)
+		_, err = c1.Engine().Cluster.Recover(c.Context(), nodes, false)
 		c.Must(err)
 		c.wantValue("k", "v")
 		c.wantVersion(second)

@@ -90,11 +90,11 @@ func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
 	case m.Kind == pb.Step_KIND_INCREMENT && len(m.Value) > 0:
 		fault = "an increment has a value, want delta"
 	case m.Kind == pb.Step_KIND_INCREMENT:
-		return p.gate.CheckStep(&r, &by)
+		return p.gate.Checker.Step(&r, &by)
 	case by != entry.Increment{}:
 		fault = "delta, min, max or initial is set, want them only for KIND_INCREMENT"
 	case m.Kind != pb.Step_KIND_READ:
-		return p.gate.CheckStep(&r, nil)
+		return p.gate.Checker.Step(&r, nil)
 	case len(m.Value) > 0 || m.TtlSeconds != 0 || m.KeepTtl || m.ExpiresAtMs != 0:
 		fault = "a read has a value or an expiry, want neither"
 	default:

@@ -29,7 +29,7 @@ const (
 func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
 	p := &Program{gate: gate}
 	p.Tenant, p.Run = req.TenantId, p.run
-	if err := gate.CheckBatch(req.TenantId, ""); err != nil {
+	if err := gate.Checker.Batch(req.TenantId, ""); err != nil {
 		return nil, err
 	}
 	if err := p.compile(req); err != nil {

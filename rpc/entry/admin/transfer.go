@@ -1,4 +1,4 @@
-package entry
+package admin
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
@@ -25,26 +26,14 @@ const (
 // larger.
 const exportBytes = 1 << 20
 
-// transfers limits imports and exports. Each channel has a token for each
-// transfer in progress.
-type transfers struct {
-	imports chan struct{}
-	exports chan struct{}
-}
-
-func (t *transfers) open() {
-	t.imports = make(chan struct{}, maxImports)
-	t.exports = make(chan struct{}, maxExports)
-}
-
 // BeginBackup returns the encoded mark for the next backup. If previous is an earlier mark,
 // start says whether an export since then would contain everything that has changed.
-func (g *Gate) BeginBackup(ctx context.Context, previous []byte) (mark []byte, start coord.BackupStart, err error) {
+func (s *Service) BeginBackup(ctx context.Context, previous []byte) (mark []byte, start coord.BackupStart, err error) {
 	earlier, err := decodeMark(previous)
 	if err != nil {
 		return nil, start, err
 	}
-	if start, err = g.engine().BeginBackup(ctx, earlier); err != nil {
+	if start, err = s.Engine().Backups.BeginBackup(ctx, earlier); err != nil {
 		return nil, start, err
 	}
 	mark, err = encodeMark(&start.Mark)
@@ -52,11 +41,11 @@ func (g *Gate) BeginBackup(ctx context.Context, previous []byte) (mark []byte, s
 }
 
 // RecordBackup records a verified backup of a cluster, which began age ago.
-func (g *Gate) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
+func (s *Service) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
 	if err := check.Text("cluster_id", cluster, 1, coord.MaxIDBytes); err != nil {
 		return err
 	}
-	return g.engine().RecordBackup(ctx, cluster, age)
+	return s.Engine().Backups.Record(ctx, cluster, age)
 }
 
 // ExportRequest is a coord.ExportRequest as a client sends it.
@@ -70,7 +59,7 @@ type ExportRequest struct {
 
 // Export passes the versions of a tenant to send, together with the token to continue after
 // them, which is empty at the end, and with coord.ExportPage.Missing.
-func (g *Gate) Export(ctx context.Context, r ExportRequest, send func(part []coord.KeyVersion, next string, missing []string) error) error {
+func (s *Service) Export(ctx context.Context, r ExportRequest, send func(part []coord.KeyVersion, next string, missing []string) error) error {
 	if err := check.Tenant(r.Tenant); err != nil {
 		return err
 	}
@@ -86,14 +75,14 @@ func (g *Gate) Export(ctx context.Context, r ExportRequest, send func(part []coo
 		return err
 	}
 	select {
-	case g.transfers.exports <- struct{}{}:
+	case s.exports <- struct{}{}:
 	default:
 		return fmt.Errorf("%w: %d exports are in progress", coord.ErrOverloaded, maxExports)
 	}
-	defer func() { <-g.transfers.exports }()
+	defer func() { <-s.exports }()
 	req := coord.ExportRequest{Tenant: r.Tenant, Keyspace: cmp.Or(keyspace, r.Keyspace), After: after, Since: mark, Cluster: r.Cluster, AcceptLoss: r.AcceptLoss}
-	return g.engine().Export(ctx, req, func(page coord.ExportPage) error {
-		if err := g.Closed(); err != nil {
+	return s.Engine().Backups.Export(ctx, req, func(page coord.ExportPage) error {
+		if err := s.gate.Traffic.Closed(); err != nil {
 			return err
 		}
 		return sendParts(r.Tenant, &page, func(part []coord.KeyVersion, next string) error { return send(part, next, page.Missing) })
@@ -106,7 +95,7 @@ func sendParts(tenant string, page *coord.ExportPage, send func([]coord.KeyVersi
 	for i := range page.Versions {
 		v := &page.Versions[i]
 		bytes := len(v.Key) + len(v.Version.Value)
-		if i > from && (size+bytes > exportBytes || i-from == MaxBatchItems) {
+		if i > from && (size+bytes > exportBytes || i-from == entry.MaxBatchItems) {
 			last := page.Versions[i-1].Key
 			next := &coord.Position{Token: ring.KeyToken(tenant, last), Keyspace: page.Keyspace, Key: last}
 			if err := send(page.Versions[from:i], pagetoken.ForExport(page.Keyspace, next)); err != nil {
@@ -121,8 +110,8 @@ func sendParts(tenant string, page *coord.ExportPage, send func([]coord.KeyVersi
 
 // Import writes versions to a quorum of their replicas. A replica keeps the
 // version that it has if that one is greater.
-func (g *Gate) Import(ctx context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error) {
-	end, err := g.beginImport(ctx, tenant, versions)
+func (s *Service) Import(ctx context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error) {
+	end, err := s.beginImport(ctx, tenant, versions)
 	if err != nil {
 		return coord.ImportResult{}, err
 	}
@@ -133,26 +122,26 @@ func (g *Gate) Import(ctx context.Context, tenant string, versions []coord.KeyVe
 			stores += len(v.Key) + len(v.Version.Value)
 		}
 	}
-	g.limiter.Refresh(tenant)
-	if err := g.limiter.Store(tenant, stores); err != nil {
+	s.gate.Limiter().Refresh(tenant)
+	if err := s.gate.Limiter().Store(tenant, stores); err != nil {
 		return coord.ImportResult{}, err
 	}
-	return g.engine().Import(ctx, tenant, versions)
+	return s.Engine().Backups.Import(ctx, tenant, versions)
 }
 
 // beginImport checks an import and waits until it may begin. The caller calls end.
-func (g *Gate) beginImport(ctx context.Context, tenant string, versions []coord.KeyVersion) (end func(), err error) {
+func (s *Service) beginImport(ctx context.Context, tenant string, versions []coord.KeyVersion) (end func(), err error) {
 	if err := check.Tenant(tenant); err != nil {
 		return nil, err
 	}
 	for i := range versions {
-		if err := checkVersion(&versions[i], g.opts.MaxValue); err != nil {
+		if err := checkVersion(&versions[i], s.gate.Checker.MaxValue()); err != nil {
 			return nil, fmt.Errorf("%w: versions[%d]: %w", coord.ErrInvalidRequest, i, err)
 		}
 	}
 	select {
-	case g.transfers.imports <- struct{}{}:
-		return func() { <-g.transfers.imports }, nil
+	case s.imports <- struct{}{}:
+		return func() { <-s.imports }, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: %d imports are in progress", coord.ErrOverloaded, maxImports)
 	}
@@ -178,30 +167,4 @@ func checkVersion(v *coord.KeyVersion, maxValue int) error {
 		return collection.Validate(v.Version.Type, v.Version.Value, 0) // a restore keeps what an earlier limit permitted
 	}
 	return nil
-}
-
-// Repair compares the replicas of the keys with tokens from first to last, and
-// repairs what differs. An empty tenant stands for all tenants, and two tokens of
-// 0 for all keys. A repair in progress ends when the gate begins to drain.
-func (g *Gate) Repair(ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress)) error {
-	if tenant != "" {
-		if err := check.Tenant(tenant); err != nil {
-			return err
-		}
-	}
-	span := ring.Span{First: ring.Token(first), Last: ring.Token(last)}
-	if first == 0 && last == 0 {
-		span = ring.Everything()
-	}
-	if span.First > span.Last {
-		return fmt.Errorf("%w: first_token is greater than last_token", coord.ErrInvalidRequest)
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(g.traffic.serving, func() { cancel(coord.ErrShuttingDown) })()
-	err := g.engine().Repair(ctx, coord.RepairRequest{Tenant: tenant, Span: span}, progress)
-	if cause := context.Cause(ctx); err != nil && errors.Is(cause, coord.ErrShuttingDown) {
-		return cause
-	}
-	return err
 }

@@ -1,4 +1,4 @@
-package entry
+package admin
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
@@ -30,19 +31,19 @@ type NodeToRemove struct {
 
 // AddNode starts to make a storage node a member. It returns the id of the
 // migration, which is empty if none is needed, and a message for the client.
-func (g *Gate) AddNode(ctx context.Context, n NodeToAdd) (migration, message string, err error) {
+func (s *Service) AddNode(ctx context.Context, n NodeToAdd) (migration, message string, err error) {
 	node, err := n.check()
 	if err != nil {
 		return "", "", err
 	}
-	if caller, _ := ctx.Value(callerKey{}).(*Caller); !caller.admin() {
-		if err := g.onlyJoins(ctx, node, n.AcceptDataLoss); err != nil {
+	if !entry.IsAdmin(ctx) {
+		if err := s.onlyJoins(ctx, node, n.AcceptDataLoss); err != nil {
 			return "", "", err
 		}
 	}
-	begun, err := g.engine().AddNode(ctx, node)
+	begun, err := s.Engine().Members.AddNode(ctx, node)
 	if err == nil && n.AcceptDataLoss {
-		begun, err = g.engine().AcceptLostDisks(ctx, n.ID)
+		begun, err = s.Engine().Members.AcceptLostDisks(ctx, n.ID)
 	}
 	if err != nil {
 		return "", "", err
@@ -56,7 +57,7 @@ func (g *Gate) AddNode(ctx context.Context, n NodeToAdd) (migration, message str
 		message = "storage node " + n.ID + " joins: its ranges are being copied to it"
 	default:
 		message = "storage node " + n.ID + " is registered at " + node.Address()
-		if unfinished := g.unfinished(ctx, n.ID); unfinished != "" {
+		if unfinished := s.unfinished(ctx, n.ID); unfinished != "" {
 			message += "; migration " + unfinished + " of it has not ended"
 		}
 	}
@@ -65,14 +66,14 @@ func (g *Gate) AddNode(ctx context.Context, n NodeToAdd) (migration, message str
 
 // onlyJoins fails for a request that goes beyond the role storage. Every storage node knows the
 // UUIDs of all others, so a UUID does not prove that a member has moved.
-func (g *Gate) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bool) error {
+func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bool) error {
 	if acceptLoss {
-		return fmt.Errorf("%w, which accept_data_loss needs", errNoAdmin)
+		return fmt.Errorf("%w, which accept_data_loss needs", entry.ErrNoAdmin)
 	}
-	members, err := g.engine().Nodes(ctx)
+	members, err := s.Engine().Status.Nodes(ctx)
 	for _, m := range members {
 		if m.ID == n.ID && m.Address() != n.Address() && m.Unavailable == nil {
-			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s", errNoAdmin, n.ID, m.Address())
+			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s", entry.ErrNoAdmin, n.ID, m.Address())
 		}
 	}
 	return err
@@ -103,8 +104,8 @@ func (n *NodeToAdd) check() (coord.StorageNode, error) {
 
 // unfinished returns the id of a node's migration that is waiting or in progress.
 // It is empty if there is none, and if the metadata store does not respond.
-func (g *Gate) unfinished(ctx context.Context, node string) string {
-	all, err := g.engine().Migrations(ctx)
+func (s *Service) unfinished(ctx context.Context, node string) string {
+	all, err := s.Engine().Migrations.Migrations(ctx)
 	if err != nil {
 		return ""
 	}
@@ -118,12 +119,12 @@ func (g *Gate) unfinished(ctx context.Context, node string) string {
 
 // RemoveNode starts to remove a storage node. It returns the id of the migration
 // and a message for the client.
-func (g *Gate) RemoveNode(ctx context.Context, n NodeToRemove) (migration, message string, err error) {
+func (s *Service) RemoveNode(ctx context.Context, n NodeToRemove) (migration, message string, err error) {
 	how, err := n.check()
 	if err != nil {
 		return "", "", err
 	}
-	begun, err := g.engine().RemoveNode(ctx, n.ID, how)
+	begun, err := s.Engine().Members.RemoveNode(ctx, n.ID, how)
 	if err != nil {
 		return "", "", err
 	}
@@ -148,7 +149,7 @@ const maxNamedNodes = 1000
 
 // AcceptOlder gives storage nodes with an older copy of their disk their vote
 // back. It returns those that had none.
-func (g *Gate) AcceptOlder(ctx context.Context, ids []string) ([]string, error) {
+func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, error) {
 	if len(ids) == 0 || len(ids) > maxNamedNodes {
 		return nil, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(ids), maxNamedNodes)
 	}
@@ -157,12 +158,12 @@ func (g *Gate) AcceptOlder(ctx context.Context, ids []string) ([]string, error) 
 			return nil, err
 		}
 	}
-	return g.engine().AcceptOlder(ctx, ids)
+	return s.Engine().Members.AcceptOlder(ctx, ids)
 }
 
 // Recover fills an empty or older metadata store from storage nodes, of which only Host and
 // Port are used. With plan, it changes nothing.
-func (g *Gate) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
+func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	if len(nodes) == 0 || len(nodes) > maxNamedNodes {
 		return coord.Recovery{}, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(nodes), maxNamedNodes)
 	}
@@ -171,14 +172,7 @@ func (g *Gate) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool
 			return coord.Recovery{}, err
 		}
 	}
-	return g.engine().Recover(ctx, nodes, plan)
-}
-
-// ApplyZones spreads replicas over the recorded zones. It returns the id of the
-// migration, which is empty if none is needed.
-func (g *Gate) ApplyZones(ctx context.Context) (migration string, err error) {
-	begun, err := g.engine().ApplyZones(ctx)
-	return begun.ID, err
+	return s.Engine().Cluster.Recover(ctx, nodes, plan)
 }
 
 // ChangeToPlan is a change of the storage nodes. One of its fields is set.
@@ -189,7 +183,7 @@ type ChangeToPlan struct {
 }
 
 // Plan returns what a change would move.
-func (g *Gate) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, error) {
+func (s *Service) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, error) {
 	plan := coord.PlanRequest{Zones: change.Zones}
 	given := 0
 	if change.Zones {
@@ -214,48 +208,21 @@ func (g *Gate) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, error
 	if given != 1 {
 		return coord.Plan{}, fmt.Errorf("%w: want one of add, remove and zones", coord.ErrInvalidRequest)
 	}
-	return g.engine().Plan(ctx, plan)
-}
-
-// Nodes returns the registered storage nodes, ordered by id.
-func (g *Gate) Nodes(ctx context.Context) ([]coord.NodeState, error) { return g.engine().Nodes(ctx) }
-
-// Status returns the state of this coordinator, and the state that each storage node reports.
-func (g *Gate) Status(ctx context.Context) (coord.Status, []coord.NodeState, error) {
-	nodes, err := g.engine().Nodes(ctx)
-	return g.engine().Status(ctx), nodes, err
-}
-
-// Coordinators returns the running coordinators, ordered by node id.
-func (g *Gate) Coordinators(ctx context.Context) ([]coord.RunningCoordinator, error) {
-	return g.engine().Coordinators(ctx)
-}
-
-// Upgrade returns the cluster version, and the build of every process.
-func (g *Gate) Upgrade(ctx context.Context) (coord.Upgrade, error) { return g.engine().Upgrade(ctx) }
-
-// FinishUpgrade raises the cluster version, and reports whether it was lower.
-func (g *Gate) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
-	return g.engine().FinishUpgrade(ctx)
+	return s.Engine().Members.Plan(ctx, plan)
 }
 
 // Migration returns the state of a migration.
-func (g *Gate) Migration(ctx context.Context, id string) (coord.MigrationState, error) {
+func (s *Service) Migration(ctx context.Context, id string) (coord.MigrationState, error) {
 	if err := check.MigrationID(id); err != nil {
 		return coord.MigrationState{}, err
 	}
-	return g.engine().Migration(ctx, id)
-}
-
-// Migrations returns the state of all known migrations.
-func (g *Gate) Migrations(ctx context.Context) ([]coord.MigrationState, error) {
-	return g.engine().Migrations(ctx)
+	return s.Engine().Migrations.Migration(ctx, id)
 }
 
 // CancelMigration cancels a migration.
-func (g *Gate) CancelMigration(ctx context.Context, id string) error {
+func (s *Service) CancelMigration(ctx context.Context, id string) error {
 	if err := check.MigrationID(id); err != nil {
 		return err
 	}
-	return g.engine().CancelMigration(ctx, id)
+	return s.Engine().Migrations.CancelMigration(ctx, id)
 }

@@ -1,4 +1,4 @@
-package entry
+package admin
 
 import (
 	"bytes"
@@ -41,8 +41,8 @@ const (
 // Rewrite writes the values of versions from a backup as new versions, which replace
 // newer ones. It changes only keys that have another value or expiry. If it fails, some
 // keys may have been written.
-func (g *Gate) Rewrite(ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions) (Rewritten, error) {
-	end, err := g.beginImport(ctx, tenant, versions)
+func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions) (Rewritten, error) {
+	end, err := s.beginImport(ctx, tenant, versions)
 	if err != nil {
 		return Rewritten{}, err
 	}
@@ -55,7 +55,7 @@ func (g *Gate) Rewrite(ctx context.Context, tenant string, versions []coord.KeyV
 			continue
 		}
 		group.Go(func() (err error) {
-			did[i], err = g.rewrite(ctx, tenant, &versions[i], opts)
+			did[i], err = s.rewrite(ctx, tenant, &versions[i], opts)
 			return err
 		})
 	}
@@ -79,10 +79,10 @@ func (g *Gate) Rewrite(ctx context.Context, tenant string, versions []coord.KeyV
 	return r, nil
 }
 
-func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, opts RewriteOptions) (rewriting, error) {
+func (s *Service) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, opts RewriteOptions) (rewriting, error) {
 	decide := rewriteAs(&v.Version, opts.OnlyAbsent)
 	if opts.Plan {
-		found, err := g.engine().Read(ctx, coord.ReadRequest{Tenant: tenant, Key: v.Key, Level: coord.Quorum})
+		found, err := s.Engine().Reads.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: v.Key, Level: coord.Quorum})
 		absent := errors.Is(err, coord.ErrKeyNotFound)
 		if err != nil && !absent {
 			return rewriteSkip, err
@@ -90,19 +90,20 @@ func (g *Gate) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, 
 		_, response := decide(found.State(!absent), time.Now())
 		return response.(rewriting), nil
 	}
-	result, err := g.engine().Update(ctx, coord.UpdateRequest{
-		Tenant: tenant, Key: v.Key, Update: g.withinLimits(tenant, v.Key, 0, decide), NeedsValue: true, Level: coord.Quorum,
-	})
-	if err == nil {
-		if rejected, ok := result.Response.(error); ok {
+	var did rewriting
+	done := make(chan error, 1)
+	s.Engine().StartUpdate(ctx, coord.UpdateRequest{
+		Tenant: tenant, Key: v.Key, Update: s.gate.Checker.WithinLimits(tenant, v.Key, 0, decide), NeedsValue: true, Level: coord.Quorum,
+	}, func(result coord.UpdateResult, err error) {
+		if rejected, ok := result.Response.(error); ok && err == nil {
 			// Other keys of the request may have been written.
 			err = &coord.WriteError{Outcome: coord.InDoubt, Err: rejected}
 		}
-	}
-	if err != nil {
-		return rewriteSkip, err
-	}
-	return result.Response.(rewriting), nil
+		did, _ = result.Response.(rewriting)
+		done <- err
+	})
+	err := <-done
+	return did, err
 }
 
 // rewriteAs gives a key the value, the type and the expiry of an earlier version. With onlyAbsent, it

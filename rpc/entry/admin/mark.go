@@ -1,4 +1,4 @@
-package entry
+package admin
 
 import (
 	"encoding/json"

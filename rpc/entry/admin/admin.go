@@ -1,0 +1,123 @@
+// Package admin is the administrative API for all protocols: tenants, storage nodes, migrations, repair and backups.
+//
+// A protocol calls the methods of Service inside entry.Gate.Serve, which authorizes, times and audits the request.
+// The methods validate the arguments and call the engine. A protocol sends a request that has no arguments
+// directly to Service.Engine.
+//
+// The command "go test ./rpc/entry/admin ./rpc/api ./ops/test/integration" tests this package.
+package admin
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// Engine holds the parts of the engine that execute administrative requests.
+// All errors wrap the sentinel errors of package coord.
+type Engine struct {
+	Tenants    Tenants
+	Members    Members
+	Migrations Migrations
+	Cluster    Cluster
+	Status     Status
+	Backups    Backups
+	Reads      Reads
+	// StartUpdate is entry.Transactions.StartUpdate.
+	StartUpdate func(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
+	// Explain returns what an operation on a key would do, without running the operation.
+	Explain func(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error)
+	// Repair compares replicas, repairs the differences, and reports progress.
+	Repair func(ctx context.Context, req coord.RepairRequest, progress func(coord.RepairProgress)) error
+}
+
+// Tenants reads and changes the tenants in the metadata store.
+type Tenants interface {
+	// Tenant returns a cached copy only while the store does not respond.
+	Tenant(ctx context.Context, id string) (coord.Tenant, error)
+	// Tenants returns at most limit tenants with ids greater than after, ordered by id.
+	Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
+	CreateTenant(ctx context.Context, id string, replicationFactor int) (coord.Tenant, error)
+	DeleteTenant(ctx context.Context, id string) error
+	SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error)
+}
+
+// Members changes which storage nodes hold which keys. A returned migration has no id if no data must move.
+type Members interface {
+	AddNode(context.Context, coord.StorageNode) (coord.Migration, error)
+	RemoveNode(ctx context.Context, id string, how coord.Removal) (coord.Migration, error)
+	// AcceptOlder lets nodes with an older copy of a disk vote again, and returns the nodes that had no vote.
+	AcceptOlder(ctx context.Context, ids []string) ([]string, error)
+	// AcceptLostDisks lets the waiting rebuild of a node use the replicas that are left.
+	AcceptLostDisks(ctx context.Context, id string) (coord.Migration, error)
+	// ApplyZones starts to spread replicas over the recorded zones.
+	ApplyZones(context.Context) (coord.Migration, error)
+	// Plan returns what a change of the members or zones would move.
+	Plan(context.Context, coord.PlanRequest) (coord.Plan, error)
+	SetReplicationFactor(ctx context.Context, id string, replicationFactor int) (before coord.Tenant, _ coord.Migration, _ error)
+}
+
+// Migrations shows and cancels the migrations that Members has started.
+type Migrations interface {
+	Migration(ctx context.Context, id string) (coord.MigrationState, error)
+	Migrations(context.Context) ([]coord.MigrationState, error)
+	CancelMigration(ctx context.Context, id string) error
+}
+
+// Cluster collects facts from the other processes of the cluster.
+type Cluster interface {
+	// Coordinators returns the running coordinators, ordered by node id.
+	Coordinators(context.Context) ([]coord.RunningCoordinator, error)
+	// Recover fills an empty or older metadata store from storage nodes.
+	Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error)
+	// StoredSizes asks the storage nodes how much tenants store.
+	StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error)
+}
+
+// Status reports the state and the versions of the processes, and finishes upgrades.
+type Status interface {
+	// Status returns the state of this coordinator.
+	Status(context.Context) coord.Status
+	// Nodes returns the registered storage nodes, ordered by id.
+	Nodes(context.Context) ([]coord.NodeState, error)
+	// Upgrade returns the cluster version, and the build of every process.
+	Upgrade(context.Context) (coord.Upgrade, error)
+	// FinishUpgrade raises the cluster version, unless the version is already the newest.
+	FinishUpgrade(context.Context) (u coord.Upgrade, raised bool, err error)
+}
+
+// Backups exports and imports the versions of keys.
+type Backups interface {
+	// BeginBackup takes the mark for the next backup, and checks the previous mark, which may be nil.
+	BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error)
+	// Record records that a verified backup of a cluster began age ago.
+	Record(ctx context.Context, cluster string, age time.Duration) error
+	// Export passes all versions of a tenant to send, page by page.
+	Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error
+	// Import writes each version to a quorum. A replica that holds a higher version keeps the higher version.
+	Import(ctx context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error)
+}
+
+// Reads reads single keys outside the limits of the tenant.
+type Reads interface {
+	// Read fails with coord.ErrKeyNotFound if the key is absent.
+	Read(context.Context, coord.ReadRequest) (coord.ReadResult, error)
+	// LockOf returns the lock of a key, or nil.
+	LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error)
+}
+
+// Service validates and executes administrative requests. A Service is safe for concurrent use.
+type Service struct {
+	// Engine returns the current engine. A reset in dev mode replaces the engine.
+	Engine func() *Engine
+
+	gate             *entry.Gate
+	imports, exports chan struct{} // Each channel holds one token per transfer in progress.
+}
+
+// New returns a Service. The Service calls engine only for requests that the open gate has let pass.
+func New(gate *entry.Gate, engine func() *Engine) *Service {
+	return &Service{Engine: engine, gate: gate, imports: make(chan struct{}, maxImports), exports: make(chan struct{}, maxExports)}
+}

@@ -1,0 +1,47 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+)
+
+// Explain returns what an operation on a key would do, without doing it. The lock is nil
+// unless a replica reports one.
+func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) (coord.Explanation, *coord.LockStatus, error) {
+	level, err := s.gate.Checker.Address(&entry.KeyRequest{Tenant: tenant, Key: key, Consistency: consistency})
+	if err != nil {
+		return coord.Explanation{}, nil, err
+	}
+	e, err := s.Engine().Explain(ctx, tenant, key, level)
+	if err != nil {
+		return coord.Explanation{}, nil, err
+	}
+	lock, _ := s.Engine().Reads.LockOf(ctx, tenant, key) // the explanation shows replicas that fail
+	return e, lock, nil
+}
+
+// Repair compares the replicas of the keys with tokens from first to last, and
+// repairs what differs. An empty tenant stands for all tenants, and two tokens of
+// 0 for all keys. A repair in progress ends when the gate begins to drain.
+func (s *Service) Repair(ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress)) error {
+	if tenant != "" {
+		if err := check.Tenant(tenant); err != nil {
+			return err
+		}
+	}
+	span := ring.Span{First: ring.Token(first), Last: ring.Token(last)}
+	if first == 0 && last == 0 {
+		span = ring.Everything()
+	}
+	if span.First > span.Last {
+		return fmt.Errorf("%w: first_token is greater than last_token", coord.ErrInvalidRequest)
+	}
+	return s.gate.Traffic.UntilDrain(ctx, func(ctx context.Context) error {
+		return s.Engine().Repair(ctx, coord.RepairRequest{Tenant: tenant, Span: span}, progress)
+	})
+}

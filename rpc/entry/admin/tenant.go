@@ -1,0 +1,93 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
+)
+
+// DefaultReplicationFactor applies if a request to create a tenant names no replication factor.
+const DefaultReplicationFactor = 3
+
+// CreateTenant creates a tenant. A replication factor of 0 stands for
+// DefaultReplicationFactor.
+func (s *Service) CreateTenant(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, error) {
+	if err := check.Tenant(id); err != nil {
+		return coord.Tenant{}, err
+	}
+	if replicationFactor == 0 {
+		replicationFactor = DefaultReplicationFactor
+	}
+	if err := check.ReplicationFactor("replication_factor", replicationFactor); err != nil {
+		return coord.Tenant{}, err
+	}
+	return s.Engine().Tenants.CreateTenant(ctx, id, int(replicationFactor))
+}
+
+// SetReplicationFactor returns the tenant as it was before the change, and the
+// migration that it started. The migration has no id if none is needed.
+func (s *Service) SetReplicationFactor(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, coord.Migration, error) {
+	if err := check.Tenant(id); err != nil {
+		return coord.Tenant{}, coord.Migration{}, err
+	}
+	if err := check.ReplicationFactor("new_replication_factor", replicationFactor); err != nil {
+		return coord.Tenant{}, coord.Migration{}, err
+	}
+	return s.Engine().Members.SetReplicationFactor(ctx, id, int(replicationFactor))
+}
+
+// Tenant returns a tenant.
+func (s *Service) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
+	if err := check.Tenant(id); err != nil {
+		return coord.Tenant{}, err
+	}
+	return s.Engine().Tenants.Tenant(ctx, id)
+}
+
+// Tenants returns a page of the tenants, ordered by id, and the token of the next
+// page, which is empty after the last one.
+func (s *Service) Tenants(ctx context.Context, pageSize int32, token string) (page []coord.Tenant, next string, err error) {
+	limit, err := check.PageSize(pageSize)
+	if err != nil {
+		return nil, "", err
+	}
+	after, err := pagetoken.ParseTenants(token)
+	if err != nil {
+		return nil, "", err
+	}
+	// One more than the page shows whether there is a next one.
+	tenants, err := s.Engine().Tenants.Tenants(ctx, after, limit+1)
+	if err != nil || len(tenants) <= limit {
+		return tenants, "", err
+	}
+	return tenants[:limit], pagetoken.ForTenants(tenants[limit-1].ID), nil
+}
+
+// DeleteTenant deletes a tenant. Its data is removed in the background.
+func (s *Service) DeleteTenant(ctx context.Context, id string) error {
+	if err := check.Tenant(id); err != nil {
+		return err
+	}
+	return s.Engine().Tenants.DeleteTenant(ctx, id)
+}
+
+// SetTenantLimits changes a tenant's own limits, and returns the tenant with them.
+func (s *Service) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
+	if err := check.Tenant(id); err != nil {
+		return coord.Tenant{}, err
+	}
+	for _, limit := range []struct {
+		field string
+		value *int64
+	}{
+		{"operations_per_second", change.OperationsPerSecond}, {"bytes_per_second", change.BytesPerSecond}, {"concurrency", change.Concurrency},
+		{"stored_bytes", change.StoredBytes},
+	} {
+		if err := check.Limit(limit.field, limit.value); err != nil {
+			return coord.Tenant{}, err
+		}
+	}
+	return s.Engine().Tenants.SetTenantLimits(ctx, id, change)
+}

@@ -1,0 +1,146 @@
+package entry
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// Checker validates the requests of clients, and translates valid requests for the engine.
+// A Checker is safe for concurrent use.
+type Checker struct {
+	opts    *Options
+	limiter *limit.Limiter
+}
+
+// MaxValue returns the size limit of a value in bytes.
+func (c *Checker) MaxValue() int { return c.opts.MaxValue }
+
+// write returns a write or delete that began at a given time as the engine
+// takes it.
+func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, error) {
+	level, err := c.Address(r)
+	if err != nil {
+		return coord.WriteRequest{}, err
+	}
+	if err := check.Text("idempotency_key", r.IdempotencyKey, 0, coord.MaxIDBytes); err != nil {
+		return coord.WriteRequest{}, err
+	}
+	write := coord.WriteRequest{
+		Tenant: r.Tenant, Key: r.Key, Delete: r.Delete, Level: level, IdempotencyKey: r.IdempotencyKey,
+		Deadline: deadline(began, c.opts.WriteTimeout, r.Timeout),
+	}
+	if r.Delete {
+		if len(r.Value) > 0 || r.TTLSeconds != 0 || r.TTL != 0 {
+			return coord.WriteRequest{}, fmt.Errorf("%w: a delete has a value or a TTL, want neither", coord.ErrInvalidRequest)
+		}
+		return write, nil
+	}
+	if err := check.Value(r.Value, c.opts.MaxValue); err != nil {
+		return coord.WriteRequest{}, err
+	}
+	write.Value = r.Value
+	if write.TTL = r.TTL; write.TTL == 0 {
+		write.TTL, err = check.TTL(r.TTLSeconds)
+	}
+	return write, err
+}
+
+func (c *Checker) read(r *KeyRequest, began time.Time) (coord.ReadRequest, error) {
+	level, err := c.Address(r)
+	return coord.ReadRequest{
+		Tenant: r.Tenant, Key: r.Key, Level: level, Deadline: deadline(began, c.opts.ReadTimeout, r.Timeout),
+	}, err
+}
+
+// Address checks the tenant, the key and the consistency of a request, and returns the consistency level.
+func (c *Checker) Address(r *KeyRequest) (coord.Level, error) {
+	if err := check.Tenant(r.Tenant); err != nil {
+		return 0, err
+	}
+	if err := check.Key(r.Key, r.Raw); err != nil {
+		return 0, err
+	}
+	return check.Level(r.Consistency, c.opts.DefaultLevel)
+}
+
+// deadline returns the deadline of a request. Lower is the client's own
+// limit, 0 if there is none.
+func deadline(began time.Time, timeout, lower time.Duration) time.Time {
+	if lower > 0 {
+		timeout = min(timeout, lower)
+	}
+	return began.Add(timeout)
+}
+
+// Batch checks what all requests of a batch have in common.
+func (c *Checker) Batch(tenant, consistency string) error {
+	if err := check.Tenant(tenant); err != nil {
+		return err
+	}
+	_, err := check.Level(consistency, c.opts.DefaultLevel)
+	return err
+}
+
+// valueType returns the type of the value that a request writes.
+func (c *Checker) valueType(r *KeyRequest) (coord.ValueType, error) {
+	if r.Type == "" {
+		return coord.TypeString, nil
+	}
+	if !r.Raw || r.Delete {
+		return 0, fmt.Errorf("%w: type is set, want it only for a write with raw", coord.ErrInvalidRequest)
+	}
+	t, err := collection.ParseType(r.Type)
+	if err == nil {
+		err = collection.Validate(t, r.Value, c.opts.MaxMembers)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", coord.ErrInvalidRequest, err)
+	}
+	return t, nil
+}
+
+// updateRequest returns write as a conditional operation. Arguments are the parameters of
+// update other than Value, Delete and the TTL.
+func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
+	if r.Consistency == coord.One.String() {
+		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
+	}
+	request := coord.UpdateRequest{
+		Tenant: write.Tenant, Key: write.Key, Update: c.WithinLimits(r.Tenant, r.Key, r.stores(), update),
+		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
+	}
+	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)
+}
+
+// WithinLimits applies the size limit of values and the tenant's quota to what update stores,
+// which only its result shows. If they do not permit it, the key stays as it is and the response
+// is the error. They permit every change that needs no more space. Admitted is how many bytes the
+// quota has counted for the request already.
+func (c *Checker) WithinLimits(tenant, key string, admitted int, update coord.UpdateFunc) coord.UpdateFunc {
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
+		next, response := update(found, now)
+		more := len(next.Value) - len(found.Value)
+		if !found.Exists {
+			more += len(key)
+		}
+		if next.Kind != coord.MutationSet || more <= 0 {
+			return next, response
+		}
+		if len(next.Value) > c.opts.MaxValue {
+			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
+			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
+		}
+		if more > admitted {
+			if err := c.limiter.Store(tenant, more-admitted); err != nil {
+				return coord.Mutation{}, err
+			}
+			admitted = more // the function may run again
+		}
+		return next, response
+	}
+}
