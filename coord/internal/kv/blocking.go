@@ -36,10 +36,10 @@ func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (result 
 	return result, err
 }
 
-// future is the waiter of a caller that blocks. It can be reused after await.
+// future is the waiter of a caller that blocks. A future can be reused after await.
 type future struct {
 	response response
-	done     chan struct{} // capacity 1
+	done     chan struct{} // done receives a token when response is set.
 }
 
 type response struct {

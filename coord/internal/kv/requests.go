@@ -81,8 +81,7 @@ func (x *Executor) startRead(ctx context.Context, v *cluster.View, t *coord.Tena
 	o.start()
 }
 
-// open prepares an operation: its key, its replicas, and their order. The
-// operation is locked.
+// open takes an operation from the pool, and chooses and ranks the key's replicas. The operation is returned locked.
 func (x *Executor) open(kind operationKind, v *cluster.View, t *coord.Tenant, key string, level coord.Level, due time.Time) *operation {
 	if level == coord.LevelDefault {
 		level = x.options.DefaultLevel

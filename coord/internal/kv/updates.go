@@ -56,7 +56,7 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 	}
 }
 
-// nextBatch starts the next update of a request's key, if others wait for it.
+// nextBatch starts the next update of a request's key, if other requests wait for the key.
 func (x *Executor) nextBatch(last *protocol.UpdateRequest) {
 	if requests := x.queue.Next(last.Request.Tenant, last.Request.Key); len(requests) > 0 {
 		x.startBatch(requests)

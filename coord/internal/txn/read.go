@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// Read returns the value of a key, or coord.ErrKeyNotFound. If the key is locked, it waits.
+// Read returns the value of a key, or coord.ErrKeyNotFound. If the key is locked, Read waits for the lock to go.
 func (m *Manager) Read(ctx context.Context, req coord.ReadRequest) (coord.ReadResult, error) {
 	return m.read(ctx, req, protocol.ReadOptions{})
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Update runs a conditional operation, once its key is neither locked nor claimed by an older
-// transaction. Every error is a *coord.WriteError with the outcome.
+// Update runs a conditional operation, once the key has no lock and no older transaction has priority on the key.
+// Every error is a *coord.WriteError with the outcome.
 func (m *Manager) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
 	result, err := m.store.Update(ctx, req)
 	if !result.Blocked {

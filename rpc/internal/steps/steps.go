@@ -1,6 +1,6 @@
 // Package steps runs a TransactRequest as a transaction, for gRPC and HTTP.
 //
-// The command "go test ./rpc/api ./ops/test/transactions" tests this package.
+// The command "go test ./rpc/api ./ops/test/protocols" tests this package.
 package steps
 
 import (
